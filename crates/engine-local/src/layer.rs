@@ -157,7 +157,7 @@ impl Layer {
         dead
     }
 
-    fn put(&mut self, key: &Bytes, value: &Value) {
+    pub(crate) fn put(&mut self, key: &Bytes, value: &Value) {
         // Copies of their own: a key or value may be a slice that keeps a large request alive.
         let value = Value { bytes: Bytes::copy_from_slice(&value.bytes), ..*value };
         self.split_extent_at(key);

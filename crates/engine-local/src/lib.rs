@@ -32,6 +32,7 @@
 //! | `layer`, `stack`, `view` | the state: in memory, as a whole, as it is shown |
 //! | `log`, `index`, `record` | what is on disk, and the bytes of it |
 //! | `checkpointer` | from memory into the index |
+//! | `replica` | the same log and index as the storage of a cluster's node |
 //! | `store`, `folder`, `disk` | making, opening and recovering a store, and what it stands on |
 //! | `time`, `expiry_lookup`, `headroom` | when keys fall due, and which do next; when the disk is too full |
 //!
@@ -70,6 +71,7 @@ mod pipeline;
 pub mod planted;
 mod publisher;
 mod record;
+pub mod replica;
 mod shared;
 mod stack;
 mod store;

@@ -116,7 +116,7 @@ impl Local {
     ) -> Result<Arc<Engine>, OpenError> {
         let place = Place { disk: &disk, path };
         let Store { log, index, stack, sequencer } =
-            store::open(&place, &*world, options, preparation)?;
+            store::open(&place, store::FORMAT, &*world, options, preparation)?;
         warn_of_clock(path, sequencer.time(), world.wall());
         let last = Committed { revision: sequencer.revision(), time: sequencer.time() };
         let next_due = sequencer.next_due();

@@ -30,8 +30,10 @@ use outrigger_keyspace::{
 };
 use std::{io, ops::ControlFlow, path::Path, sync::Arc};
 
-/// The newest layout this release reads and writes.
+/// The layout of a store on its own.
 pub(crate) const FORMAT: u32 = 2;
+/// The layout of a cluster's node: the same files, with the cluster's records in the log. Only a replica opens it.
+pub(crate) const REPLICA_FORMAT: u32 = 3;
 pub(crate) const FORMAT_FILE: &str = "FORMAT";
 const FORMAT_NAME: &str = "outrigger-local";
 const UNFINISHED_FILE: &str = "NEW";
@@ -57,14 +59,15 @@ pub(crate) struct Place<'a> {
     pub(crate) path: &'a Path,
 }
 
-/// Opens the store, making it if there is none.
+/// Opens the store, making it if there is none. A layout newer than `known` is refused.
 pub(crate) fn open(
     place: &Place<'_>,
+    known: u32,
     world: &dyn World,
     options: &Options,
     preparation: Preparation,
 ) -> Result<Store, OpenError> {
-    match find(place)? {
+    match find(place, known)? {
         Some(id) => recover(place, id, world, options, preparation),
         None => {
             let (log, index) = create(place, world, options, preparation, |_, _| Ok(()))?;
@@ -94,11 +97,11 @@ enum FolderContent {
 }
 
 /// Looks, and touches nothing.
-fn look(place: &Place<'_>) -> Result<FolderContent, OpenError> {
+fn look(place: &Place<'_>, known: u32) -> Result<FolderContent, OpenError> {
     let names = place.disk.list().map_err(|error| from_io(place.path, error))?;
     let has = |name: &str| names.iter().any(|listed| listed == name);
     if has(FORMAT_FILE) {
-        read_format(place).map(FolderContent::Store)
+        read_format(place, known).map(FolderContent::Store)
     } else if has(UNFINISHED_FILE) {
         Ok(FolderContent::Unfinished)
     } else if names.iter().any(|name| is_part(name)) {
@@ -109,8 +112,8 @@ fn look(place: &Place<'_>) -> Result<FolderContent, OpenError> {
 }
 
 /// The id of the store that is there. What is left of one that could not be made whole is removed.
-fn find(place: &Place<'_>) -> Result<Option<[u8; 16]>, OpenError> {
-    match look(place)? {
+fn find(place: &Place<'_>, known: u32) -> Result<Option<[u8; 16]>, OpenError> {
+    match look(place, known)? {
         FolderContent::Store(id) => return Ok(Some(id)),
         FolderContent::Nothing => return Ok(None),
         FolderContent::Unfinished => {}
@@ -129,7 +132,7 @@ fn is_part(name: &str) -> bool {
     log::owns(name) || index::owns(name)
 }
 
-fn read_format(place: &Place<'_>) -> Result<[u8; 16], OpenError> {
+fn read_format(place: &Place<'_>, known: u32) -> Result<[u8; 16], OpenError> {
     let failed = |error| from_io(place.path, error);
     let file = place.disk.open(FORMAT_FILE).map_err(failed)?;
     let length = file.length().map_err(failed)?.min(FORMAT_BYTES_MAX);
@@ -142,14 +145,21 @@ fn read_format(place: &Place<'_>) -> Result<[u8; 16], OpenError> {
     let version = version.filter(|_| name == Some(FORMAT_NAME)).and_then(|text| text.parse().ok());
     let path = place.path.to_owned();
     match version.ok_or_else(unreadable)? {
-        FORMAT => {
+        found if (FORMAT..=known).contains(&found) => {
             let id = id.filter(|id| id.len() == 32);
             let id = id.and_then(|id| u128::from_str_radix(id, 16).ok()).ok_or_else(unreadable)?;
             Ok(id.to_be_bytes())
         }
-        found if found > FORMAT => Err(OpenError::NewerFormat { path, found, known: FORMAT }),
+        found if found > known => Err(OpenError::NewerFormat { path, found, known }),
         found => Err(OpenError::EarlyFormat { path, found }),
     }
+}
+
+/// Changes the layout to that of a cluster's node, so that nothing opens the store on its own any more. One byte is written.
+pub(crate) fn mark_as_replica(disk: &dyn Disk) -> io::Result<()> {
+    let file = disk.open(FORMAT_FILE)?;
+    file.write_at(REPLICA_FORMAT.to_string().as_bytes(), FORMAT_NAME.len() as u64 + 1)?;
+    file.sync()
 }
 
 /// Makes a store where there is none, with what `fill` puts into its index. Answers its parts, which are on disk.
@@ -222,7 +232,8 @@ fn recover(
             "the end of the log was cut off: a write that was never finished"
         );
     }
-    if !opened.clean && !planted::is(Bug::ReuseRevisions) {
+    // The revisions of a cluster are decided by its leader alone.
+    if !opened.clean && log.records.is_empty() && !planted::is(Bug::ReuseRevisions) {
         last.revision += UNWRITTEN_REVISIONS_MAX;
         skip(&mut log, last).map_err(|error| from_io(place.path, error))?;
     }
@@ -277,7 +288,7 @@ pub(crate) struct Checked {
 
 /// Reads every byte of a store that is not open, and changes nothing.
 pub(crate) fn verify(place: &Place<'_>) -> Result<Checked, OpenError> {
-    let id = match look(place)? {
+    let id = match look(place, REPLICA_FORMAT)? {
         FolderContent::Store(id) => id,
         FolderContent::Unfinished => {
             let reason = format!("it was never finished: it has the file {UNFINISHED_FILE}");

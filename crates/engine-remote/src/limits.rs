@@ -8,14 +8,10 @@ use std::time::Duration;
 /// fit, each with what the codec adds to it.
 pub(crate) const FRAME_BYTES_MAX: usize =
     limits::PAGE_BYTES_MAX + limits::VALUE_BYTES_MAX + 1024 * 1024;
-/// Most keys, ranges or writes in a frame: each counts for that much in a transaction, whatever its length.
-pub(crate) const ITEMS_MAX: usize = limits::TRANSACTION_BYTES_MAX / limits::OVERHEAD_BYTES;
 /// Most keys that one request asks for; a client splits what is more.
 pub(crate) const MANY_KEYS_MAX: usize = limits::PAGE_ENTRIES_MAX;
 /// Bytes of the keys of one such request.
 pub(crate) const MANY_BYTES_MAX: usize = 1024 * 1024;
-/// Longest text of an error; what is longer is cut.
-pub(crate) const TEXT_BYTES_MAX: usize = 4 * 1024;
 
 /// Most connections of a server.
 pub(crate) const CONNECTIONS_MAX: usize = 256;

@@ -51,6 +51,11 @@ impl SteadyClock {
         Self { latest: AtomicU64::new(time.0), reckoned: Mutex::default() }
     }
 
+    /// Makes it say `time` at least from now on: a commit was stamped with that by another clock.
+    pub fn raise(&self, time: Wall) {
+        self.latest.fetch_max(time.0, Ordering::Relaxed);
+    }
+
     /// What time it is, given the clocks of `world`. The monotonic one is asked only while the other is behind.
     pub fn now(&self, world: &dyn World) -> Wall {
         let wall = world.wall();

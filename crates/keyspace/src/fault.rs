@@ -32,6 +32,15 @@ pub enum StoreFault {
 }
 
 impl StoreFault {
+    /// How the reason of [`StoreFault::Unavailable`] begins when a cluster has lost its majority.
+    pub const NO_MAJORITY: &'static str = "the cluster has no majority";
+
+    /// Whether a cluster refused because most of its voters do not answer.
+    #[must_use]
+    pub fn lacks_majority(&self) -> bool {
+        matches!(self, Self::Unavailable(why) if why.starts_with(Self::NO_MAJORITY))
+    }
+
     /// Whether the change may have happened, or may still happen.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {

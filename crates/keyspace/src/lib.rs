@@ -8,7 +8,7 @@
 //!                               v
 //!   KeySpace (9 methods) -- snapshot > get, get_many, scan      commit      watch, now, status, checkpoint
 //!                               v
-//!   engines: memory (here), local, remote and postgres (crates engine-...), later: raft
+//!   engines: memory (here), local, remote, raft and postgres (crates engine-...)
 //! ```
 //!
 //! Invariants every engine keeps, and the published exam (feature `exam`) checks:
@@ -30,10 +30,13 @@ mod hashing;
 pub mod limits;
 pub mod memory;
 pub mod planted;
+pub mod replica;
 pub mod sequencer;
 mod space;
 mod table;
 pub mod watch;
+#[doc(hidden)]
+pub mod wire;
 
 pub use commit::{CommitError, CommitId, Committed, Durability, Stamp, Transaction, Write};
 pub use contract::{

@@ -30,7 +30,7 @@ mod verify;
 mod tests;
 
 pub use restore::{Goal, Restored, restore};
-pub(crate) use take::{Source, take};
+pub(crate) use take::{Source, take, take_of_replica};
 pub use verify::{Verified, verify};
 
 use crate::{OpenError, log::LogError};

@@ -15,8 +15,8 @@ use crate::{
 };
 use bytes::BufMut;
 use outrigger_kernel::disk::Disk;
-use outrigger_keyspace::{Committed, Direction, KeyRange};
-use std::{fs, io, path::Path, sync::Arc};
+use outrigger_keyspace::{Committed, Direction, KeyRange, sequencer::Plan};
+use std::{fs, io, iter, path::Path, sync::Arc};
 
 /// What a backup is taken of.
 pub(crate) struct Source {
@@ -60,20 +60,52 @@ pub(super) fn take_on(
     target: &Path,
 ) -> Result<Committed, BackupError> {
     let store_id = u128::from_be_bytes(source.history.store_id());
+    extend(&source.view, store_id, disk, target, |last, ordinal| {
+        plans_since(last, source, disk, ordinal)
+    })
+}
+
+/// The same for a node of a cluster. `since` has the plans from a revision up to `view`, if they are still kept.
+pub(crate) fn take_of_replica(
+    view: &View,
+    cluster: u64,
+    since: &dyn Fn(u64) -> Option<Vec<Plan>>,
+    target: &Path,
+) -> Result<Committed, BackupError> {
+    refuse_other_uses(target)?;
+    let (disk, _lock) = folder::open(target)?;
+    extend(view, cluster.into(), &disk, target, |last, ordinal| {
+        // The last part may come from a node that is ahead of this one.
+        if last.last.revision >= view.last.revision {
+            return Ok(Some(News::Nothing(last.last)));
+        }
+        let Some(kept) = since(last.last.revision) else { return Ok(None) };
+        plans(last, kept.into_iter().map(Ok), view.position, &disk, ordinal).map(Some)
+    })
+}
+
+/// Adds a part: what `news` has after the last one, or else the whole map.
+fn extend(
+    view: &View,
+    store_id: u128,
+    disk: &dyn Disk,
+    target: &Path,
+    news: impl FnOnce(&Part, usize) -> Result<Option<News>, BackupError>,
+) -> Result<Committed, BackupError> {
     let mut manifest = Manifest::read(disk)?.unwrap_or(Manifest { store_id, parts: Vec::new() });
     if manifest.store_id != store_id {
         return Err(BackupError::Foreign { path: target.to_owned() });
     }
     let ordinal = manifest.parts.len() + 1;
     let news = match manifest.parts.last() {
-        Some(last) => plans_since(last, source, disk, ordinal)?,
+        Some(last) => news(last, ordinal)?,
         None => None,
     };
     let part = match news {
         Some(News::Nothing(last)) => return Ok(last),
         Some(News::Part(part)) => part,
         // The first backup, or the log since the last one is gone.
-        None => rows(source, disk, ordinal)?,
+        None => rows(view, disk, ordinal)?,
     };
     let last = part.last;
     manifest.parts.push(part);
@@ -103,21 +135,30 @@ fn plans_since(
     // Not kept any more, or another life of the store went on from somewhere before.
     let Ok(mut reader) = source.history.read(last.position, end) else { return Ok(None) };
     let Ok(first) = reader.next() else { return Ok(None) };
-    let Some(mut plan) = first else { return Ok(Some(News::Nothing(last.last))) };
+    let Some(first) = first else { return Ok(Some(News::Nothing(last.last))) };
+    let rest = iter::from_fn(|| reader.next().map_err(BackupError::from).transpose());
+    plans(last, iter::once(Ok(first)).chain(rest), end, disk, ordinal).map(Some)
+}
+
+/// Writes the plans that follow `last`.
+fn plans(
+    last: &Part,
+    plans: impl Iterator<Item = Result<Plan, BackupError>>,
+    position: Position,
+    disk: &dyn Disk,
+    ordinal: usize,
+) -> Result<News, BackupError> {
     let name = format!("{}-{ordinal:06}", PartKind::Plans.word());
     let failed = |error| BackupError::io(&name, error);
     let mut writer = PartWriter::create(disk, &name).map_err(failed)?;
-    let committed = loop {
+    let (from, mut last) = (last.last.revision, last.last);
+    for plan in plans {
+        let plan = plan?;
         writer.push(|out| encode_plan(&plan, out)).map_err(failed)?;
-        match reader.next()? {
-            Some(next) => plan = next,
-            None => break plan.committed,
-        }
-    };
+        last = plan.committed;
+    }
     let seal = writer.finish().map_err(failed)?;
-    let (from, last) = (last.last.revision, committed);
-    let part = Part { kind: PartKind::Plans, name, from, last, seal, position: end };
-    Ok(Some(News::Part(part)))
+    Ok(News::Part(Part { kind: PartKind::Plans, name, from, last, seal, position }))
 }
 
 fn is_before(a: &Position, b: &Position) -> bool {
@@ -125,11 +166,11 @@ fn is_before(a: &Position, b: &Position) -> bool {
 }
 
 /// The whole map.
-fn rows(source: &Source, disk: &dyn Disk, ordinal: usize) -> Result<Part, BackupError> {
+fn rows(view: &View, disk: &dyn Disk, ordinal: usize) -> Result<Part, BackupError> {
     let name = format!("{}-{ordinal:06}", PartKind::Rows.word());
     let failed = |error| BackupError::io(&name, error);
     let mut writer = PartWriter::create(disk, &name).map_err(failed)?;
-    for seen in source.view.stack.entries(&KeyRange::all(), Direction::Forward) {
+    for seen in view.stack.entries(&KeyRange::all(), Direction::Forward) {
         let (key, value) = seen?;
         let record = |out: &mut Vec<u8>| {
             // Keys are a few kilobytes at most.
@@ -140,6 +181,6 @@ fn rows(source: &Source, disk: &dyn Disk, ordinal: usize) -> Result<Part, Backup
         writer.push(record).map_err(failed)?;
     }
     let seal = writer.finish().map_err(failed)?;
-    let (last, position) = (source.view.last, source.view.position);
+    let (last, position) = (view.last, view.position);
     Ok(Part { kind: PartKind::Rows, name, from: 0, last, seal, position })
 }

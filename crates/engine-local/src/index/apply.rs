@@ -51,7 +51,7 @@ impl Index {
         })
     }
 
-    fn write_run<'a>(
+    pub(super) fn write_run<'a>(
         &self,
         state: &mut State,
         cells: impl Iterator<Item = (&'a Key, &'a Cell)>,

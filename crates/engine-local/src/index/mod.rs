@@ -29,6 +29,7 @@ mod filter;
 mod maintain;
 mod manifest;
 mod merge;
+mod replace;
 mod run;
 mod table;
 mod values;
@@ -40,6 +41,7 @@ mod writer;
 mod tests;
 
 pub(crate) use error::IndexError;
+pub(crate) use replace::Replacement;
 pub(crate) use verify::verify;
 pub(crate) use view::IndexView;
 

@@ -3,7 +3,7 @@
 //! ```text
 //!    0  checksum   8   xxh3-64 of everything after it, seeded with `previous` xor the segment's salt
 //!    8  place      4   the salt's low half plus the frame's offset: this frame, here, in this segment of this store
-//!   12  kind       1   1 opening, 2 plans, 3 mark, 4 turn, 5 close
+//!   12  kind       1   1 opening, 2 plans, 3 mark, 4 turn, 5 close, 6 record
 //!   13  zeros      3
 //!   16  length     4   of the payload
 //!   20  durable    4   the offset in this segment before which everything was on disk when the frame was written
@@ -50,6 +50,8 @@ pub(crate) enum Kind {
     Turn = 4,
     /// A mark that was synced itself, before the log was closed.
     Close = 5,
+    /// A record of the cluster engine, which alone reads it.
+    Record = 6,
 }
 
 /// What a valid frame says about itself.
@@ -97,7 +99,7 @@ pub(crate) fn find_place(block: &[u8], salt: u64, block_at: u64) -> Option<u64> 
 /// The length a frame at `offset` claims for its payload, if the bytes look like the header of a frame of this segment.
 pub(crate) fn claimed_length(header: &[u8; HEADER_BYTES], salt: u64, offset: u64) -> Option<usize> {
     let looks = number32(header, PLACE_AT) == place(salt, offset)
-        && (Kind::Opening as u8..=Kind::Close as u8).contains(&header[12])
+        && (Kind::Opening as u8..=Kind::Record as u8).contains(&header[12])
         && header[13..16] == [0; 3];
     let length = number32(header, 16) as usize;
     (looks && length <= PAYLOAD_BYTES_MAX).then_some(length)
@@ -118,6 +120,7 @@ pub(crate) fn verify(bytes: &[u8], salt: u64) -> Option<Header> {
         3 => Kind::Mark,
         4 => Kind::Turn,
         5 => Kind::Close,
+        6 => Kind::Record,
         _ => return None,
     };
     Some(Header {

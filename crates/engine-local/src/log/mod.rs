@@ -53,6 +53,7 @@ pub(crate) use recover::verify;
 pub(crate) use space_budget::SpaceBudget;
 
 use crate::planted::{self, Bug};
+use bytes::Bytes;
 use frame::{ALIGNMENT, HEADER_BYTES, Kind, PAYLOAD_BYTES_MAX};
 use outrigger_kernel::disk::{Disk, DiskFile};
 use outrigger_keyspace::{Committed, sequencer::Plan};
@@ -183,6 +184,8 @@ pub(crate) struct Log {
     segment_pool: Arc<SegmentPool>,
     history: Arc<History>,
     space_budget: Arc<SpaceBudget>,
+    /// The records of the cluster engine that were found when it was opened.
+    pub(crate) records: Vec<Bytes>,
 }
 
 impl Log {
@@ -218,7 +221,9 @@ impl Log {
         options: Options,
         visit: &mut dyn FnMut(Plan) -> Result<(), E>,
     ) -> Result<(Self, Opened), E> {
-        let recovered = recover::recover(&disk, store_id, from, visit)?;
+        let mut records = Vec::new();
+        let keep = &mut |record: &[u8]| records.push(Bytes::copy_from_slice(record));
+        let recovered = recover::recover(&disk, store_id, from, visit, keep)?;
         let (opened, end, found) = (recovered.opened, recovered.end, recovered.segment);
         let segment_pool =
             SegmentPool::new(disk, store_id, options, recovered.begun, recovered.ready);
@@ -228,6 +233,7 @@ impl Log {
         let mut log = Self::over(segment_pool, file, size, end, last_revision)?;
         let begun = log.write(Kind::Opening, &mut Frame::note(&nonce.to_le_bytes()));
         begun.map_err(LogError::io(found.name))?;
+        log.records = records;
         Ok((log, opened))
     }
 
@@ -254,6 +260,7 @@ impl Log {
             history: Arc::new(History { segment_pool: Arc::clone(&segment_pool) }),
             segment_pool,
             space_budget,
+            records: Vec::new(),
         })
     }
 
@@ -279,6 +286,11 @@ impl Log {
         });
         frame.clear();
         written.map(|()| self.end)
+    }
+
+    /// The same for a record of the cluster engine.
+    pub(crate) fn append_record(&mut self, record: &[u8]) -> io::Result<()> {
+        self.guarded(|log| log.write(Kind::Record, &mut Frame::note(record)))
     }
 
     /// Makes everything appended so far last, with one `fdatasync`, unless it does already.

@@ -57,8 +57,10 @@ pub(crate) fn recover<E: From<LogError>>(
     store_id: [u8; 16],
     from: Position,
     visit: &mut dyn FnMut(Plan) -> Result<(), E>,
+    visit_record: &mut dyn FnMut(&[u8]),
 ) -> Result<Recovered, E> {
-    let ReadLog { files, mut walker, opened, cut, unsure } = read(disk, store_id, from, visit)?;
+    let ReadLog { files, mut walker, opened, cut, unsure } =
+        read(disk, store_id, from, visit, visit_record)?;
     for file in &files.unfinished {
         disk.remove(file).map_err(LogError::io(file))?;
     }
@@ -82,7 +84,7 @@ pub(crate) fn verify(
     checkpoint: Position,
 ) -> Result<Opened, LogError> {
     let nothing = &mut |_| Ok::<_, LogError>(());
-    read(disk, store_id, checkpoint, nothing)?;
+    read(disk, store_id, checkpoint, nothing, &mut |_| ())?;
     let number = Files::list(&**disk, checkpoint)?.numbers.first().copied();
     let start = Position { offset: FRAMES_START, ..checkpoint };
     let mut oldest = Position { segment: number.unwrap_or(start.segment), ..start };
@@ -95,7 +97,7 @@ pub(crate) fn verify(
             return Err(LogError::damaged(segment.name, FRAMES_START, what));
         }
     };
-    Ok(read(disk, store_id, oldest, nothing)?.opened)
+    Ok(read(disk, store_id, oldest, nothing, &mut |_| ())?.opened)
 }
 
 /// A log as it is.
@@ -127,6 +129,7 @@ fn read<E: From<LogError>>(
     store_id: [u8; 16],
     from: Position,
     visit: &mut dyn FnMut(Plan) -> Result<(), E>,
+    visit_record: &mut dyn FnMut(&[u8]),
 ) -> Result<ReadLog, E> {
     let files = Files::list(&**disk, from)?;
     let mut walker = reach(disk, store_id, from)?;
@@ -137,6 +140,8 @@ fn read<E: From<LogError>>(
         closed = header.kind == Kind::Close;
         if header.kind == Kind::Plans {
             deliver(&mut walker, &header, &mut opened, visit)?;
+        } else if header.kind == Kind::Record {
+            visit_record(walker.payload(&header)?);
         }
         opened.bytes += header.frame_bytes() as u64;
         if unsure.segment != walker.at.segment {

@@ -56,7 +56,11 @@ impl Follower {
             sent |= matches!(error, CommitError::Unknown(_));
             let may_repeat = is_leaving && !until.expired(self.world.mono());
             if !may_repeat || !self.is_replaced(&connection).await {
-                return Err(error);
+                return Err(match error {
+                    // That says nothing about an earlier attempt.
+                    CommitError::Unavailable(why) if sent => CommitError::Unknown(why),
+                    error => error,
+                });
             }
         }
     }

@@ -3,12 +3,12 @@
 use super::Connection;
 use crate::{
     ShareError,
-    limits::TEXT_BYTES_MAX,
     socket::FrameReceiver,
     socket_path::{self, SocketPath},
     wire::{self, Answer, Heartbeat},
 };
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::wire::TEXT_BYTES_MAX;
 use std::{io, sync::Arc};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

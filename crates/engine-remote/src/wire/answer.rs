@@ -1,7 +1,7 @@
 //! What a server says: answers, each with the id of its request, and news that were not asked for.
 
-use super::codec::{Malformed, Reader, Wire, layout};
 use outrigger_kernel::Wall;
+use outrigger_keyspace::wire::{Malformed, Reader, Wire, layout};
 use outrigger_keyspace::{CommitError, Committed, Page, ReadError, Value};
 
 /// What comes from a server. `revision` is the snapshot's.

@@ -9,16 +9,17 @@
 //! trusted all the same: whatever comes, decoding ends with a value within its bounds or an error.
 
 mod answer;
-mod codec;
+mod frames;
 mod request;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use answer::{Answer, EngineStatus, Heartbeat};
-pub(crate) use codec::{Malformed, frame, take_frame};
+pub(crate) use frames::{frame, take_frame};
+pub(crate) use outrigger_keyspace::wire::Malformed;
 pub(crate) use request::{Commit, Read, ReadAt, Request};
 
-use codec::{Reader, Wire};
+use outrigger_keyspace::wire::{Reader, Wire};
 
 /// The version of all that follows the first 12 bytes.
 pub(crate) const VERSION: u32 = 1;

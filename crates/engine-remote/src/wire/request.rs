@@ -1,8 +1,8 @@
 //! What a client asks for.
 
-use super::codec::{Malformed, Reader, Wire, layout};
 use crate::limits::MANY_KEYS_MAX;
 use bytes::Bytes;
+use outrigger_keyspace::wire::{Malformed, Reader, Wire, layout};
 use outrigger_keyspace::{CommitId, Direction, Durability, KeyRange, Level, Transaction, limits};
 use std::sync::Arc;
 

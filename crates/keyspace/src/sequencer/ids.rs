@@ -39,6 +39,16 @@ impl Ids {
         }
     }
 
+    /// Forgets the commits after `revision`.
+    pub(super) fn forget_after(&mut self, revision: u64) {
+        while let Some((_, id)) = self.order.back()
+            && self.get(id).is_some_and(|committed| committed.revision > revision)
+        {
+            self.answers.remove(id);
+            self.order.pop_back();
+        }
+    }
+
     /// All of them, the oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (CommitId, Committed)> {
         let answered = |(_, id): &(Mono, CommitId)| Some((*id, self.get(id)?));

@@ -24,6 +24,7 @@ mod clears;
 mod expansion;
 mod expiry_index;
 mod ids;
+mod replicated;
 mod slice;
 mod window;
 

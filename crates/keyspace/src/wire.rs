@@ -1,53 +1,35 @@
-//! How numbers, byte strings and the types of the key space are written and read.
+//! The binary encoding of the key space's types, for engines that send them to other processes. The log of a cluster stores
+//! it too, so a layout never changes.
 
-use crate::limits::{FRAME_BYTES_MAX, ITEMS_MAX, TEXT_BYTES_MAX};
-use bytes::{Buf, Bytes, BytesMut};
+use crate::{
+    CommitError, CommitId, Committed, Durability, Entry, KeyRange, Page, ReadError, Transaction,
+    Value, Write, limits,
+    sequencer::{Change, Plan},
+};
+use bytes::Bytes;
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{CommitError, Committed, Entry, KeyRange, Page, ReadError, Value, Write};
+
+/// Most keys, ranges or writes in a list: each counts for that much in a transaction, whatever its length.
+const ITEMS_MAX: usize = limits::TRANSACTION_BYTES_MAX / limits::OVERHEAD_BYTES;
+/// Longest text of an error; what is longer is cut.
+pub const TEXT_BYTES_MAX: usize = 4 * 1024;
 
 /// Bytes that mean nothing, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Malformed(pub(crate) &'static str);
-
-const LENGTH_BYTES: usize = 4;
-
-/// Appends a frame whose contents `fill` writes.
-pub(crate) fn frame(out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
-    let start = out.len();
-    out.extend_from_slice(&[0; LENGTH_BYTES]);
-    fill(out);
-    let length = out.len() - start - LENGTH_BYTES;
-    // What is written here was bounded before; the other side would refuse what was not.
-    let length = u32::try_from(length).unwrap_or(u32::MAX);
-    out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
-}
-
-/// The next frame in `inbox`, if all of it has arrived.
-pub(crate) fn take_frame(inbox: &mut BytesMut) -> Result<Option<Bytes>, Malformed> {
-    let Some(length) = inbox.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
-    let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
-    if length > FRAME_BYTES_MAX {
-        return Err(Malformed("a frame is longer than any can be"));
-    }
-    if inbox.len() < LENGTH_BYTES + length {
-        return Ok(None);
-    }
-    inbox.advance(LENGTH_BYTES);
-    Ok(Some(inbox.split_to(length).freeze()))
-}
+pub struct Malformed(pub &'static str);
 
 /// What can be written into a frame and is read from it as it was, or not at all.
-pub(super) trait Wire: Sized {
+pub trait Wire: Sized {
     fn put(&self, out: &mut Vec<u8>);
     fn take(frame: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 
 /// What is left to read of a frame.
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    pub(super) fn take<T: Wire>(&mut self) -> Result<T, Malformed> {
+    pub fn take<T: Wire>(&mut self) -> Result<T, Malformed> {
         T::take(self)
     }
 
@@ -59,7 +41,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A list of at most `max` items. Memory is reserved only for what the frame can hold.
-    pub(super) fn list<T: Wire>(&mut self, max: usize) -> Result<Vec<T>, Malformed> {
+    pub fn list<T: Wire>(&mut self, max: usize) -> Result<Vec<T>, Malformed> {
         let count: usize = self.take()?;
         if count > max || count > self.0.len() {
             return Err(Malformed("a list is longer than it can be"));
@@ -73,7 +55,9 @@ impl<'a> Reader<'a> {
 }
 
 /// The layout of a struct: its fields in this order. Or of an enum: for each variant a byte that names it, and its fields.
-macro_rules! layout {
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __wire_layout {
     ($type:ident { $($field:ident),* $(,)? }) => {
         impl Wire for $type {
             fn put(&self, out: &mut Vec<u8>) {
@@ -107,13 +91,17 @@ macro_rules! layout {
         }
     };
 }
-pub(super) use layout;
+pub use __wire_layout as layout;
 
 layout! { KeyRange { start, end } }
 layout! { Value { revision, expires_at, bytes } }
 layout! { Entry { key, value } }
 layout! { Page { entries, more } }
 layout! { Committed { revision, time } }
+layout! { Change { key, value } }
+layout! { Plan { committed, id, clears, changes } }
+layout! { Transaction { id, read_revision, read_keys, read_ranges, writes, makes_room, durability } }
+layout! { Durability, "there is no such durability": 0 Flush {} 1 Relaxed {} }
 layout! { Write, "there is no such write":
     0 Put { key, value, expires_at }
     1 Delete { key }
@@ -199,6 +187,25 @@ impl Wire for i64 {
     }
     fn take(frame: &mut Reader<'_>) -> Result<Self, Malformed> {
         frame.take().map(Self::from_le_bytes)
+    }
+}
+
+impl Wire for CommitId {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+    }
+    fn take(frame: &mut Reader<'_>) -> Result<Self, Malformed> {
+        frame.take().map(Self)
+    }
+}
+
+impl<A: Wire, B: Wire> Wire for (A, B) {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+        self.1.put(out);
+    }
+    fn take(frame: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok((frame.take()?, frame.take()?))
     }
 }
 
