@@ -1,0 +1,378 @@
+//! A node of a cluster as its users see it: a key space.
+
+use crate::{
+    commits::Queued,
+    leadership::Route,
+    log::{Contents, Log},
+    machine::Machine,
+    messages::{Member, NodeStatus, Verdict},
+    network::{Network, Transport},
+    records::{Batch, Entry, Types},
+    runtime::in_world,
+    snapshot::{Receiver, SnapshotHead, StateMachine},
+};
+use futures_util::FutureExt;
+use openraft::{Config, Raft, SnapshotPolicy};
+use outrigger_kernel::{BoxFuture, Wall, World};
+use outrigger_keyspace::{
+    CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status, Transaction,
+    Watch, replica::Replica,
+};
+use std::{
+    fmt, io,
+    panic::AssertUnwindSafe,
+    path::Path,
+    sync::{Arc, OnceLock, atomic::AtomicU32},
+    time::Duration,
+};
+use tokio::{
+    runtime::Handle,
+    sync::{Mutex, mpsc, oneshot, watch},
+};
+use tokio_util::sync::CancellationToken;
+
+/// How long a commit or a read is tried, all attempts together.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Most commits or reads in a queue; more wait outside.
+pub(crate) const QUEUE: usize = 4096;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Runs work that waits for a disk.
+#[derive(Clone)]
+pub struct Blocking(pub Arc<dyn Fn(Job) + Send + Sync>);
+
+impl Blocking {
+    /// On the blocking threads of the present tokio runtime.
+    #[must_use]
+    pub fn on_threads() -> Self {
+        let runtime = Handle::current();
+        Self(Arc::new(move |job| drop(runtime.spawn_blocking(job))))
+    }
+
+    pub(crate) fn spawn(&self, job: impl FnOnce() + Send + 'static) {
+        (self.0)(Box::new(job));
+    }
+
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (tell, told) = oneshot::channel();
+        self.spawn(move || drop(tell.send(job())));
+        told.await.map_err(io::Error::other)?
+    }
+}
+
+/// What can be set about a node.
+#[derive(Clone)]
+pub struct Options {
+    /// Where the other nodes reach this one.
+    pub address: String,
+    /// Nodes that a new one asks to be let in.
+    pub seeds: Vec<String>,
+    /// A follower that has not heard the leader for 1.5 to 2 times this starts an election. At least 12 ms.
+    pub election_timeout: Duration,
+    /// Recent changes in memory at which a checkpoint begins.
+    pub checkpoint_bytes: usize,
+    /// Entries in memory for nodes that are behind. One that is further behind gets a snapshot.
+    pub log_bytes_kept: usize,
+    /// The clock that stamps commits, where that is not the node's own world.
+    pub clock: Option<Arc<dyn World>>,
+}
+
+impl Options {
+    /// The defaults, for a node at `address`.
+    #[must_use]
+    pub fn at(address: String) -> Self {
+        Self {
+            address,
+            seeds: Vec::new(),
+            election_timeout: Duration::from_millis(400),
+            checkpoint_bytes: 36 << 20,
+            log_bytes_kept: 64 << 20,
+            clock: None,
+        }
+    }
+
+    fn raft(&self) -> io::Result<Config> {
+        let timeout = u64::try_from(self.election_timeout.as_millis()).map_err(io::Error::other)?;
+        let config = Config {
+            election_timeout_min: timeout / 2,
+            election_timeout_max: timeout,
+            heartbeat_interval: timeout / 4,
+            quorum_loss_probe_interval: Some(2 * timeout),
+            enable_pre_vote: Some(true),
+            enable_leader_restore: Some(false),
+            // A follower whose disk lied about a sync is caught up again, and does not stop the leader.
+            allow_log_reversion: Some(true),
+            snapshot_policy: SnapshotPolicy::Never,
+            max_in_snapshot_log_to_keep: u64::MAX,
+            backoff: "10ms 20ms ...200ms".to_owned(),
+            ..Config::default()
+        };
+        config.validate().map_err(io::Error::other)
+    }
+}
+
+/// One node of a cluster. See the crate's head.
+pub struct Cluster {
+    pub(crate) id: u64,
+    pub(crate) options: Options,
+    pub(crate) raft: Raft<Types, StateMachine>,
+    pub(crate) machine: Arc<Machine>,
+    pub(crate) network: Arc<Network>,
+    pub(crate) route: watch::Sender<Route>,
+    pub(crate) silent_ticks: AtomicU32,
+    /// Commits for this node to decide on, and those for another.
+    pub(crate) proposed: mpsc::Sender<Queued>,
+    pub(crate) forwarded: mpsc::Sender<Queued>,
+    pub(crate) reads: mpsc::Sender<oneshot::Sender<Verdict>>,
+    /// Held while a batch is in flight, and while the members are being changed.
+    pub(crate) proposing: Mutex<()>,
+    pub(crate) changing: Mutex<()>,
+    pub(crate) receiver: Mutex<Receiver>,
+    pub(crate) stop: CancellationToken,
+    failure: OnceLock<String>,
+    pub(crate) world: Arc<dyn World>,
+}
+
+impl Cluster {
+    /// Starts a node on a storage that has founded or joined a cluster ([`crate::found`], [`crate::join`]). It does not wait for
+    /// the other nodes, and runs until it is closed.
+    ///
+    /// # Errors
+    /// When the storage cannot be read.
+    pub async fn open(
+        replica: Replica,
+        options: Options,
+        transport: Arc<dyn Transport>,
+        blocking: Blocking,
+        world: Arc<dyn World>,
+    ) -> io::Result<Arc<Self>> {
+        let Replica { id, records, ids, log, map } = replica;
+        let (contents, applied) = Contents::replay(records)?;
+        let network = Arc::new(Network {
+            cluster: contents.cluster,
+            transport,
+            addresses: std::sync::Mutex::default(),
+            election_timeout: options.election_timeout,
+            world: world.clone(),
+        });
+        let log = Log::new(contents, log, blocking.clone(), world.clone());
+        let head = SnapshotHead { applied, last: map.view().last(), ids };
+        let clock = options.clock.clone().unwrap_or_else(|| world.clone());
+        let machine = Arc::new(Machine::new(map, log.clone(), head, blocking, clock));
+        machine.look_up_expiries().await?;
+        let recent_bytes_max = 2 * options.checkpoint_bytes;
+        let state =
+            StateMachine { machine: machine.clone(), recent_bytes_max, world: world.clone() };
+        let raft = Raft::new(id, Arc::new(options.raft()?), network.clone(), log, state);
+        let raft = in_world(world.clone(), raft).await.map_err(io::Error::other)?;
+        // Its metrics are empty until it has begun to run.
+        in_world(world.clone(), raft.is_initialized()).await.map_err(io::Error::other)?;
+        let (proposed, to_propose) = mpsc::channel(QUEUE);
+        let (forwarded, to_forward) = mpsc::channel(QUEUE);
+        let (reads, to_read) = mpsc::channel(QUEUE);
+        let node = Arc::new(Self {
+            id,
+            options,
+            raft,
+            machine,
+            network,
+            route: watch::Sender::new(Route::Election),
+            silent_ticks: AtomicU32::new(0),
+            proposed,
+            forwarded,
+            reads,
+            proposing: Mutex::default(),
+            changing: Mutex::default(),
+            receiver: Mutex::default(),
+            stop: CancellationToken::new(),
+            failure: OnceLock::new(),
+            world,
+        });
+        node.spawn("cluster leadership", node.clone().follow_leadership().boxed());
+        node.spawn("cluster proposals", node.clone().propose(to_propose).boxed());
+        node.spawn("cluster forwarding", node.clone().forward(to_forward).boxed());
+        node.spawn("cluster reads", node.clone().serve_reads(to_read).boxed());
+        node.spawn("cluster members", node.clone().tend_members().boxed());
+        node.spawn("cluster disk", node.clone().maintain_disk().boxed());
+        node.spawn("cluster log", node.clone().maintain_log().boxed());
+        Ok(node)
+    }
+
+    /// Runs `work` until the node stops. If it fails, the node does.
+    fn spawn(self: &Arc<Self>, name: &'static str, work: BoxFuture<'static, io::Result<()>>) {
+        let node = Arc::clone(self);
+        let task = async move {
+            let reason = tokio::select! {
+                biased;
+                () = node.stop.cancelled() => return,
+                ended = AssertUnwindSafe(work).catch_unwind() => match ended {
+                    Ok(Err(error)) => error.to_string(),
+                    _ => format!("the task for {name} has ended"),
+                },
+            };
+            drop(node.failure.set(reason));
+            node.stop.cancel();
+            let _ = node.raft.shutdown().await;
+        };
+        drop(self.world.spawn(name, Box::pin(in_world(self.world.clone(), task))));
+    }
+
+    /// Whether this node has the cluster's data. One that has just joined must not be read before.
+    #[must_use]
+    pub fn has_data(&self) -> bool {
+        self.machine.applied().id.is_some()
+    }
+
+    /// The members, as far as this node knows.
+    #[must_use]
+    pub fn members(&self) -> Vec<Member> {
+        let members = self.metrics().membership_config;
+        let member = |(node, address): (&u64, &String)| {
+            let is_voter = members.voter_ids().any(|voter| voter == *node);
+            Member { node: *node, address: address.clone(), is_voter }
+        };
+        members.nodes().map(member).collect()
+    }
+
+    /// How this node fares. Looks at the disk.
+    #[must_use]
+    pub fn node_status(&self) -> NodeStatus {
+        let (metrics, sync_time) = (self.metrics(), self.machine.log.state().sync_time);
+        NodeStatus {
+            cluster: self.network.cluster,
+            node: self.id,
+            leader: match self.route() {
+                Route::Here { .. } => Some(self.id),
+                Route::To { node, .. } => Some(node),
+                Route::Election | Route::NoMajority => None,
+            },
+            term: metrics.current_term,
+            log_index: metrics.last_log_index.unwrap_or(0),
+            revision: self.machine.last().revision,
+            time: self.world.wall(),
+            sync_us: u64::try_from(sync_time.as_micros()).unwrap_or(u64::MAX),
+            free_bytes: self.machine.map.disk_bytes().1,
+            members: self.members(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        }
+    }
+
+    /// Waits until the node has stopped for good, and answers why. One that is closed never does.
+    pub async fn failure(&self) -> String {
+        self.stop.cancelled().await;
+        match self.failure.get() {
+            Some(reason) => reason.clone(),
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Hands leadership over, if this node has it, and stops. The storage is released when the node is dropped.
+    pub async fn close(&self) {
+        let closing = async {
+            if matches!(self.route(), Route::Here { .. })
+                && !self.stop.is_cancelled()
+                && let Err(error) = self.hand_over().await
+            {
+                tracing::info!(%error, "leadership was not handed over");
+            }
+            self.stop.cancel();
+            let _ = self.raft.shutdown().await;
+            self.machine
+                .applied()
+                .id
+                .into_iter()
+                .for_each(|id| self.machine.log.note_committed(id));
+            drop(self.machine.log.sync().await);
+        };
+        in_world(self.world.clone(), closing).await;
+    }
+}
+
+impl KeySpace for Cluster {
+    fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
+        Box::pin(async move {
+            match level {
+                Level::Linearizable => self.linearize().await.map_err(ReadError::Unavailable)?,
+                Level::AtLeast(revision) => {
+                    let reached = self.stop.run_until_cancelled(self.machine.reach(revision)).await;
+                    reached
+                        .ok_or_else(|| ReadError::Unavailable("the engine is closed".to_owned()))?;
+                }
+                Level::Local => {}
+            }
+            Ok(self.machine.view() as Arc<dyn Snapshot>)
+        })
+    }
+
+    fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
+        Box::pin(self.commit_anywhere(transaction))
+    }
+
+    fn watch(&self, range: KeyRange) -> Watch {
+        self.machine.registry.watch(range)
+    }
+
+    fn now(&self) -> Wall {
+        self.machine.now()
+    }
+
+    fn status(&self) -> Status {
+        Status {
+            engine: "raft",
+            revision: self.machine.last().revision,
+            durable: true,
+            disk_bytes: self.machine.map.disk_bytes().0,
+            failed: self.failure.get().cloned(),
+        }
+    }
+
+    fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
+        Box::pin(async move {
+            // Without a majority, what this node has is worth a backup all the more.
+            drop(self.linearize().await);
+            let (view, cluster, target) =
+                (self.machine.view(), self.network.cluster, target.to_owned());
+            let log = self.machine.log.clone();
+            let backup = move || {
+                let since = |revision| {
+                    let is_new =
+                        |batch: &&Batch| (revision..view.revision()).contains(&batch.after);
+                    let batches: Vec<Batch> = log
+                        .state()
+                        .contents
+                        .entries
+                        .iter()
+                        .filter_map(Entry::batch)
+                        .filter(is_new)
+                        .cloned()
+                        .collect();
+                    batches.first().filter(|first| first.after == revision)?;
+                    Some(
+                        batches
+                            .iter()
+                            .map(Batch::decode)
+                            .collect::<io::Result<Vec<_>>>()
+                            .ok()?
+                            .concat(),
+                    )
+                };
+                Ok(view.backup(&target, cluster, &since))
+            };
+            self.machine
+                .blocking
+                .run(backup)
+                .await
+                .map_err(|error| ReadError::Unavailable(error.to_string()))?
+        })
+    }
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Cluster(node {:016x}, {:?})", self.id, self.route())
+    }
+}

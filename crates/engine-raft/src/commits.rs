@@ -1,0 +1,197 @@
+//! The way of a commit: to the leader, into a batch, through the log; and again, under the same id, when the leader changes.
+
+use crate::{
+    Cluster,
+    cluster::REQUEST_TIMEOUT,
+    leadership::{Route, no_majority},
+    messages::{Proposal, Reply, Request, Verdict},
+    planted::{self, Bug},
+    records::Batch,
+};
+use futures_util::future::join_all;
+use openraft::{
+    errors::{ClientWriteError, ForwardReason},
+    impls::ProgressResponder,
+};
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::{CommitError, CommitId, Committed, Transaction, sequencer};
+use std::{io, iter, sync::Arc};
+use tokio::sync::{mpsc, oneshot};
+
+/// A batch ends with so many commits, or with the one that passes so many bytes.
+const BATCH_COMMITS_MAX: usize = 1024;
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+type Answer = oneshot::Sender<Verdict>;
+pub(crate) type Queued = (Proposal, Answer);
+
+impl Cluster {
+    pub(crate) async fn commit_anywhere(
+        &self,
+        mut transaction: Transaction,
+    ) -> Result<Committed, CommitError> {
+        sequencer::size(&transaction)?;
+        transaction.id.get_or_insert_with(|| CommitId::random(&*self.world));
+        let until = Deadline::after(&*self.world, REQUEST_TIMEOUT);
+        // Set by the first attempt that may have committed it.
+        let mut uncertain_after = None;
+        loop {
+            let after = uncertain_after.unwrap_or_else(|| self.machine.last().revision);
+            let (route, proposal) =
+                (self.route(), Proposal { transaction: transaction.clone(), after });
+            let queue =
+                if matches!(route, Route::To { .. }) { &self.forwarded } else { &self.proposed };
+            match (submit(queue, proposal).await, uncertain_after) {
+                (Verdict::Accepted { committed }, _) => {
+                    // So that a local read finds it. It is committed whether or not that comes about.
+                    let soon = Deadline::after(&*self.world, self.options.election_timeout * 4);
+                    let _ =
+                        within(&*self.world, soon, self.machine.reach(committed.revision)).await;
+                    return Ok(committed);
+                }
+                // An earlier attempt that is still on its way may fare better.
+                (Verdict::Refused { error: CommitError::Full(why) }, Some(_)) => {
+                    return Err(CommitError::Unknown(why));
+                }
+                (Verdict::Refused { error }, _) => return Err(error),
+                (Verdict::Forgotten, Some(_)) => {
+                    return Err(CommitError::Unknown(
+                        "the leader no longer remembers it".to_owned(),
+                    ));
+                }
+                (Verdict::NoMajority, None) => return Err(CommitError::Unavailable(no_majority())),
+                (Verdict::Uncertain, _) => uncertain_after = Some(after),
+                (Verdict::Retry | Verdict::Forgotten | Verdict::NoMajority, _) => {}
+            }
+            if planted::is(Bug::ResendUnderNewId) {
+                transaction.id = Some(CommitId::random(&*self.world));
+            }
+            let given_up = if uncertain_after.is_some() {
+                CommitError::Unknown
+            } else {
+                CommitError::Unavailable
+            };
+            self.pause(route, until).await.map_err(given_up)?;
+        }
+    }
+
+    /// Decides on the commits of another node.
+    pub(crate) async fn commit_forwarded(&self, proposals: Vec<Proposal>) -> Vec<Verdict> {
+        join_all(proposals.into_iter().map(|proposal| submit(&self.proposed, proposal))).await
+    }
+
+    /// At the leader: commits a batch, so that keys expire that are due.
+    pub(crate) async fn expire(&self) -> Verdict {
+        submit(&self.proposed, Proposal { transaction: Transaction::default(), after: 0 }).await
+    }
+
+    /// Sends the commits of this node to the leader, all that wait in one request.
+    pub(crate) async fn forward(
+        self: Arc<Self>,
+        mut queue: mpsc::Receiver<Queued>,
+    ) -> io::Result<()> {
+        while let Some((proposals, answers)) = next_batch(&mut queue).await {
+            let route = self.route();
+            let Route::To { node, .. } = route else {
+                answer(answers, Err(route.refusal()));
+                continue;
+            };
+            let reply = self
+                .on_route(route, self.network.peer(node).ask(Request::Commit { proposals }))
+                .await;
+            answer(
+                answers,
+                match reply {
+                    Some(Ok(Reply::Verdicts { verdicts })) => Ok(verdicts),
+                    Some(Err(error)) if error.kind() == io::ErrorKind::NotConnected => {
+                        Err(Verdict::Retry)
+                    }
+                    _ => Err(Verdict::Uncertain),
+                },
+            );
+        }
+        Ok(())
+    }
+
+    /// Decides on the commits that wait and replicates them, one batch after the other.
+    pub(crate) async fn propose(
+        self: Arc<Self>,
+        mut queue: mpsc::Receiver<Queued>,
+    ) -> io::Result<()> {
+        // The term in which the whole log is known to be applied.
+        let mut settled = None;
+        while let Some((proposals, answers)) = next_batch(&mut queue).await {
+            let _proposing = self.proposing.lock().await;
+            let route = self.route();
+            let Route::Here { term } = route else {
+                answer(answers, Err(route.refusal()));
+                continue;
+            };
+            if settled != Some(term) {
+                let barrier = self.on_route(route, self.raft.write_blank()).await;
+                if !matches!(barrier, Some(Ok(written)) if written.log_id.leader_id.term == term) {
+                    answer(answers, Err(Verdict::Retry));
+                    continue;
+                }
+                self.machine.lead()?;
+            }
+            let (batch, verdicts) = self.machine.decide(term, proposals)?;
+            let outcome = match batch {
+                Some(batch) => self
+                    .on_route(route, self.replicate(term, batch))
+                    .await
+                    .unwrap_or(Err(Verdict::Uncertain)),
+                None => self.confirm(term).await,
+            };
+            settled = outcome.is_ok().then_some(term);
+            answer(answers, outcome.map(|()| verdicts));
+        }
+        Ok(())
+    }
+
+    /// Appends `batch` in `term`, and waits until it is applied.
+    async fn replicate(&self, term: u64, batch: Batch) -> Result<(), Verdict> {
+        let (responder, applied) = ProgressResponder::complete_only();
+        self.raft
+            .write(batch)
+            .with_leader(term)
+            .responder(responder)
+            .await
+            .map_err(|_| Verdict::Retry)?;
+        match applied.await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(ClientWriteError::ForwardToLeader(refusal)))
+                if refusal.reason == ForwardReason::LeaseExpired =>
+            {
+                Err(Verdict::Retry)
+            }
+            _ => Err(Verdict::Uncertain),
+        }
+    }
+}
+
+async fn submit(queue: &mpsc::Sender<Queued>, proposal: Proposal) -> Verdict {
+    let (answer, answered) = oneshot::channel();
+    match queue.send((proposal, answer)).await {
+        Ok(()) => answered.await.unwrap_or(Verdict::Uncertain),
+        Err(_) => Verdict::Retry,
+    }
+}
+
+/// Waits for a commit, and takes those behind it too.
+async fn next_batch(queue: &mut mpsc::Receiver<Queued>) -> Option<(Vec<Proposal>, Vec<Answer>)> {
+    let (mut first, mut bytes) = (Some(queue.recv().await?), 0);
+    let batch = iter::from_fn(|| {
+        let queued =
+            first.take().or_else(|| (bytes < BATCH_BYTES_MAX).then(|| queue.try_recv().ok())?)?;
+        bytes += sequencer::size(&queued.0.transaction).unwrap_or(0);
+        Some(queued)
+    });
+    Some(batch.take(BATCH_COMMITS_MAX).unzip())
+}
+
+/// Gives each its own verdict, or all the same one.
+fn answer(answers: Vec<Answer>, verdicts: Result<Vec<Verdict>, Verdict>) {
+    let verdicts = verdicts.unwrap_or_else(|verdict| vec![verdict; answers.len()]);
+    answers.into_iter().zip(verdicts).for_each(|(answer, verdict)| drop(answer.send(verdict)));
+}

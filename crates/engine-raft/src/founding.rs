@@ -1,0 +1,67 @@
+//! The first record of a node, which makes its storage part of a cluster. All of this waits for the disk.
+//!
+//! The log of a new cluster begins after an entry that never existed. So every other node starts with a snapshot, and gets the
+//! data that the founder had before.
+
+use crate::{
+    log::Contents,
+    records::{Applied, Entry, EntryId, Members, Record, encode},
+};
+use outrigger_kernel::World;
+use outrigger_keyspace::{
+    Committed,
+    replica::{LogPosition, Replica},
+    sequencer::Plan,
+};
+use std::{io, mem};
+
+/// How many revisions a recovered cluster leaves out: the lost nodes may have given them out as etags and fencing tokens.
+const REVISIONS_AHEAD: u64 = 1 << 40;
+
+/// Makes a storage without records, empty or not, the only voter of a new cluster.
+///
+/// # Errors
+/// When the disk refuses.
+pub fn found(replica: &mut Replica, address: &str, world: &dyn World) -> io::Result<LogPosition> {
+    let id = Some(EntryId { term: 0, index: 1 });
+    let members = Members {
+        voters: vec![vec![replica.id]],
+        addresses: vec![(replica.id, address.to_owned())],
+    };
+    begin(replica, world.random().max(1), Applied { id, members_id: id, members })
+}
+
+/// Makes a storage without records one that asks to join the cluster with this id. Its data will be replaced.
+///
+/// # Errors
+/// When the disk refuses.
+pub fn join(replica: &mut Replica, cluster: u64) -> io::Result<()> {
+    begin(replica, cluster, Applied::default()).map(drop)
+}
+
+/// Founds a new cluster from a node whose cluster has lost its majority for good; answers the last commit that it had. That
+/// includes every entry in its log: any of them may have been acknowledged.
+///
+/// # Errors
+/// When the disk refuses, or the node never received the data.
+pub fn recover(mut replica: Replica, address: &str, world: &dyn World) -> io::Result<Committed> {
+    let (log, applied) = Contents::replay(mem::take(&mut replica.records))?;
+    applied.id.ok_or_else(|| io::Error::other("this node never received the cluster's data"))?;
+    for batch in log.entries.iter().filter_map(Entry::batch) {
+        replica.map.apply(&batch.decode()?);
+    }
+    let last = replica.map.view().last();
+    let committed = Committed { revision: last.revision + REVISIONS_AHEAD, ..last };
+    replica.map.apply(&[Plan { committed, id: None, clears: Vec::new(), changes: Vec::new() }]);
+    replica.map.seal();
+    let from = found(&mut replica, address, world)?;
+    replica.map.checkpoint(from, Vec::new(), false).map(|()| last)
+}
+
+fn begin(replica: &mut Replica, cluster: u64, applied: Applied) -> io::Result<LogPosition> {
+    let record = encode(&Record::Base { cluster, vote: None, applied });
+    let position = replica.log.append(&record)?;
+    replica.log.sync()?;
+    replica.records = vec![record.into()];
+    Ok(position)
+}

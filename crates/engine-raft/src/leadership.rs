@@ -1,0 +1,169 @@
+//! Who leads, whether there is a majority, and handing leadership over.
+
+use crate::{Cluster, messages::Verdict, records::Types};
+use openraft::{Instant, RaftMetrics, async_runtime::WatchReceiver};
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::StoreFault;
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+/// After so many ticks without contact to a majority, requests are refused instead of waiting for an election. Ticks, not time:
+/// a process that was stopped has not missed any.
+const SILENT_TICKS_MAX: u32 = 30;
+/// The pause before a request is sent to the same leader again.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Where commits and linearizable reads go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    Here { term: u64 },
+    To { term: u64, node: u64 },
+    Election,
+    NoMajority,
+}
+
+impl Route {
+    /// What a request comes to that this route does not lead anywhere.
+    pub(crate) fn refusal(self) -> Verdict {
+        if self == Self::NoMajority { Verdict::NoMajority } else { Verdict::Retry }
+    }
+}
+
+pub(crate) fn no_majority() -> String {
+    format!(
+        "{}: `outrigger cluster status` shows which nodes do not answer",
+        StoreFault::NO_MAJORITY
+    )
+}
+
+impl Cluster {
+    pub(crate) fn route(&self) -> Route {
+        *self.route.borrow()
+    }
+
+    pub(crate) fn metrics(&self) -> RaftMetrics<Types> {
+        self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// The time between two rounds of periodic work.
+    pub(crate) fn tick(&self) -> Duration {
+        self.options.election_timeout / 4
+    }
+
+    pub(crate) fn note_contact(&self) {
+        self.silent_ticks.store(0, Ordering::Relaxed);
+    }
+
+    /// Does `work` for as long as `route` holds.
+    pub(crate) async fn on_route<T>(
+        &self,
+        route: Route,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut routes = self.route.subscribe();
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            _ = routes.wait_for(|now| *now != route) => None,
+        }
+    }
+
+    /// Waits before the next attempt of a request that failed on `route`, or says why there is none.
+    pub(crate) async fn pause(&self, route: Route, until: Deadline) -> Result<(), String> {
+        if self.stop.is_cancelled() {
+            return Err("this node of the cluster has stopped".to_owned());
+        }
+        if until.expired(self.world.mono()) {
+            return Err("the leader of the cluster did not answer in time".to_owned());
+        }
+        let has_leader = matches!(route, Route::Here { .. } | Route::To { .. });
+        self.on_route(route, self.world.sleep(if has_leader { RETRY_PAUSE } else { self.tick() }))
+            .await;
+        Ok(())
+    }
+
+    /// Keeps the route and the members' addresses up to date.
+    pub(crate) async fn follow_leadership(self: Arc<Self>) -> io::Result<()> {
+        let (mut changes, mut tick) = (self.raft.server_metrics(), self.world.sleep(self.tick()));
+        loop {
+            let server = changes.borrow_and_update().clone();
+            let members = &server.membership_config;
+            self.network
+                .addresses()
+                .extend(members.nodes().map(|(id, address)| (*id, address.clone())));
+            let acknowledged = self.metrics().last_quorum_acked;
+            if members.voter_ids().eq([self.id])
+                || acknowledged.is_some_and(|at| at.elapsed() < self.options.election_timeout)
+            {
+                self.note_contact();
+            }
+            let term = server.vote.leader_id.term;
+            self.set_route(match server.current_leader {
+                _ if self.silent_ticks.load(Ordering::Relaxed) > SILENT_TICKS_MAX => {
+                    Route::NoMajority
+                }
+                Some(node) if node != self.id => Route::To { term, node },
+                Some(_) if server.state.is_leader() => Route::Here { term },
+                _ => Route::Election,
+            });
+            tokio::select! {
+                biased;
+                changed = changes.changed() => if changed.is_err() {
+                    return Err(self.metrics().running_state.err().map_or_else(|| io::Error::other("Raft has stopped"), io::Error::other));
+                },
+                () = &mut tick => {
+                    self.silent_ticks.fetch_add(1, Ordering::Relaxed);
+                    tick = self.world.sleep(self.tick());
+                }
+            }
+        }
+    }
+
+    fn set_route(&self, route: Route) {
+        if !self.route.send_if_modified(|now| std::mem::replace(now, route) != route) {
+            return;
+        }
+        match route {
+            Route::Here { term } => tracing::info!(term, "this node leads the cluster"),
+            Route::To { term, node } => {
+                let address = self.network.addresses().get(&node).cloned();
+                tracing::info!(term, address, "node {node:016x} leads the cluster");
+            }
+            Route::Election => {}
+            Route::NoMajority => tracing::warn!("{}", no_majority()),
+        }
+    }
+
+    /// Finishes the batch in flight and passes leadership to the voter that is furthest ahead.
+    pub(crate) async fn hand_over(&self) -> io::Result<()> {
+        let handed = async {
+            let _no_batches = self.proposing.lock().await;
+            let metrics = self.metrics();
+            let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+            let others =
+                self.responsive(&metrics).into_iter().filter(|(node, _)| voters.contains(node));
+            let (node, _) = others
+                .max_by_key(|(_, matched)| *matched)
+                .ok_or_else(|| io::Error::other("no other voter answers"))?;
+            self.raft.trigger().transfer_leader(node).await.map_err(io::Error::other)?;
+            drop(self.route.subscribe().wait_for(|route| matches!(route, Route::To { .. })).await);
+            Ok(())
+        };
+        let until = Deadline::after(&*self.world, self.options.election_timeout * 4);
+        within(&*self.world, until, handed)
+            .await
+            .map_err(|_| io::Error::other("no other voter took over in time"))?
+    }
+
+    /// At the leader: the other members that answer, each with the index up to which it has the log.
+    pub(crate) fn responsive(&self, metrics: &RaftMetrics<Types>) -> Vec<(u64, Option<u64>)> {
+        let heard = metrics.heartbeat.iter().flatten().filter(|(node, at)| {
+            **node != self.id && at.is_some_and(|at| at.elapsed() < self.options.election_timeout)
+        });
+        let matched = |node| Some(metrics.replication.as_ref()?.get(node)?.as_ref()?.index);
+        heard.map(|(node, _)| (*node, matched(node))).collect()
+    }
+}

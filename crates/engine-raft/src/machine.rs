@@ -1,0 +1,311 @@
+//! The replicated state machine: the map as of the last applied entry, and the sequencer.
+//!
+//! On a follower the sequencer follows the applied plans. On the leader it is ahead by the batch in flight, and is rewound when
+//! that batch is lost.
+
+use crate::{
+    cluster::Blocking,
+    log::Log,
+    messages::{Proposal, Verdict},
+    planted::{self, Bug},
+    records::{Applied, Batch, Entry, Payload, encode},
+    snapshot::SnapshotHead,
+};
+use bytes::Bytes;
+use outrigger_kernel::{Mono, Wall, World};
+use outrigger_keyspace::{
+    CommitError, Committed, KeyRange, ReadError, Transaction, Value, Write,
+    clock::SteadyClock,
+    replica::{CommitIds, ReplicaMap, ReplicaView},
+    sequencer::{self, Latest, Plan, Sequencer},
+    watch::Registry,
+};
+use std::{
+    io, mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+use tokio::sync::watch;
+
+/// Most steps of expiry in one batch.
+const STEPS_MAX: usize = 64;
+/// Most expiries in memory; later ones are looked up when their time comes near.
+const EXPIRIES_MAX: usize = if cfg!(test) { 20_000 } else { 200_000 };
+
+pub(crate) struct Machine {
+    state: Mutex<State>,
+    /// What readers see. It changes under the lock of `state` only.
+    pub(crate) view: watch::Sender<Arc<dyn ReplicaView>>,
+    pub(crate) registry: Registry,
+    pub(crate) map: Arc<dyn ReplicaMap>,
+    /// Held for a checkpoint, a compaction, a lookup of expiries and the installation of a snapshot.
+    pub(crate) disk_work: tokio::sync::Mutex<()>,
+    pub(crate) log: Log,
+    pub(crate) blocking: Blocking,
+    clock: SteadyClock,
+    world: Arc<dyn World>,
+}
+
+struct State {
+    sequencer: Sequencer,
+    applied: Applied,
+    /// The plans of the batch in flight, and the term in which they were decided.
+    in_flight: Vec<Plan>,
+    term: u64,
+}
+
+impl Machine {
+    pub(crate) fn new(
+        map: Arc<dyn ReplicaMap>,
+        log: Log,
+        head: SnapshotHead,
+        blocking: Blocking,
+        world: Arc<dyn World>,
+    ) -> Self {
+        Self {
+            clock: SteadyClock::from(head.last.time),
+            state: Mutex::new(State::new(head, world.mono())),
+            view: watch::Sender::new(map.view()),
+            registry: Registry::default(),
+            disk_work: tokio::sync::Mutex::default(),
+            map,
+            log,
+            blocking,
+            world,
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn view(&self) -> Arc<dyn ReplicaView> {
+        self.view.borrow().clone()
+    }
+
+    pub(crate) fn last(&self) -> Committed {
+        self.view.borrow().last()
+    }
+
+    pub(crate) fn applied(&self) -> Applied {
+        self.state().applied.clone()
+    }
+
+    pub(crate) fn now(&self) -> Wall {
+        self.clock.now(&*self.world)
+    }
+
+    /// Waits until `revision` is applied.
+    pub(crate) async fn reach(&self, revision: u64) {
+        drop(self.view.subscribe().wait_for(|view| view.revision() >= revision).await);
+    }
+
+    /// Whether the view may show a key that has expired by `now`.
+    pub(crate) fn is_due(&self, now: Wall) -> bool {
+        let state = self.state();
+        // Steps of expiry come first in a batch, and are the only plans without an id.
+        let expires = state.in_flight.first().is_some_and(|plan| plan.id.is_none());
+        (expires && self.last().time < now)
+            || state.sequencer.next_due().is_some_and(|due| due <= now)
+    }
+
+    /// Prepares for deciding. Every entry in the log must be applied.
+    pub(crate) fn lead(&self) -> io::Result<()> {
+        self.state().rewind(&*self.map.view())
+    }
+
+    /// Decides on commits. The verdicts hold once the batch is committed in `term`; without one, once leadership is confirmed.
+    pub(crate) fn decide(
+        &self,
+        term: u64,
+        proposals: Vec<Proposal>,
+    ) -> io::Result<(Option<Batch>, Vec<Verdict>)> {
+        let mut state = self.state();
+        let (now, mono, view) = (self.now(), self.world.mono(), self.view());
+        let mut draft = Draft { view: &*view, plans: Vec::new() };
+        while draft.plans.len() < STEPS_MAX
+            && let Some(step) =
+                state.sequencer.advance(now, mono, &*view).map_err(io::Error::other)?
+        {
+            draft.plans.push(step);
+        }
+        let decide = |Proposal { transaction, after }| {
+            if transaction.id.is_some_and(|id| state.sequencer.answered(&id).is_none()) {
+                if after < view.revision() && !state.sequencer.remembers_after(after) {
+                    return Verdict::Forgotten;
+                }
+                if let Some(reason) = self.lacks_room(&transaction, mono) {
+                    return Verdict::Refused { error: CommitError::Full(reason) };
+                }
+            }
+            match state.sequencer.sequence(mono, transaction, &draft) {
+                Ok(plan) => {
+                    let committed = plan.committed;
+                    draft.plans.extend((!plan.is_empty()).then_some(plan));
+                    Verdict::Accepted { committed }
+                }
+                Err(error) => Verdict::Refused { error },
+            }
+        };
+        let verdicts = proposals.into_iter().map(decide).collect();
+        let batch = (!draft.plans.is_empty()).then(|| Batch {
+            after: view.revision(),
+            plans: encode(&draft.plans).into_boxed_slice().into(),
+        });
+        (state.in_flight, state.term) = (draft.plans, term);
+        Ok((batch, verdicts))
+    }
+
+    /// Deletes are always taken.
+    fn lacks_room(&self, transaction: &Transaction, mono: Mono) -> Option<String> {
+        let frees =
+            |write: &Write| matches!(write, Write::Delete { .. } | Write::DeleteRange { .. });
+        if transaction.writes.iter().all(frees) {
+            return None;
+        }
+        self.map.lacks_room(sequencer::size(transaction).ok()?, transaction.makes_room, mono)
+    }
+
+    /// Applies a committed entry.
+    pub(crate) fn apply(&self, Entry { id, payload }: Entry) -> io::Result<()> {
+        let mut state = self.state();
+        let mut plans = Vec::new();
+        match payload {
+            Payload::Blank => {}
+            Payload::Members { members } => {
+                (state.applied.members_id, state.applied.members) = (Some(id), members)
+            }
+            Payload::Batch { batch } => {
+                plans = state.plans_of(&batch, id.term, &*self.view(), self.world.mono())?;
+                self.map.apply(&plans);
+                self.publish(&state);
+            }
+        }
+        state.applied.id = Some(id);
+        drop(state);
+        self.registry
+            .notify(plans.iter().flat_map(Plan::changed), plans.iter().flat_map(Plan::cleared));
+        Ok(())
+    }
+
+    fn publish(&self, _locked: &State) {
+        let view = self.map.view();
+        self.clock.raise(view.last().time);
+        self.view.send_replace(view);
+    }
+
+    /// Lets readers use the files of the last checkpoint or compaction, so that older ones can go.
+    pub(crate) fn refresh(&self) {
+        self.publish(&self.state());
+    }
+
+    /// Calls `then` with the applied state, while nothing is applied.
+    pub(crate) fn with_head<T>(&self, then: impl FnOnce(SnapshotHead) -> T) -> T {
+        let state = self.state();
+        let last = self.last();
+        let ids: CommitIds = state
+            .sequencer
+            .ids()
+            .take_while(|(_, committed)| committed.revision <= last.revision)
+            .collect();
+        then(SnapshotHead { applied: state.applied.clone(), last, ids })
+    }
+
+    /// Goes on from a snapshot that is in the map now. Anything may have changed, so all watches are woken.
+    pub(crate) fn restart(&self, head: SnapshotHead) {
+        let (mut state, revision) = (self.state(), head.last.revision);
+        *state = State::new(head, self.world.mono());
+        self.publish(&state);
+        drop(state);
+        self.registry.notify([], [(revision, &KeyRange::all())]);
+    }
+
+    /// Reads the next expiries from the map, if few are left in memory.
+    pub(crate) async fn look_up_expiries(&self) -> io::Result<()> {
+        let (from, view) = {
+            let State { sequencer, in_flight, .. } = &mut *self.state();
+            let is_reached = sequencer.horizon().is_some_and(|at| at.0 <= sequencer.time().0 + 1);
+            if sequencer.expiries() >= EXPIRIES_MAX / 2 && !is_reached {
+                return Ok(());
+            }
+            let Some(from) = sequencer.fill() else { return Ok(()) };
+            for change in in_flight.iter().flat_map(|plan| &plan.changes) {
+                if let Some(at) = change.value.as_ref().and_then(|value| value.expires_at) {
+                    sequencer.restore_expiry(&change.key, at);
+                }
+            }
+            (from, self.view())
+        };
+        let (expiries, horizon) =
+            self.blocking.run(move || view.expiries(from).map_err(io::Error::other)).await?;
+        let sequencer = &mut self.state().sequencer;
+        expiries.iter().for_each(|(at, key)| sequencer.restore_expiry(key, *at));
+        sequencer.end_filling(horizon);
+        Ok(())
+    }
+}
+
+impl State {
+    fn new(SnapshotHead { applied, last, ids }: SnapshotHead, mono: Mono) -> Self {
+        let mut sequencer = Sequencer::new(last.revision, last.time);
+        ids.into_iter().for_each(|(id, committed)| sequencer.remember(id, committed, mono));
+        // No expiry is known before the first lookup.
+        sequencer.end_filling(Some((Wall::default(), Bytes::new())));
+        Self { sequencer, applied, in_flight: Vec::new(), term: 0 }
+    }
+
+    fn rewind(&mut self, view: &dyn ReplicaView) -> io::Result<()> {
+        let lost = mem::take(&mut self.in_flight);
+        if planted::is(Bug::KeepLostBatch) && !lost.is_empty() {
+            return Ok(());
+        }
+        self.sequencer.rewind(&lost, view.last(), view).map_err(io::Error::other)
+    }
+
+    /// The plans of a committed batch, with the sequencer brought up to them.
+    fn plans_of(
+        &mut self,
+        batch: &Batch,
+        term: u64,
+        view: &dyn ReplicaView,
+        mono: Mono,
+    ) -> io::Result<Vec<Plan>> {
+        if batch.after != view.revision() {
+            let revision = view.revision();
+            return Err(io::Error::other(format!(
+                "a batch of {batch} does not follow revision {revision}"
+            )));
+        }
+        while self.sequencer.expiries() > EXPIRIES_MAX {
+            self.sequencer.forget_latest_expiry();
+        }
+        if !self.in_flight.is_empty() {
+            if self.term == term {
+                return Ok(mem::take(&mut self.in_flight));
+            }
+            self.rewind(view)?;
+        }
+        let plans = batch.decode()?;
+        plans.iter().for_each(|plan| self.sequencer.follow(plan, mono));
+        Ok(plans)
+    }
+}
+
+/// The applied state with the plans of the batch that is being decided.
+struct Draft<'a> {
+    view: &'a dyn Latest,
+    plans: Vec<Plan>,
+}
+
+impl Latest for Draft<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
+        for plan in self.plans.iter().rev() {
+            if let Ok(at) = plan.changes.binary_search_by(|change| change.key[..].cmp(key)) {
+                return Ok(plan.changes[at].value.clone());
+            }
+            if plan.clears.iter().any(|range| range.contains(key)) {
+                return Ok(None);
+            }
+        }
+        self.view.get(key)
+    }
+}

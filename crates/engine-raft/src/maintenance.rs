@@ -1,0 +1,90 @@
+//! Periodic work of a node: checkpoints and compaction, bounding the log in memory, and expiry while nothing is written.
+
+use crate::{Cluster, leadership::Route};
+use std::{io, sync::Arc, time::Duration};
+
+/// When nothing was applied for so many ticks, what is in memory is written out.
+const IDLE_TICKS: u32 = 100;
+/// For a node that is catching up, the leader keeps so many times the usual log.
+const CATCHING_UP: usize = 16;
+/// How long a checkpoint waits that found the disk full.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+impl Cluster {
+    pub(crate) async fn maintain_disk(self: Arc<Self>) -> io::Result<()> {
+        let machine = &self.machine;
+        let (mut is_untidy, mut idle_ticks, mut seen) = (true, 0, 0);
+        loop {
+            self.world.sleep(self.tick()).await;
+            let _alone = machine.disk_work.lock().await;
+            machine.look_up_expiries().await?;
+            let bytes = machine.map.recent_bytes();
+            idle_ticks = if bytes == seen && bytes > 0 { idle_ticks + 1 } else { 0 };
+            seen = bytes;
+            let logged = machine.log.state().recent_bytes;
+            if bytes.max(logged) >= self.options.checkpoint_bytes || idle_ticks >= IDLE_TICKS {
+                self.write_checkpoint(idle_ticks >= IDLE_TICKS).await?;
+                is_untidy = true;
+            } else if is_untidy {
+                let map = Arc::clone(&machine.map);
+                is_untidy = machine.blocking.run(move || map.compact()).await?;
+            } else {
+                continue;
+            }
+            machine.refresh();
+        }
+    }
+
+    async fn write_checkpoint(&self, is_idle: bool) -> io::Result<()> {
+        let machine = &self.machine;
+        let (base, ids) = machine.with_head(|head| {
+            machine.map.seal();
+            (machine.log.write_base(head.applied), head.ids)
+        });
+        let from = base.await?;
+        loop {
+            let (map, ids) = (Arc::clone(&machine.map), ids.clone());
+            match machine.blocking.run(move || map.checkpoint(from, ids, is_idle)).await {
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                    tracing::warn!("there is no room to write the index; free some space");
+                    self.world.sleep(FULL_PAUSE).await;
+                }
+                written => return written,
+            }
+        }
+    }
+
+    pub(crate) async fn maintain_log(self: Arc<Self>) -> io::Result<()> {
+        let (machine, mut purged_at) = (&self.machine, None);
+        for tick in 0_u64.. {
+            self.world.sleep(self.tick()).await;
+            let Some(applied) = machine.applied().id else { continue };
+            machine.log.note_committed(applied);
+            if tick % 10 == 0 && purged_at != Some(applied) {
+                purged_at = self.purge().await.then_some(applied);
+            }
+            if matches!(self.route(), Route::Here { .. }) && machine.is_due(machine.now()) {
+                self.expire().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops old entries from memory; answers whether there were none to drop. A node that needs them gets a snapshot.
+    async fn purge(&self) -> bool {
+        let (log, kept) = (&self.machine.log, self.options.log_bytes_kept);
+        let Some(mut last) = log.excess(kept) else { return true };
+        let slowest = self
+            .responsive(&self.metrics())
+            .into_iter()
+            .map(|(_, matched)| matched.unwrap_or(0))
+            .min();
+        if let Some(slowest) = slowest.filter(|slowest| *slowest < last) {
+            last = slowest.max(log.excess(kept * CATCHING_UP).unwrap_or(0));
+        }
+        // openraft purges only what it knows to be in a snapshot. Both fail only when it has stopped.
+        drop(self.raft.trigger().snapshot().await);
+        drop(self.raft.trigger().purge_log(last).await);
+        false
+    }
+}

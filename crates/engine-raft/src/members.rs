@@ -1,0 +1,228 @@
+//! The members of a cluster: a node joins as a learner, and the leader makes it a voter once it has caught up.
+
+use crate::{
+    Cluster,
+    leadership::{Route, no_majority},
+    messages::{ANY, Command, Request},
+    planted::{self, Bug},
+};
+use openraft::ChangeMembers;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+};
+
+/// Voters and learners together.
+const MEMBERS_MAX: usize = 9;
+/// A learner has caught up when it lacks at most so many entries.
+const LAG_MAX: u64 = 100;
+/// How many election timeouts a command may take.
+const COMMAND_TIMEOUTS: u32 = 10;
+
+type Change = ChangeMembers<u64, String>;
+
+/// The members as the leader sees them.
+struct Roster {
+    addresses: BTreeMap<u64, String>,
+    /// During a change, those that it leads to.
+    voters: BTreeSet<u64>,
+    is_changing: bool,
+    /// Those that answer and have caught up.
+    ready: BTreeSet<u64>,
+}
+
+impl Roster {
+    fn ready_learners(&self) -> impl Iterator<Item = u64> {
+        self.ready.difference(&self.voters).copied()
+    }
+
+    /// The change to `count` voters, if there are fewer and enough learners are ready.
+    fn grow_to(&self, count: usize) -> Option<Change> {
+        let voters: BTreeSet<u64> =
+            self.voters.iter().copied().chain(self.ready_learners()).take(count).collect();
+        (self.voters.len() < count && voters.len() == count)
+            .then_some(Change::ReplaceAllVoters(voters))
+    }
+
+    /// The change that removes `node`; if that is a voter, in favour of `successor`.
+    fn remove(&self, node: u64, successor: Option<u64>) -> io::Result<Change> {
+        if !self.voters.contains(&node) {
+            return Ok(Change::RemoveNodes([node].into()));
+        }
+        let voters: BTreeSet<u64> =
+            self.voters.iter().copied().filter(|voter| *voter != node).chain(successor).collect();
+        if voters.intersection(&self.ready).count() * 2 <= voters.len() {
+            return Err(io::Error::other("the voters that would remain have no majority"));
+        }
+        Ok(Change::ReplaceAllVoters(voters))
+    }
+
+    /// What the leader changes without being asked.
+    fn next_change(&self) -> Option<Change> {
+        if self.is_changing {
+            // An earlier leader did not finish it.
+            return Some(Change::ReplaceAllVoters(self.voters.clone()));
+        }
+        for node in &self.ready {
+            // A node that lost its disk comes back as a new one, at its old address.
+            let mut gone = self.addresses.iter().filter(|(other, _)| !self.ready.contains(other));
+            if let Some((old, _)) =
+                gone.find(|(_, address)| self.addresses.get(node) == Some(address))
+            {
+                return self.remove(*old, Some(*node)).ok();
+            }
+        }
+        // Two voters are less available than one, and four no more than three.
+        self.grow_to(if self.voters.len() <= 3 { 3 } else { 5 })
+    }
+}
+
+impl Cluster {
+    fn roster(&self) -> Roster {
+        let metrics = self.metrics();
+        let (members, last) = (&metrics.membership_config, metrics.last_log_index.unwrap_or(0));
+        let sets = members.get_joint_config();
+        let addresses: BTreeMap<_, _> =
+            members.nodes().map(|(node, address)| (*node, address.clone())).collect();
+        let mut responsive = self.responsive(&metrics);
+        responsive.retain(|(_, matched)| {
+            matched.is_some_and(|index| index + LAG_MAX >= last)
+                || planted::is(Bug::PromoteEmptyLearner)
+        });
+        let ready = responsive.into_iter().map(|(node, _)| node).chain([self.id]);
+        Roster {
+            ready: ready.filter(|node| addresses.contains_key(node)).collect(),
+            voters: sets.last().cloned().unwrap_or_default(),
+            is_changing: sets.len() > 1,
+            addresses,
+        }
+    }
+
+    /// Makes the change that `choose` finds for the members as they are.
+    async fn change(
+        &self,
+        choose: impl FnOnce(&Roster) -> io::Result<Option<Change>>,
+    ) -> io::Result<()> {
+        let _alone = self.changing.lock().await;
+        let Some(change) = choose(&self.roster())? else { return Ok(()) };
+        let changed = self.on_route(self.route(), self.raft.change_membership(change, false)).await;
+        changed
+            .ok_or_else(|| io::Error::other("the leader changed meanwhile"))?
+            .map_err(io::Error::other)?;
+        let Roster { addresses, voters, .. } = self.roster();
+        tracing::info!(
+            nodes = addresses.len(),
+            voters = voters.len(),
+            "the members of the cluster have changed"
+        );
+        Ok(())
+    }
+
+    pub(crate) async fn carry_out(&self, command: Command, may_pass_on: bool) -> io::Result<()> {
+        let refused = |reason: &str| io::Error::other(reason.to_owned());
+        match self.route() {
+            Route::Here { .. } => {}
+            Route::To { node, .. } if may_pass_on => {
+                let request = Request::Command { command };
+                return self
+                    .network
+                    .peer(node)
+                    .ask_within(COMMAND_TIMEOUTS, request)
+                    .await
+                    .map(drop);
+            }
+            Route::NoMajority => return Err(refused(&no_majority())),
+            _ => return Err(refused("the cluster is electing a leader; try again")),
+        }
+        match command {
+            Command::HandOver => self.hand_over().await,
+            Command::Promote => {
+                let lacking = || {
+                    refused("five voters need three voters and two learners that have caught up")
+                };
+                self.change(|roster| roster.grow_to(5).map(Some).ok_or_else(lacking)).await
+            }
+            Command::Remove { node } => {
+                self.change(|roster| roster.remove(node, roster.ready_learners().next()).map(Some))
+                    .await
+            }
+            Command::Join { node, address } => {
+                let reached =
+                    self.network.ask(&address, node, COMMAND_TIMEOUTS / 2, Request::Status).await;
+                reached.map_err(|error| {
+                    refused(&format!("the leader does not reach it at {address}: {error}"))
+                })?;
+                let is_new = self.metrics().membership_config.get_node(&node) != Some(&address);
+                // A copy of a member's folder has that member's id.
+                if is_new && node != self.id && self.roster().ready.contains(&node) {
+                    return Err(refused(
+                        "a node with the same id is running; a new node needs an empty data folder",
+                    ));
+                }
+                self.change(|roster| {
+                    if roster.addresses.len() >= MEMBERS_MAX
+                        && !roster.addresses.contains_key(&node)
+                    {
+                        return Err(refused(&format!("a cluster has at most {MEMBERS_MAX} nodes")));
+                    }
+                    Ok(is_new.then(|| Change::SetNodes([(node, address)].into())))
+                })
+                .await
+            }
+        }
+    }
+
+    /// The address with which this node is listed, as far as that is committed.
+    fn listed_at(&self) -> Option<String> {
+        self.machine
+            .applied()
+            .members
+            .addresses
+            .into_iter()
+            .find_map(|(node, address)| (node == self.id).then_some(address))
+    }
+
+    /// Asks to be listed with this node's address.
+    ///
+    /// # Errors
+    /// Why the last node that was asked did not do it.
+    pub async fn announce(&self) -> io::Result<()> {
+        let (members, own) = (self.metrics().membership_config, &self.options.address);
+        let known: Vec<_> = [own]
+            .into_iter()
+            .chain(members.nodes().map(|(_, address)| address))
+            .chain(&self.options.seeds)
+            .collect();
+        let mut outcome = Ok(());
+        for address in known {
+            let command = Command::Join { node: self.id, address: own.clone() };
+            outcome = self
+                .network
+                .ask(address, ANY, COMMAND_TIMEOUTS, Request::Command { command })
+                .await
+                .map(drop);
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// Gets this node listed, and at the leader promotes and replaces others.
+    pub(crate) async fn tend_members(self: Arc<Self>) -> io::Result<()> {
+        // Once it was listed, a node that is removed does not ask again.
+        let mut was_listed = false;
+        loop {
+            was_listed = was_listed || self.listed_at().as_ref() == Some(&self.options.address);
+            let mut outcome = if was_listed { Ok(()) } else { self.announce().await };
+            if let Route::Here { .. } = self.route() {
+                outcome = self.change(|roster| Ok(roster.next_change())).await;
+            }
+            if let Err(error) = outcome {
+                tracing::debug!(%error, "the members of the cluster were not changed");
+            }
+            self.world.sleep(self.tick() * 2).await;
+        }
+    }
+}

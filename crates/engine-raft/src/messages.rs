@@ -1,0 +1,197 @@
+//! What nodes ask each other, and the answers. Every request is sent with the cluster and the node that it is meant for, since
+//! an address may pass to another node.
+
+use crate::{
+    records::{Entry, EntryId, Vote},
+    snapshot::SnapshotHead,
+};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{
+    CommitError, Committed, Entry as Row, Transaction,
+    wire::{Malformed, Reader, Wire, layout},
+};
+
+/// Stands for any cluster or any node.
+pub(crate) const ANY: u64 = 0;
+
+pub(crate) struct Envelope {
+    pub(crate) cluster: u64,
+    pub(crate) node: u64,
+    pub(crate) request: Request,
+}
+
+pub(crate) enum Request {
+    Append {
+        vote: Vote,
+        previous: Option<EntryId>,
+        entries: Vec<Entry>,
+        committed: Option<EntryId>,
+    },
+    Vote {
+        vote: Vote,
+        last: Option<EntryId>,
+        is_transfer: bool,
+        is_pre_vote: bool,
+    },
+    Transfer {
+        vote: Vote,
+        to: u64,
+        last: Option<EntryId>,
+    },
+    /// A page of a snapshot. Pages count from 0.
+    Rows {
+        snapshot: u64,
+        page: u64,
+        rows: Vec<Row>,
+    },
+    Install {
+        snapshot: u64,
+        pages: u64,
+        vote: Vote,
+        head: SnapshotHead,
+    },
+    Commit {
+        proposals: Vec<Proposal>,
+    },
+    ReadIndex,
+    Status,
+    Command {
+        command: Command,
+    },
+}
+
+pub(crate) enum Reply {
+    Done,
+    Refused {
+        reason: String,
+    },
+    /// The entry before those that were sent is not in the log.
+    Conflict,
+    Vote {
+        vote: Vote,
+        last: Option<EntryId>,
+        is_granted: bool,
+    },
+    Verdicts {
+        verdicts: Vec<Verdict>,
+    },
+    Status {
+        status: Option<NodeStatus>,
+    },
+}
+
+/// A commit on its way to the leader.
+pub(crate) struct Proposal {
+    pub(crate) transaction: Transaction,
+    /// A revision up to which it is known not to be committed.
+    pub(crate) after: u64,
+}
+
+/// What came of one attempt to commit or to read.
+#[derive(Clone)]
+pub(crate) enum Verdict {
+    /// Of a read: the last commit that it must see.
+    Accepted {
+        committed: Committed,
+    },
+    Refused {
+        error: CommitError,
+    },
+    /// Nothing happened, and the next attempt may succeed.
+    Retry,
+    /// It may or may not be committed.
+    Uncertain,
+    /// The leader has forgotten ids since [`Proposal::after`].
+    Forgotten,
+    NoMajority,
+}
+
+/// A change of the cluster. Any node passes it on to the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// Adds a learner, or changes the address of a member.
+    Join {
+        /// The node's id.
+        node: u64,
+        /// Where the others reach it.
+        address: String,
+    },
+    /// Removes a member. A learner that has caught up takes the place of a voter.
+    Remove {
+        /// The node's id.
+        node: u64,
+    },
+    /// Makes five voters of three voters and two learners.
+    Promote,
+    /// Passes leadership to another voter.
+    HandOver,
+}
+
+/// What a node says of itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeStatus {
+    /// The id of its cluster.
+    pub cluster: u64,
+    /// Its own id.
+    pub node: u64,
+    /// The leader, if it is in contact with one that has a majority.
+    pub leader: Option<u64>,
+    /// The Raft term: it grows with every election.
+    pub term: u64,
+    /// The index of the last entry in its log, committed or not.
+    pub log_index: u64,
+    /// The last revision that it has applied.
+    pub revision: u64,
+    /// What its clock says.
+    pub time: Wall,
+    /// A moving average of how long a sync of its log takes, in microseconds.
+    pub sync_us: u64,
+    /// Free bytes on its disk.
+    pub free_bytes: u64,
+    /// The members that it knows of.
+    pub members: Vec<Member>,
+    /// Its release.
+    pub version: String,
+}
+
+/// A node in the list of members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Its id.
+    pub node: u64,
+    /// Where the others reach it.
+    pub address: String,
+    /// Whether it counts for a majority. A learner only has a copy of the data.
+    pub is_voter: bool,
+}
+
+layout! { Envelope { cluster, node, request } }
+layout! { Request, "a request of a newer release":
+    0 Append { vote, previous, entries, committed }
+    1 Vote { vote, last, is_transfer, is_pre_vote }
+    2 Transfer { vote, to, last }
+    3 Rows { snapshot, page, rows }
+    4 Install { snapshot, pages, vote, head }
+    5 Commit { proposals }
+    6 ReadIndex {}
+    7 Status {}
+    8 Command { command }
+}
+layout! { Reply, "a reply of a newer release":
+    0 Done {}
+    1 Refused { reason }
+    2 Conflict {}
+    3 Vote { vote, last, is_granted }
+    4 Verdicts { verdicts }
+    5 Status { status }
+}
+layout! { Verdict, "a verdict of a newer release":
+    0 Accepted { committed } 1 Refused { error } 2 Retry {} 3 Uncertain {} 4 Forgotten {} 5 NoMajority {}
+}
+layout! { Command, "a command of a newer release":
+    0 Join { node, address } 1 Remove { node } 2 Promote {} 3 HandOver {}
+}
+layout! { Proposal { transaction, after } }
+layout! { SnapshotHead { applied, last, ids } }
+layout! { Member { node, address, is_voter } }
+layout! { NodeStatus { cluster, node, leader, term, log_index, revision, time, sync_us, free_bytes, members, version } }

@@ -1,0 +1,219 @@
+//! Asking other nodes: for openraft, for commits and reads, and for an operator's commands.
+
+use crate::{
+    messages::{ANY, Command, Envelope, NodeStatus, Reply, Request},
+    records::{Types, decode, encode},
+    snapshot::{self, SnapshotData},
+};
+use openraft::{
+    RaftNetworkFactory, RaftNetworkV2,
+    errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::RPCOption,
+    raft::{
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
+    },
+    type_config::alias::{SnapshotOf, VoteOf},
+};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// An answer may take so many election timeouts, and a second more for each 10 MB of its request.
+const TIMEOUTS: u32 = 5;
+
+/// Carries requests to [`crate::Cluster::answer`] of other nodes.
+pub trait Transport: Send + Sync + 'static {
+    /// Sends `request` to `address` at most once, and waits for the answer without a limit in time. An error of the kind
+    /// [`io::ErrorKind::NotConnected`] says that it was not sent.
+    fn call<'a>(&'a self, address: &'a str, request: Vec<u8>)
+    -> BoxFuture<'a, io::Result<Vec<u8>>>;
+}
+
+/// Asks the node at `address` for its status; `None` where it belongs to no cluster yet.
+///
+/// # Errors
+/// When it cannot be asked.
+pub async fn status(transport: &dyn Transport, address: &str) -> io::Result<Option<NodeStatus>> {
+    let request = encode(&Envelope { cluster: ANY, node: ANY, request: Request::Status });
+    match exchange(transport, address, request).await? {
+        Reply::Status { status } => Ok(status),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+/// Has the cluster of the node at `address` carry out `command`.
+///
+/// # Errors
+/// When it cannot be asked, or refuses; with the reason.
+pub async fn command(transport: &dyn Transport, address: &str, command: Command) -> io::Result<()> {
+    let request = Envelope { cluster: ANY, node: ANY, request: Request::Command { command } };
+    exchange(transport, address, encode(&request)).await.map(drop)
+}
+
+async fn exchange(transport: &dyn Transport, address: &str, request: Vec<u8>) -> io::Result<Reply> {
+    match decode(&transport.call(address, request).await?)? {
+        Reply::Refused { reason } => Err(io::Error::other(reason)),
+        reply => Ok(reply),
+    }
+}
+
+/// The way from one node to the others of its cluster.
+pub(crate) struct Network {
+    pub(crate) cluster: u64,
+    pub(crate) transport: Arc<dyn Transport>,
+    /// Looked up for every request, since a node may move.
+    pub(crate) addresses: Mutex<BTreeMap<u64, String>>,
+    pub(crate) election_timeout: Duration,
+    pub(crate) world: Arc<dyn World>,
+}
+
+impl Network {
+    pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn peer(self: &Arc<Self>, node: u64) -> Peer {
+        Peer { network: Arc::clone(self), node }
+    }
+
+    /// Asks whichever node of this cluster is at `address`, or only the one with the id `node`.
+    pub(crate) async fn ask(
+        &self,
+        address: &str,
+        node: u64,
+        timeouts: u32,
+        request: Request,
+    ) -> io::Result<Reply> {
+        let request = encode(&Envelope { cluster: self.cluster, node, request });
+        let time =
+            self.election_timeout * timeouts + Duration::from_micros(request.len() as u64 / 10);
+        let asked = exchange(&*self.transport, address, request);
+        let answered = within(&*self.world, Deadline::after(&*self.world, time), asked).await;
+        answered.map_err(|_| io::ErrorKind::TimedOut)?
+    }
+}
+
+/// Another node.
+pub(crate) struct Peer {
+    pub(crate) network: Arc<Network>,
+    node: u64,
+}
+
+impl Peer {
+    pub(crate) async fn ask(&self, request: Request) -> io::Result<Reply> {
+        self.ask_within(TIMEOUTS, request).await
+    }
+
+    pub(crate) async fn ask_within(&self, timeouts: u32, request: Request) -> io::Result<Reply> {
+        let address = self.network.addresses().get(&self.node).cloned();
+        self.network
+            .ask(&address.ok_or(io::ErrorKind::NotConnected)?, self.node, timeouts, request)
+            .await
+    }
+
+    async fn ask_for_vote(
+        &self,
+        asked: VoteRequest<Types>,
+        is_pre_vote: bool,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let (vote, last) = (asked.vote.into(), asked.last_log_id.map(Into::into));
+        match self
+            .ask(Request::Vote { vote, last, is_transfer: asked.leadership_transfer, is_pre_vote })
+            .await
+        {
+            Ok(Reply::Vote { vote, last, is_granted }) => Ok(VoteResponse {
+                vote: vote.into(),
+                vote_granted: is_granted,
+                last_log_id: last.map(Into::into),
+            }),
+            other => Err(failed(other)),
+        }
+    }
+}
+
+/// Makes openraft try again after a pause.
+fn failed(reply: io::Result<Reply>) -> RPCError<Types> {
+    Unreachable::new(&reply.err().unwrap_or_else(|| io::ErrorKind::InvalidData.into())).into()
+}
+
+impl RaftNetworkFactory<Types> for Arc<Network> {
+    type Network = Peer;
+
+    async fn new_client(&mut self, node: u64, address: &String) -> Peer {
+        self.addresses().entry(node).or_insert_with(|| address.clone());
+        self.peer(node)
+    }
+}
+
+impl RaftNetworkV2<Types> for Peer {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        asked: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let request = Request::Append {
+            vote: asked.vote.into(),
+            previous: asked.prev_log_id.map(Into::into),
+            entries: asked.entries.into_iter().map(Into::into).collect(),
+            committed: asked.leader_commit.map(Into::into),
+        };
+        match self.ask(request).await {
+            Ok(Reply::Done) => Ok(AppendEntriesResponse::Success),
+            Ok(Reply::Conflict) => Ok(AppendEntriesResponse::Conflict),
+            Ok(Reply::Vote { vote, .. }) => Ok(AppendEntriesResponse::HigherVote(vote.into())),
+            other => Err(failed(other)),
+        }
+    }
+
+    async fn vote(
+        &mut self,
+        asked: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask_for_vote(asked, false).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        asked: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask_for_vote(asked, true).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<Types>,
+        snapshot: SnapshotOf<Types, SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            sent = snapshot::send(self, vote.into(), snapshot.snapshot) => {
+                sent.map(|vote| SnapshotResponse::new(vote.into())).map_err(|error| Unreachable::new(&error).into())
+            }
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        asked: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let (vote, last) =
+            ((*asked.from_leader()).into(), asked.last_log_id().copied().map(Into::into));
+        match self.ask(Request::Transfer { vote, to: *asked.to_node_id(), last }).await {
+            Ok(Reply::Done) => Ok(Ok(())),
+            other => Err(failed(other)),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Answering other nodes.
+
+use crate::{
+    Cluster,
+    messages::{ANY, Envelope, Reply, Request},
+    records::{decode, encode},
+    runtime::in_world,
+    snapshot::SnapshotData,
+};
+use openraft::{
+    Snapshot,
+    raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
+};
+use std::io;
+
+/// The answer to `request` of a node that has neither founded nor joined a cluster yet.
+#[must_use]
+pub fn answer_without_cluster(request: &[u8]) -> Vec<u8> {
+    encode(&match decode(request) {
+        Ok(Envelope { cluster: ANY, request: Request::Status, .. }) => {
+            Reply::Status { status: None }
+        }
+        _ => Reply::Refused { reason: "that node belongs to no cluster yet".to_owned() },
+    })
+}
+
+impl Cluster {
+    /// The answer to what a [`crate::Transport`] has brought.
+    pub async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
+        let reply = match decode(&request) {
+            Ok(Envelope { cluster, .. }) if ![ANY, self.network.cluster].contains(&cluster) => {
+                Err(io::Error::other("that node belongs to another cluster"))
+            }
+            Ok(Envelope { node, .. }) if ![ANY, self.id].contains(&node) => {
+                Err(io::Error::other("another node has that address"))
+            }
+            Ok(Envelope { node, request, .. }) => {
+                in_world(self.world.clone(), self.reply(request, node == ANY)).await
+            }
+            Err(error) => Err(error),
+        };
+        encode(&reply.unwrap_or_else(|error| Reply::Refused { reason: error.to_string() }))
+    }
+
+    async fn reply(&self, request: Request, may_pass_on: bool) -> io::Result<Reply> {
+        Ok(match request {
+            Request::Append { vote, previous, entries, committed } => {
+                let request = AppendEntriesRequest {
+                    vote: vote.into(),
+                    prev_log_id: previous.map(Into::into),
+                    entries: entries.into_iter().map(Into::into).collect(),
+                    leader_commit: committed.map(Into::into),
+                };
+                match self.raft.append_entries(request).await.map_err(io::Error::other)? {
+                    AppendEntriesResponse::Success => {
+                        self.note_contact();
+                        Reply::Done
+                    }
+                    AppendEntriesResponse::Conflict => Reply::Conflict,
+                    AppendEntriesResponse::HigherVote(vote) => {
+                        Reply::Vote { vote: vote.into(), last: None, is_granted: false }
+                    }
+                    AppendEntriesResponse::PartialSuccess(_) => {
+                        return Err(io::ErrorKind::Unsupported.into());
+                    }
+                }
+            }
+            Request::Vote { vote, last, is_transfer, is_pre_vote } => {
+                let request = VoteRequest {
+                    vote: vote.into(),
+                    last_log_id: last.map(Into::into),
+                    leadership_transfer: is_transfer,
+                };
+                let answer = if is_pre_vote {
+                    self.raft.pre_vote(request).await
+                } else {
+                    self.raft.vote(request).await
+                };
+                let answer = answer.map_err(io::Error::other)?;
+                let last = answer.last_log_id.map(Into::into);
+                Reply::Vote { vote: answer.vote.into(), last, is_granted: answer.vote_granted }
+            }
+            Request::Transfer { vote, to, last } => {
+                let request = TransferLeaderRequest::new(vote.into(), to, last.map(Into::into));
+                let handled = self.raft.handle_transfer_leader(request).await;
+                handled.map_err(io::Error::other)?.map_err(io::Error::other)?;
+                Reply::Done
+            }
+            Request::Rows { snapshot, page, rows } => {
+                self.receiver.lock().await.add(&self.machine, snapshot, page, rows).await?;
+                Reply::Done
+            }
+            Request::Install { snapshot, pages, vote, head } => {
+                let map = self.receiver.lock().await.take(snapshot, pages)?;
+                let meta = head.applied.clone().into();
+                let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(head, map) };
+                let answer = self.raft.install_full_snapshot(vote.into(), snapshot).await;
+                let vote = answer.map_err(io::Error::other)?.vote.into();
+                Reply::Vote { vote, last: None, is_granted: false }
+            }
+            Request::Commit { proposals } => {
+                Reply::Verdicts { verdicts: self.commit_forwarded(proposals).await }
+            }
+            Request::ReadIndex => Reply::Verdicts { verdicts: vec![self.read_forwarded().await] },
+            Request::Status => Reply::Status { status: Some(self.node_status()) },
+            Request::Command { command } => {
+                Box::pin(self.carry_out(command, may_pass_on)).await?;
+                Reply::Done
+            }
+        })
+    }
+}

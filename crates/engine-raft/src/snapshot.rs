@@ -1,0 +1,179 @@
+//! The state machine as openraft sees it, and snapshots: the whole state for a node that the log no longer reaches.
+//!
+//! Nothing is built ahead. The leader sends the pages of a view; the receiver writes them beside its old state and swaps the two
+//! with one checkpoint.
+
+use crate::{
+    machine::Machine,
+    messages::{Reply, Request},
+    network::Peer,
+    planted::{self, Bug},
+    records::{Applied, Types, Vote},
+};
+use futures_util::{Stream, TryStreamExt};
+use openraft::{
+    RaftSnapshotBuilder, Snapshot,
+    storage::{EntryResponder, RaftStateMachine},
+    type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf},
+};
+use outrigger_kernel::World;
+use outrigger_keyspace::{
+    Committed, Direction, Entry, KeyRange,
+    replica::{CommitIds, Replacement, ReplicaView},
+};
+use std::{io, sync::Arc, time::Duration};
+
+/// Most rows of a page.
+const ROWS_MAX: usize = if cfg!(test) { 50 } else { usize::MAX };
+/// The receiver may have to wait for a compaction; so many election timeouts for each request.
+const TIMEOUTS: u32 = 50;
+
+/// Everything of the applied state but its rows.
+#[derive(Clone)]
+pub(crate) struct SnapshotHead {
+    pub(crate) applied: Applied,
+    pub(crate) last: Committed,
+    pub(crate) ids: CommitIds,
+}
+
+pub(crate) enum SnapshotData {
+    /// For openraft's books only, so that it purges the log.
+    Nothing,
+    ToSend(SnapshotHead, Arc<dyn ReplicaView>),
+    Received(SnapshotHead, Box<dyn Replacement>),
+}
+
+/// Sends a snapshot; answers the vote of the receiver.
+pub(crate) async fn send(peer: &Peer, vote: Vote, data: SnapshotData) -> io::Result<Vote> {
+    let SnapshotData::ToSend(mut head, view) = data else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
+    if planted::is(Bug::LoseIdsInSnapshot) {
+        head.ids.clear();
+    }
+    // No page is read for a node that is down.
+    peer.ask(Request::Status).await?;
+    let (snapshot, mut pages, mut rest) = (peer.network.world.random(), 0, Some(KeyRange::all()));
+    while let Some(range) = rest {
+        let page =
+            view.scan(&range, ROWS_MAX, Direction::Forward).await.map_err(io::Error::other)?;
+        rest = page.entries.last().filter(|_| page.more).map(|last| range.after(&last.key));
+        peer.ask_within(TIMEOUTS, Request::Rows { snapshot, page: pages, rows: page.entries })
+            .await?;
+        pages += 1;
+    }
+    match peer.ask_within(TIMEOUTS, Request::Install { snapshot, pages, vote, head }).await? {
+        Reply::Vote { vote, .. } => Ok(vote),
+        _ => Err(io::ErrorKind::InvalidData.into()),
+    }
+}
+
+/// The snapshot that is being received: its id, how many pages have come, and their rows.
+#[derive(Default)]
+pub(crate) struct Receiver(Option<(u64, u64, Box<dyn Replacement>)>);
+
+impl Receiver {
+    pub(crate) async fn add(
+        &mut self,
+        machine: &Machine,
+        snapshot: u64,
+        page: u64,
+        rows: Vec<Entry>,
+    ) -> io::Result<()> {
+        let mut map =
+            if page == 0 { machine.map.clone().replacement() } else { self.take(snapshot, page)? };
+        let map = machine.blocking.run(move || map.add(&rows).map(|()| map)).await?;
+        self.0 = Some((snapshot, page + 1, map));
+        Ok(())
+    }
+
+    /// The rows, if exactly so many pages of this snapshot have come.
+    pub(crate) fn take(&mut self, snapshot: u64, pages: u64) -> io::Result<Box<dyn Replacement>> {
+        let received = self.0.take_if(|(id, count, _)| (*id, *count) == (snapshot, pages));
+        received
+            .map(|(_, _, map)| map)
+            .ok_or_else(|| io::Error::other("pages of the snapshot are missing"))
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct StateMachine {
+    pub(crate) machine: Arc<Machine>,
+    /// With more than this in memory, entries wait for the checkpoint that is under way.
+    pub(crate) recent_bytes_max: usize,
+    pub(crate) world: Arc<dyn World>,
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(
+        &mut self,
+    ) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
+        let meta = SnapshotMetaOf::<Types>::from(self.machine.applied());
+        Ok((meta.last_log_id, meta.last_membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        let machine = &self.machine;
+        while let Some((entry, responder)) = entries.try_next().await? {
+            while machine.map.recent_bytes() > self.recent_bytes_max
+                && machine.disk_work.try_lock().is_err()
+            {
+                self.world.sleep(Duration::from_millis(5)).await;
+            }
+            machine.apply(entry.into())?;
+            if let Some(responder) = responder {
+                responder.send(());
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMetaOf<Types>,
+        data: SnapshotData,
+    ) -> io::Result<()> {
+        let SnapshotData::Received(head, mut map) = data else {
+            return Err(io::ErrorKind::InvalidInput.into());
+        };
+        let machine = &self.machine;
+        let _alone = machine.disk_work.lock().await;
+        let SnapshotHead { applied, last, ids } = head.clone();
+        let from = machine.log.write_base(applied).await?;
+        machine.blocking.run(move || map.install(last, from, ids)).await?;
+        machine.restart(head);
+        tracing::info!(
+            revision = last.revision,
+            "this node has received a copy of the cluster's data"
+        );
+        machine.look_up_expiries().await
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
+        Ok(self.machine.with_head(|head| {
+            head.applied.id?;
+            let meta = head.applied.clone().into();
+            Some(Snapshot { meta, snapshot: SnapshotData::ToSend(head, self.machine.view()) })
+        }))
+    }
+}
+
+impl RaftSnapshotBuilder<Types> for StateMachine {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
+        Ok(Snapshot { meta: self.machine.applied().into(), snapshot: SnapshotData::Nothing })
+    }
+}

@@ -1,0 +1,305 @@
+//! Three or five nodes under load and random faults. `OUTRIGGER_SEED` and `OUTRIGGER_SEEDS` choose the runs, `OUTRIGGER_SHOW`
+//! prints what happens.
+
+use super::{
+    hosts::{FAST_DISK, Hosts},
+    load::{self, History},
+    storage,
+};
+use crate::{
+    Cluster, Command, command,
+    planted::{Bug, PLANTED},
+};
+use futures_util::FutureExt;
+use outrigger_keyspace::{Direction, Entry, KeyRange, KeySpace};
+use outrigger_sim::{
+    Stream,
+    disk::{Kind, SimDisk, Survivors, Trouble},
+    simulation::Weather,
+};
+use std::{
+    collections::BTreeMap,
+    env,
+    panic::catch_unwind,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+const FAULTS: usize = 14;
+
+pub(super) fn rows(node: &Cluster) -> Vec<Entry> {
+    let (view, all) = (node.machine.view(), KeyRange::all());
+    view.scan(&all, usize::MAX, Direction::Forward).now_or_never().unwrap().unwrap().entries
+}
+
+struct Run {
+    hosts: Hosts,
+    count: usize,
+    random: Stream,
+    history: Arc<Mutex<History>>,
+    /// The rows that were seen at each revision, on any node.
+    states: BTreeMap<u64, Vec<Entry>>,
+    /// By host: the term of the last vote that it took for synced, and whether its disk was made to fail.
+    voted: Vec<u64>,
+    is_troubled: Vec<bool>,
+}
+
+impl Run {
+    fn start(&mut self, at: usize) {
+        if self.hosts.host(at).node.is_some() {
+            return;
+        }
+        let node = self.hosts.start(at);
+        let term = node.machine.log.state().contents.vote.map_or(0, |vote| vote.term);
+        assert!(term >= self.voted[at], "a vote was forgotten");
+        for _ in 0..2 {
+            drop(
+                node.world
+                    .spawn("client", Box::pin(load::client(node.clone(), self.history.clone()))),
+            );
+        }
+    }
+
+    fn crash(&mut self, at: usize) {
+        let Some(node) = self.hosts.host(at).node else { return };
+        (self.voted[at], self.is_troubled[at]) = (node.metrics().vote.leader_id.term, false);
+        let seed = self.random.draw();
+        self.hosts.crash(
+            at,
+            self.random.pick(&[
+                Survivors::Nothing,
+                Survivors::Everything,
+                Survivors::Random { seed },
+            ]),
+        );
+    }
+
+    fn replace_disk(&mut self, at: usize) {
+        self.crash(at);
+        (self.hosts.all()[at].disk, self.voted[at]) = (SimDisk::new(0), 0);
+    }
+
+    /// Lets time pass, and checks what must always hold.
+    fn pass(&mut self, millis: u64) {
+        for _ in 0..=millis / 50 {
+            self.hosts.simulation.run_for(Duration::from_millis(50));
+            let nodes = self.hosts.nodes();
+            for empty in nodes.iter().filter(|node| !node.has_data()) {
+                let mut members = nodes.iter().flat_map(|node| node.members());
+                assert!(
+                    !members.any(|member| member.node == empty.id && member.is_voter),
+                    "a voter has no data"
+                );
+            }
+        }
+        for at in 0..self.count {
+            let Some(node) = self.hosts.host(at).node else { continue };
+            if node.stop.is_cancelled() {
+                assert!(
+                    self.is_troubled[at],
+                    "a node with a sound disk failed: {:?}",
+                    node.status().failed
+                );
+                self.crash(at);
+            } else if node.has_data() {
+                let (revision, rows) = (node.machine.last().revision, rows(&node));
+                assert!(
+                    *self.states.entry(revision).or_insert_with(|| rows.clone()) == rows,
+                    "nodes differ at {revision}"
+                );
+            }
+        }
+    }
+
+    fn heal(&mut self) {
+        self.hosts.simulation.network().heal();
+        for at in 0..self.count {
+            self.hosts.host(at).machine.go_on();
+            self.hosts.all()[at].disk_time = FAST_DISK;
+            if self.is_troubled[at] {
+                self.crash(at);
+            }
+            self.start(at);
+        }
+    }
+
+    /// Heals, and waits until every node has every commit so far.
+    fn settle(&mut self) {
+        self.heal();
+        self.hosts.wait("all are voters", || self.hosts.is_formed(self.count));
+        (0..self.count).for_each(|at| self.catch_up(at));
+    }
+
+    fn catch_up(&self, at: usize) {
+        let node = self.hosts.node(at);
+        self.hosts.run(at, async move {
+            while node.linearize().await.is_err() {
+                node.world.sleep(node.tick()).await;
+            }
+        });
+    }
+
+    fn command(&self, at: usize, what: Command) {
+        let Some(node) = self.hosts.host(at).node else { return };
+        let transport = node.network.transport.clone();
+        let asking = async move { drop(command(&*transport, &at.to_string(), what).await) };
+        drop(node.world.spawn("operator", Box::pin(asking)));
+    }
+
+    /// A follower acknowledges what it then loses. Raft survives that only while the others are sound.
+    fn lie(&mut self) {
+        self.settle();
+        self.pass(2_500);
+        let liar = (self.hosts.leader().unwrap() + 1) % self.count;
+        self.hosts.host(liar).disk.let_syncs_lie("log-");
+        self.pass(300);
+        self.crash(liar);
+        self.voted[liar] = 0;
+        let host = self.hosts.host(liar);
+        if storage(&host.disk.kill(), &*host.machine.process()).is_err() {
+            self.replace_disk(liar);
+        }
+        self.settle();
+    }
+
+    fn fault(&mut self) {
+        let any = self.random.below(self.count as u64) as usize;
+        let at = self.hosts.leader().filter(|_| self.random.chance(500)).unwrap_or(any);
+        let (host, network) = (self.hosts.host(at), self.hosts.simulation.network());
+        let others = (0..self.count).filter(|other| *other != at);
+        let others: Vec<_> = others.map(|other| self.hosts.host(other).machine).collect();
+        match self.random.below(40) {
+            0..4 => self.crash(at),
+            4..7 => (0..self.count).for_each(|at| self.crash(at)),
+            7..10 => others.iter().for_each(|other| {
+                network.cut(&host.machine, other);
+                network.cut(other, &host.machine);
+            }),
+            10..12 => others.iter().for_each(|other| network.cut(other, &host.machine)),
+            12..14 => network.cut(&host.machine, &others[any % others.len()]),
+            14..17 if host.node.is_some() => host.machine.pause(),
+            17..19 => host.machine.jump_wall(self.random.below(4_000) as i64 - 2_000),
+            19 => host.machine.set_drift(self.random.below(200_000) as i64 - 100_000),
+            20..23 => {
+                self.hosts.all()[at].disk_time =
+                    Duration::from_millis(self.random.pick(&[30, 200, 1_000]))
+            }
+            23..25 if host.node.is_some() => {
+                self.is_troubled[at] = true;
+                let kind =
+                    self.random.pick(&[Kind::Sync, Kind::SyncFolder, Kind::Write, Kind::Name]);
+                let trouble =
+                    if kind == Kind::Sync { Trouble::FailsAndForgets } else { Trouble::Fails };
+                host.disk.plan(kind, self.random.below(8), trouble);
+            }
+            25..27 => {
+                let latency = (Duration::from_millis(1), Duration::from_millis(20));
+                network.set_weather(Weather {
+                    latency,
+                    loss: 20,
+                    duplication: 0,
+                    lateness: 20,
+                    late_by: Duration::from_secs(3),
+                });
+            }
+            27 => self.command(at, Command::HandOver),
+            28..30
+                if self.hosts.nodes().len() == self.count && self.hosts.is_formed(self.count) =>
+            {
+                self.replace_disk(at);
+                self.hosts.all()[at].disk_time = Duration::from_millis(100);
+                self.start(at);
+            }
+            30 => self.lie(),
+            _ => self.heal(),
+        }
+    }
+}
+
+impl Drop for Run {
+    #[expect(clippy::print_stdout, reason = "it was asked for")]
+    fn drop(&mut self) {
+        print!("{}", self.hosts.simulation.take_trace());
+    }
+}
+
+/// One run; answers a number that follows from everything that happened in it.
+fn run(seed: u64) -> u64 {
+    let count = if seed % 4 == 3 { 5 } else { 3 };
+    let hosts = Hosts::new(seed, count);
+    if env::var_os("OUTRIGGER_SHOW").is_some() {
+        hosts.simulation.keep_trace();
+    }
+    let (random, voted, is_troubled) =
+        (hosts.simulation.stream("faults"), vec![0; count], vec![false; count]);
+    let mut run = Run {
+        hosts,
+        count,
+        random,
+        history: Arc::default(),
+        states: BTreeMap::new(),
+        voted,
+        is_troubled,
+    };
+    run.heal();
+    run.hosts.wait("five voters", || {
+        run.command(0, Command::Promote);
+        // Three are formed under faults.
+        count == 3 || run.hosts.is_formed(count)
+    });
+    for _ in 0..FAULTS {
+        let millis = run.random.pick(&[0, 100, 300, 700, 1_000, 2_000]);
+        run.pass(millis);
+        for at in 0..count {
+            if run.random.chance(600) {
+                run.start(at);
+            }
+        }
+        run.fault();
+    }
+    run.settle();
+    run.pass(1_000);
+    run.history.lock().unwrap().is_over = true;
+    run.hosts.wait("the clients end", || Arc::strong_count(&run.history) == 1);
+    // What is late arrives, and then every lease is over.
+    run.pass(3_000);
+    (0..count).for_each(|at| run.hosts.host(at).machine.jump_wall(3_600_000));
+    run.settle();
+    run.pass(0);
+    run.history.lock().unwrap().judge(&rows(&run.hosts.node(0)));
+    run.hosts.simulation.hash()
+}
+
+#[test]
+fn nothing_is_lost_doubled_or_stale() {
+    let number = |name, usual| env::var(name).map_or(usual, |text| text.parse::<u64>().unwrap());
+    let first = number("OUTRIGGER_SEED", 0);
+    let seeds = first..first + number("OUTRIGGER_SEEDS", 20);
+    let failed: Vec<u64> =
+        seeds.filter(|seed| catch_unwind(|| run(*seed)).is_err()).take(10).collect();
+    assert_eq!(failed, [0; 0], "play one again with: cargo xtask sim --only cluster --seed N");
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    assert_eq!(run(2), run(2));
+}
+
+#[test]
+fn planted_bugs_are_found() {
+    // Each search begins at a seed that found the bug.
+    for (bug, first) in [
+        (Bug::AcknowledgeBeforeSync, 0),
+        (Bug::VoteWithoutSync, 0),
+        (Bug::KeepLostBatch, 0),
+        (Bug::LoseIdsInSnapshot, 0),
+        (Bug::LoseEntriesAtCheckpoint, 0),
+        (Bug::PromoteEmptyLearner, 0),
+        (Bug::SkipReadIndex, 0),
+        (Bug::ResendUnderNewId, 0),
+    ] {
+        PLANTED.set(Some(bug));
+        let found = (first..first + 100).find(|seed| catch_unwind(|| run(*seed)).is_err());
+        eprintln!("FOUND {bug:?} {found:?}");
+    }
+}

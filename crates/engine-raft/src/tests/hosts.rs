@@ -1,0 +1,191 @@
+//! Simulated machines that run nodes: their disks, and the network between them.
+
+use super::storage;
+use crate::{Blocking, Cluster, Options, Transport, found, join, leadership::Route};
+use outrigger_kernel::{BoxFuture, World};
+use outrigger_sim::{
+    disk::{SimDisk, Survivors},
+    simulation::{Node, Process, Simulation},
+};
+use std::{
+    io,
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    time::Duration,
+};
+use tokio::sync::mpsc;
+
+#[derive(Clone)]
+pub(super) struct Host {
+    pub(super) machine: Node,
+    pub(super) disk: SimDisk,
+    /// How long its disk may take for a job.
+    pub(super) disk_time: Duration,
+    pub(super) node: Option<Arc<Cluster>>,
+}
+
+/// A host's address is its number.
+pub(super) struct Hosts {
+    pub(super) simulation: Simulation,
+    all: Arc<Mutex<Vec<Host>>>,
+    pub(super) cluster: Option<u64>,
+}
+
+pub(super) const FAST_DISK: Duration = Duration::from_millis(2);
+
+impl Hosts {
+    pub(super) fn new(seed: u64, count: usize) -> Self {
+        let simulation = Simulation::new(seed);
+        let host = |at: usize| {
+            let machine = simulation.node(&at.to_string());
+            machine.kill();
+            Host { machine, disk: SimDisk::new(seed), disk_time: FAST_DISK, node: None }
+        };
+        let all = Arc::new(Mutex::new((0..count).map(host).collect()));
+        Self { simulation, all, cluster: None }
+    }
+
+    pub(super) fn all(&self) -> MutexGuard<'_, Vec<Host>> {
+        self.all.lock().unwrap()
+    }
+
+    pub(super) fn host(&self, at: usize) -> Host {
+        self.all()[at].clone()
+    }
+
+    pub(super) fn node(&self, at: usize) -> Arc<Cluster> {
+        self.host(at).node.unwrap()
+    }
+
+    pub(super) fn nodes(&self) -> Vec<Arc<Cluster>> {
+        self.all().iter().filter_map(|host| host.node.clone()).collect()
+    }
+
+    /// The host whose node leads in the latest term.
+    pub(super) fn leader(&self) -> Option<usize> {
+        let term = |(at, host): (usize, &Host)| match host.node.as_ref()?.route() {
+            Route::Here { term } => Some((term, at)),
+            _ => None,
+        };
+        self.all().iter().enumerate().filter_map(term).max().map(|(_, at)| at)
+    }
+
+    /// Starts a node. On a new disk the first founds the cluster, and the others join.
+    pub(super) fn start(&mut self, at: usize) -> Arc<Cluster> {
+        let Host { machine, disk, .. } = self.host(at);
+        let process = machine.start();
+        let mut replica = storage(&disk, &*process).unwrap();
+        let mut options = Options::at(at.to_string());
+        options.seeds = (0..self.all().len()).map(|at| at.to_string()).collect();
+        (options.checkpoint_bytes, options.log_bytes_kept) = (16 << 10, 4 << 10);
+        match self.cluster {
+            _ if !replica.records.is_empty() => {}
+            Some(cluster) => join(&mut replica, cluster).unwrap(),
+            None => found(&mut replica, &options.address, &*process).map(drop).unwrap(),
+        }
+        let wire = Arc::new(Wire { from: process.clone(), hosts: Arc::downgrade(&self.all) });
+        let (world, hosts) = (process.clone(), Arc::downgrade(&self.all));
+        let blocking = Blocking(Arc::new(move |job| {
+            let longest = hosts.upgrade().unwrap().lock().unwrap()[at].disk_time;
+            let wait = world.sleep(longest / 100 * (world.random() % 100) as u32);
+            drop(world.spawn(
+                "disk",
+                Box::pin(async {
+                    wait.await;
+                    job()
+                }),
+            ));
+        }));
+        let node = self.run(at, Cluster::open(replica, options, wire, blocking, process)).unwrap();
+        self.cluster.get_or_insert(node.network.cluster);
+        self.all()[at].node = Some(node.clone());
+        node
+    }
+
+    /// Cuts the power of a host.
+    pub(super) fn crash(&self, at: usize, survivors: Survivors) {
+        let Host { machine, disk, .. } = self.host(at);
+        let image = disk.crash(survivors);
+        machine.kill();
+        let host = &mut self.all()[at];
+        (host.disk, host.node) = (image, None);
+    }
+
+    /// Does `work` on a host, while everything else goes on.
+    #[track_caller]
+    pub(super) fn run<T: Send + 'static>(
+        &self,
+        at: usize,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        let (tell, mut told) = mpsc::channel(1);
+        let task = async move { drop(tell.try_send(work.await)) };
+        drop(self.host(at).machine.process().spawn("test", Box::pin(task)));
+        assert!(
+            self.simulation.run_until(Duration::from_secs(60), || !told.is_empty()),
+            "no answer"
+        );
+        told.try_recv().unwrap()
+    }
+
+    #[track_caller]
+    pub(super) fn wait(&self, what: &str, is_so: impl Fn() -> bool) {
+        for _ in 0..1_200 {
+            if is_so() {
+                return;
+            }
+            self.simulation.run_for(Duration::from_millis(50));
+        }
+        panic!(
+            "not within a minute: {what}; {:#?}",
+            self.nodes().iter().map(|node| node.node_status()).collect::<Vec<_>>()
+        );
+    }
+
+    /// Whether all running nodes have applied that they, and no others, are the members, with so many voters.
+    pub(super) fn is_formed(&self, voters: usize) -> bool {
+        let nodes = self.nodes();
+        nodes.iter().all(|node| {
+            let members = node.machine.applied().members;
+            let is_listed = |node: &Arc<Cluster>| {
+                members.addresses.contains(&(node.id, node.options.address.clone()))
+            };
+            matches!(&members.voters[..], [set] if set.len() == voters)
+                && members.addresses.len() == nodes.len()
+                && nodes.iter().all(is_listed)
+                && matches!(node.route(), Route::Here { .. } | Route::To { .. })
+        })
+    }
+}
+
+struct Wire {
+    from: Arc<Process>,
+    hosts: Weak<Mutex<Vec<Host>>>,
+}
+
+impl Transport for Wire {
+    fn call<'a>(
+        &'a self,
+        address: &'a str,
+        request: Vec<u8>,
+    ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
+        let (at, hosts) = (address.parse::<usize>().unwrap(), self.hosts.clone());
+        let host = move || hosts.upgrade().unwrap().lock().unwrap()[at].clone();
+        let (from, (tell, mut told)) = (self.from.node(), mpsc::channel(1));
+        // A lost message is silence, not an error.
+        let open = tell.clone();
+        self.from.send(&host().machine, "request", move || {
+            let Host { machine, node: Some(node), .. } = host() else { return };
+            let (request, tell, from, process) =
+                (request.clone(), tell.clone(), from.clone(), machine.process());
+            let answering = async move {
+                let reply = node.answer(request).await;
+                process.send(&from, "reply", move || drop(tell.try_send(reply.clone())));
+            };
+            drop(machine.process().spawn("answer", Box::pin(answering)));
+        });
+        Box::pin(async move {
+            let _open = open;
+            Ok(told.recv().await.unwrap())
+        })
+    }
+}

@@ -1,0 +1,180 @@
+//! What an operator does to a cluster, and what it does without a majority; simulated, so times are exact.
+
+use super::{faults::rows, hosts::Hosts, storage};
+use crate::{Command, command, recover};
+use futures_util::FutureExt;
+use outrigger_engine_local::{Goal, Local, Options, restore};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{
+    CommitError, Committed, KeyRange, KeySpace, Level, StoreFault, Transaction, Write,
+};
+use outrigger_sim::disk::Survivors;
+use std::{io, sync::Arc, time::Duration};
+
+/// Three voters, of which the first leads, and two more hosts.
+fn three() -> Hosts {
+    let mut hosts = Hosts::new(1, 5);
+    (0..3).for_each(|at| drop(hosts.start(at)));
+    hosts.wait("three voters", || hosts.is_formed(3));
+    hosts
+}
+
+impl Hosts {
+    fn write(&self, at: usize, writes: Vec<Write>) -> Result<Committed, CommitError> {
+        let node = self.node(at);
+        self.run(
+            at,
+            async move { node.commit(Transaction { writes, ..Transaction::default() }).await },
+        )
+    }
+
+    fn put(&self, at: usize, key: &str) -> Result<Committed, CommitError> {
+        self.write(at, vec![put(key, 1, None)])
+    }
+
+    fn command(&self, at: usize, what: Command) -> io::Result<()> {
+        let transport = self.node(at).network.transport.clone();
+        self.run(at, async move { command(&*transport, &at.to_string(), what).await })
+    }
+
+    fn timed<T>(&self, work: impl FnOnce() -> T) -> (T, u128) {
+        let began = self.simulation.elapsed();
+        (work(), (self.simulation.elapsed() - began).as_millis())
+    }
+}
+
+fn put(key: &str, bytes: usize, expires_at: Option<Wall>) -> Write {
+    Write::Put { key: key.to_owned().into(), value: vec![7; bytes].into(), expires_at }
+}
+
+#[test]
+fn a_commit_waits_for_an_election_and_hardly_for_a_hand_over() {
+    let hosts = three();
+    let (put, millis) =
+        hosts.timed(|| hosts.command(1, Command::HandOver).map(|()| hosts.put(0, "a")));
+    assert!(put.unwrap().is_ok() && millis < 100, "{millis} ms");
+    assert_ne!(hosts.leader(), Some(0));
+    hosts.crash(hosts.leader().unwrap(), Survivors::Nothing);
+    let (put, millis) = hosts.timed(|| hosts.put(0, "b"));
+    assert!(put.is_ok() && millis < 1_500, "{millis} ms");
+}
+
+#[test]
+fn without_a_majority_local_reads_go_on_and_the_rest_is_refused() {
+    let mut hosts = three();
+    hosts.put(0, "a").unwrap();
+    hosts.simulation.run_for(Duration::from_secs(1));
+    (0..3).for_each(|at| hosts.crash(at, Survivors::Everything));
+    let node = hosts.start(0);
+    assert_eq!(rows(&node).len(), 1);
+    let read = hosts.run(0, async move { node.snapshot(Level::Linearizable).await.map(drop) });
+    assert!(StoreFault::from(read.unwrap_err()).lacks_majority());
+    let (refused, millis) = hosts.timed(|| hosts.put(0, "b"));
+    assert!(StoreFault::from(refused.unwrap_err()).lacks_majority() && millis == 0);
+    hosts.start(1);
+    hosts.wait("a write", || hosts.put(0, "c").is_ok());
+    assert_eq!(rows(&hosts.node(0)).len(), 2);
+}
+
+#[test]
+fn a_second_node_stays_a_learner_and_a_spare_replaces_a_dead_voter() {
+    let mut hosts = Hosts::new(1, 4);
+    for (at, voters) in [(0, 1), (1, 1), (2, 3), (3, 3)] {
+        hosts.start(at);
+        hosts.simulation.run_for(Duration::from_secs(10));
+        assert!(hosts.is_formed(voters), "with node {at}");
+    }
+    assert!(hosts.command(1, Command::Promote).unwrap_err().to_string().contains("two learners"));
+    let dead = hosts.node(1).id;
+    hosts.crash(1, Survivors::Nothing);
+    hosts.command(2, Command::Remove { node: dead }).unwrap();
+    hosts.wait("the spare is a voter", || hosts.is_formed(3));
+    hosts.crash(2, Survivors::Nothing);
+    hosts.simulation.run_for(Duration::from_secs(1));
+    let refused = hosts.command(0, Command::Remove { node: hosts.node(3).id });
+    assert!(refused.unwrap_err().to_string().contains("no majority"));
+}
+
+#[test]
+fn a_node_may_move_to_another_address() {
+    let mut hosts = three();
+    hosts.crash(2, Survivors::Nothing);
+    let disk = hosts.host(2).disk;
+    hosts.all()[3].disk = disk;
+    hosts.start(3);
+    hosts.wait("it is listed there", || hosts.is_formed(3));
+    hosts.crash(1, Survivors::Nothing);
+    hosts.put(3, "a").unwrap();
+}
+
+#[test]
+fn a_recovered_cluster_has_what_was_acknowledged_and_shuts_old_members_out() {
+    let mut hosts = three();
+    hosts.crash(2, Survivors::Nothing);
+    let last = hosts.put(0, "a").unwrap();
+    // The survivor has not heard yet that it is committed.
+    (0..2).for_each(|at| hosts.crash(at, Survivors::Nothing));
+    let (disk, world) = (hosts.host(1).disk, hosts.host(1).machine.process());
+    assert_eq!(recover(storage(&disk, &*world).unwrap(), "1", &*world).unwrap(), last);
+    hosts.cluster = None;
+    let survivor = hosts.start(1);
+    assert!(hosts.put(1, "b").unwrap().revision > last.revision + (1 << 40));
+    (3..5).for_each(|at| drop(hosts.start(at)));
+    hosts.wait("three voters again", || hosts.is_formed(3));
+    hosts.start(0);
+    assert!(hosts.put(0, "c").is_err());
+    assert_eq!((rows(&survivor).len(), rows(&hosts.node(4))), (2, rows(&survivor)));
+    assert!(
+        Local::open_by_hand(Arc::new(disk.kill()), world, Options::default()).is_err(),
+        "not a store on its own"
+    );
+}
+
+#[test]
+fn a_snapshot_replaces_everything_and_wakes_watches() {
+    let hosts = three();
+    hosts.put(2, "old").unwrap();
+    let (behind, network) = (hosts.node(2), hosts.simulation.network());
+    let mut watch = behind.watch(KeyRange::prefix("old"));
+    network.cut(&hosts.host(0).machine, &hosts.host(2).machine);
+    let never = Some(Wall(u64::MAX / 2));
+    // Some values are large enough to stand in files of their own.
+    let writes = (0..200).map(|n| {
+        put(&n.to_string(), if n % 4 == 0 { 40_000 } else { 9 }, never.filter(|_| n % 3 == 0))
+    });
+    hosts.write(0, writes.chain([Write::Delete { key: "old".into() }]).collect()).unwrap();
+    hosts.wait("the log is purged", || {
+        hosts.node(0).machine.log.state().contents.entries.is_empty()
+    });
+    network.heal();
+    hosts.wait("it has caught up", || rows(&behind) == rows(&hosts.node(0)));
+    assert!(watch.changed().now_or_never().is_some());
+    Local::verify_by_hand(Arc::new(hosts.host(2).disk.crash(Survivors::Nothing))).unwrap();
+}
+
+#[test]
+fn more_keys_expire_than_are_kept_in_memory() {
+    let mut hosts = Hosts::new(1, 1);
+    let node = hosts.start(0);
+    let at = |n: u64| Some(node.now().plus(Duration::from_millis(3_000 + n % 7)));
+    hosts.write(0, (0..25_000).map(|n| put(&n.to_string(), 0, at(n))).collect()).unwrap();
+    hosts.put(0, "stays").unwrap();
+    hosts.simulation.run_for(Duration::from_secs(5));
+    let view = node.machine.view();
+    assert!((0..25_000).all(|n: u64| view.expiry(n.to_string().as_bytes()) == Ok(None)));
+}
+
+#[test]
+fn any_node_continues_a_backup() {
+    let (hosts, folder) = (three(), tempfile::tempdir().unwrap());
+    let backup = folder.path().join("backup");
+    for at in 0..3 {
+        let last = hosts.put(0, &at.to_string()).unwrap();
+        let (node, target) = (hosts.node(at), backup.clone());
+        assert_eq!(hosts.run(at, async move { node.checkpoint(&target).await }), Ok(last.revision));
+    }
+    let (world, data) = (hosts.host(0).machine.process(), folder.path().join("data"));
+    let restored = restore(&backup, &data, Goal::Latest, &*world, &Options::default()).unwrap();
+    assert_eq!((restored.commits, restored.last), (2, hosts.node(0).machine.last()));
+    assert_eq!(outrigger_engine_local::verify(&data).unwrap().rows, 3);
+}
