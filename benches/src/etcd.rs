@@ -1,4 +1,4 @@
-//! Puts to etcd the way its own clients make them: gRPC over a few connections that many callers share.
+//! Puts to etcd and reads from it, the way its own clients make them: gRPC over a few connections that many callers share.
 //!
 //! Its JSON gateway is measured too; what counts is whichever is faster.
 
@@ -13,9 +13,11 @@ use tokio::task::JoinSet;
 use tonic::{client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
+pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 const CONNECTIONS: usize = 4;
 
-/// `etcdserverpb.PutRequest`, as far as it is needed.
+/// `etcdserverpb.PutRequest`, as far as it is needed. Without a value it is a `RangeRequest` for one key, too.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Put {
     #[prost(bytes = "vec", tag = "1")]
@@ -28,9 +30,10 @@ struct Put {
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutAnswer {}
 
-/// Closed loop of `clients` that put `value`, for `time`.
+/// Closed loop of `clients` that call `method` with `value`, for `time`.
 pub(crate) fn closed(
     port: u16,
+    method: &'static str,
     clients: usize,
     value: &[u8],
     keys: usize,
@@ -54,7 +57,7 @@ pub(crate) fn closed(
                     let sent = Instant::now();
                     grpc.ready().await?;
                     let request = tonic::Request::new(Put { key, value: value.clone() });
-                    let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
+                    let path = PathAndQuery::from_static(method);
                     let codec = ProstCodec::<Put, PutAnswer>::default();
                     grpc.unary(request, path, codec).await?;
                     latencies.push(nanoseconds(sent.elapsed()));

@@ -63,6 +63,7 @@ const MEASURES: [(&str, Measure); 27] = [
     ("clear", measure::clear::run),
     ("large", measure::large::run),
     ("share", measure::share::run),
+    ("cluster", measure::cluster::run),
     ("metastable", measure::metastable::run),
     ("overload", measure::overload::run),
     ("chain", measure::chain::run),

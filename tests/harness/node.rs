@@ -172,6 +172,13 @@ impl Start {
         command.env_clear().env("HOME", home.path());
         command.envs(std::env::var_os("PATH").map(|path| (OsString::from("PATH"), path)));
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
+        let has_place = self
+            .flags
+            .iter()
+            .any(|flag| ["--cluster", "--store", "--ephemeral"].iter().any(|place| flag == place));
+        if std::env::var_os("OUTRIGGER_TEST_CLUSTER").is_some() && !has_place {
+            crate::cluster::accompany(&data, &mut command)?;
+        }
         command.current_dir(self.folder.as_deref().unwrap_or(home.path()));
         command.stdin(Stdio::null());
         command.stdout(File::create(home.join("stdout"))?);

@@ -5,6 +5,7 @@ mod bad_input;
 mod bindings;
 mod calls;
 mod clients;
+mod cluster;
 mod commands;
 mod compat;
 mod configuration;

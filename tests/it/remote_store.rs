@@ -7,7 +7,7 @@ use outrigger_tests::{Answer, App, Node, Start, app::subscriptions, eventually, 
 use serde_json::{Value, json};
 use std::{fs, path::Path, time::Duration};
 
-const COMPONENTS: &str = "\
+pub(super) const COMPONENTS: &str = "\
 apiVersion: dapr.io/v1alpha1
 kind: Component
 metadata:
@@ -32,7 +32,7 @@ spec:
 ";
 
 /// An app that says who it is, and takes the events of `t`.
-fn app(name: &'static str) -> Result<App> {
+pub(super) fn app(name: &'static str) -> Result<App> {
     App::start(move |incoming| match incoming.path.as_str() {
         "/dapr/subscribe" => Answer::json(&subscriptions("pubsub", &["t"])),
         "/on/t" => Answer::verdict("SUCCESS"),
@@ -57,13 +57,13 @@ fn user(folder: &Path, lender: &Host, app: &App) -> Start {
     start.app_port(app.port).flag("--store", &store)
 }
 
-fn set(node: &Node, key: &str, value: &Value) -> Result<()> {
+pub(super) fn set(node: &Node, key: &str, value: &Value) -> Result<()> {
     let answer = node.post("/v1.0/state/statestore", &json!([{ "key": key, "value": value }]))?;
     ensure!(answer.status == 204, "{}", answer.text());
     Ok(())
 }
 
-fn invoked(by: &Node, app: &str) -> Option<String> {
+pub(super) fn invoked(by: &Node, app: &str) -> Option<String> {
     let answer = by.send("GET", &format!("/v1.0/invoke/{app}/method/x"), &[], b"").ok()?;
     (answer.status == 200).then(|| answer.text())
 }

@@ -33,7 +33,7 @@ usage: cargo xtask VERB
   examples        run every example and compare what it says with what it promises
   bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/README.md
   bench --check   compare the steady figures (memory, threads, size) with benches/ranges.json
-  torture         crash the store: simulated disks (--seeds N), kill -9 (--rounds N), power cuts (--cuts N)
+  torture         crash the store: simulated disks (--seeds N), kill -9 (--rounds N), power cuts (--cuts N), three nodes (--cluster N)
   torture --seed S  play one seed of the simulation again
   sim             a simulated cluster under faults: --seeds N of each invariant, --from S, --only NAME
   sim --seed S    play one seed again, written out step by step

@@ -5,7 +5,7 @@
 //! | `--seeds N` | how many seeds of each invariant | 1,000 |
 //! | `--from S` | the first of them | 0 |
 //! | `--seed S` | that seed alone, written out step by step | |
-//! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`, or `events`: the histories of messages in `crates/events` | all |
+//! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`, or `events`: the histories of messages in `crates/events`, or `cluster`: the Raft engine | all |
 //!
 //! The normal test run has a few of each; these are more, optimised.
 
@@ -20,18 +20,23 @@ struct Plan {
     only: Option<String>,
 }
 
-/// What stands for the histories of messages.
-const EVENTS: &str = "events";
+/// Simulations among the tests of other crates: the name, the package and the test.
+const OTHERS: [(&str, &str, &str); 2] = [
+    ("events", "outrigger-events", "order::histories"),
+    ("cluster", "outrigger-engine-raft", "faults::nothing_is_lost"),
+];
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let plan = plan(arguments)?;
-    if plan.only.as_deref() != Some(EVENTS) {
-        let only = plan.only.iter().map(|name| format!("{name}::"));
-        simulate(&plan, &["outrigger-sim", "--test", "invariants"], only)?;
+    let only = plan.only.as_deref();
+    if OTHERS.iter().all(|(name, ..)| only != Some(name)) {
+        let only = only.map(|name| format!("{name}::"));
+        simulate(&plan, &["outrigger-sim", "--test", "invariants"], only.into_iter())?;
     }
-    if plan.only.as_deref().is_none_or(|name| name == EVENTS) {
-        let only = ["order::histories".to_owned()];
-        simulate(&plan, &["outrigger-events", "--lib"], only.into_iter())?;
+    for (_, package, test) in
+        OTHERS.iter().filter(|(name, ..)| only.is_none_or(|only| only == *name))
+    {
+        simulate(&plan, &[package, "--lib"], [(*test).to_owned()].into_iter())?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | simulation | random scripts on a simulated disk, the power cut at some steps of each | `--seeds N` (2,000) |
 //! | kills | `kill -9` of the real binary under load over HTTP, alone and with others on the same folder; a twentieth of them among events | `--rounds N` (1,000) |
+//! | cluster | a node of three is killed, stopped or cut off under load | `--cluster N` (1,000) |
 //! | power cuts | instant copies of the disk under the real binary; needs root, loop devices and XFS | `--cuts N` (300) |
 //!
 //! A part with 0 is left out. `--seed S` plays one seed of the simulation, shows its acts, and nothing else. Every part prints one line
@@ -20,6 +21,7 @@ struct Plan {
     seeds: u64,
     rounds: u64,
     cuts: u64,
+    cluster: u64,
 }
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
@@ -27,7 +29,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     if plan.seeds > 0 {
         step("simulated crashes", || simulate(&plan))?;
     }
-    if plan.rounds > 0 || plan.cuts > 0 {
+    if plan.rounds > 0 || plan.cuts > 0 || plan.cluster > 0 {
         let build = ["build", "--release", "--locked", "--package", "outrigger"];
         step("release build", || shell::run(&mut shell::cargo(&build)))?;
     }
@@ -36,6 +38,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         let rounds = plan.rounds.div_ceil(20);
         step("kills among events", || real("history::fifty_kills", "OUTRIGGER_ROUNDS", rounds))?;
     }
+    if plan.cluster > 0 {
+        step("faults of a cluster", || real("cluster::faults", "OUTRIGGER_ROUNDS", plan.cluster))?;
+    }
     if plan.cuts > 0 {
         step("power cuts", || real("torture::powercut::many", "OUTRIGGER_CUTS", plan.cuts))?;
     }
@@ -43,18 +48,23 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 }
 
 fn plan(arguments: &[String]) -> Result<Plan> {
-    let mut plan = Plan { first_seed: 0, seeds: 2_000, rounds: 1_000, cuts: 300 };
+    let mut plan = Plan { first_seed: 0, seeds: 2_000, rounds: 1_000, cuts: 300, cluster: 1_000 };
     let mut rest = arguments.iter();
     while let Some(flag) = rest.next() {
         let number = rest.next().and_then(|value| value.parse().ok());
         let number = number.with_context(|| format!("{flag} needs a number"))?;
         match flag.as_str() {
-            "--seed" => plan = Plan { first_seed: number, seeds: 1, rounds: 0, cuts: 0 },
+            "--seed" => {
+                plan = Plan { first_seed: number, seeds: 1, rounds: 0, cuts: 0, cluster: 0 }
+            }
             "--from" => plan.first_seed = number,
             "--seeds" => plan.seeds = number,
             "--rounds" => plan.rounds = number,
             "--cuts" => plan.cuts = number,
-            other => bail!("torture knows --seed, --from, --seeds, --rounds, --cuts; not {other}"),
+            "--cluster" => plan.cluster = number,
+            other => bail!(
+                "torture knows --seed, --from, --seeds, --rounds, --cuts, --cluster; not {other}"
+            ),
         }
     }
     Ok(plan)
@@ -73,7 +83,7 @@ fn simulate(plan: &Plan) -> Result<()> {
     shell::run(&mut command)
 }
 
-/// Runs the ignored end-to-end tests whose names begin with `name` against the release build.
+/// Runs the end-to-end tests whose names begin with `name` against the release build.
 fn real(name: &str, variable: &str, times: u64) -> Result<()> {
     let binary = shell::target()?.join("release/outrigger");
     let arguments = [
@@ -84,7 +94,7 @@ fn real(name: &str, variable: &str, times: u64) -> Result<()> {
         "--test",
         "it",
         "--",
-        "--ignored",
+        "--include-ignored",
         "--nocapture",
         "--test-threads=1",
         name,

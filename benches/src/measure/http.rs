@@ -18,9 +18,9 @@ use std::{path::PathBuf, process::Command, time::Duration};
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_millis(2_000);
 const CLIENTS: [usize; 2] = [1, 64];
-const VALUE_BYTES: usize = 128;
+pub(crate) const VALUE_BYTES: usize = 128;
 /// Keys of one client.
-const KEYS: usize = 200;
+pub(crate) const KEYS: usize = 200;
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
 /// One side in one round.
@@ -153,13 +153,13 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-fn scripts(clients: usize, one: impl Fn(String) -> Vec<u8>) -> Vec<Script> {
+pub(crate) fn scripts(clients: usize, one: impl Fn(String) -> Vec<u8>) -> Vec<Script> {
     let script =
         |client| (0..KEYS).map(|number| one(format!("key-{client}-{number}"))).collect::<Script>();
     (0..clients).map(script).collect()
 }
 
-fn state_writes(clients: usize) -> Vec<Script> {
+pub(crate) fn state_writes(clients: usize) -> Vec<Script> {
     let value = "x".repeat(VALUE_BYTES);
     scripts(clients, |key| {
         let body = format!(r#"[{{"key":"{key}","value":"{value}"}}]"#);
@@ -193,7 +193,7 @@ pub(crate) fn over_http_for(
 fn over_grpc(server: &Server, clients: usize) -> Result<Turn> {
     let (theirs, mine) = (server.cpu()?, own_cpu()?);
     let value = "x".repeat(VALUE_BYTES);
-    let sample = etcd::closed(server.port, clients, value.as_bytes(), KEYS, ROUND)?;
+    let sample = etcd::closed(server.port, etcd::PUT, clients, value.as_bytes(), KEYS, ROUND)?;
     Ok(Turn::of(&sample, server.cpu()? - theirs, own_cpu()? - mine))
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod bodies;
 pub(crate) mod chain;
 pub(crate) mod clear;
+pub(crate) mod cluster;
 pub(crate) mod commits;
 pub(crate) mod connectors;
 pub(crate) mod delivery;

@@ -66,6 +66,9 @@ pub const CONTENT_TYPE: &str = "contentType";
 
 /// Header and gRPC metadata of a change of state: the lock or slot that must still be held; see `operations::fence`.
 pub const IF_FENCE: &str = "if-fence";
+/// Header and gRPC metadata of state. In an answer: the revision of the store that was read or written. In a read: the oldest
+/// revision that will do.
+pub const REVISION: &str = "outrigger-revision";
 /// Header of an answer that gives a value: when it was written, by the hybrid clock. What happened before has the smaller one.
 pub const STAMP: &str = "outrigger-stamp";
 /// Header of an app's answer: the variants of feature flags that it was made under, `flag=variant, flag=variant`. Read by the

@@ -78,6 +78,21 @@ impl AnyStore {
         }
     }
 
+    /// As [`Store::read`]. Another system is read as ever, and its revision is 0.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    pub async fn read(
+        &self,
+        keys: &[String],
+        oldest: Option<u64>,
+    ) -> Result<(Vec<Option<Item>>, u64), GetError> {
+        match self {
+            Self::Embedded(store) => store.read(keys, oldest).await,
+            Self::Outside(store) => Ok((store.get_many(keys).await?, 0)),
+        }
+    }
+
     /// Makes all of `changes`, iff all of `fences` hold. Another system knows nothing of our locks, so it takes no fences.
     ///
     /// # Errors
@@ -88,10 +103,11 @@ impl AnyStore {
         fences: Vec<Fence>,
         due: Deadline,
     ) -> Result<(), ApplyError> {
-        self.apply_with(changes, fences, Vec::new(), due).await
+        self.apply_with(changes, fences, Vec::new(), due).await.map(drop)
     }
 
-    /// The same, with `also` in the same commit, which only our own store can; see [`Store::apply_with`].
+    /// The same, with `also` in the same commit, which only our own store can; see [`Store::apply_with`]. Answers the
+    /// revision of the commit, or 0 for another system.
     ///
     /// # Errors
     /// See [`ApplyError`].
@@ -101,18 +117,18 @@ impl AnyStore {
         fences: Vec<Fence>,
         also: Vec<Write>,
         due: Deadline,
-    ) -> Result<(), ApplyError> {
+    ) -> Result<u64, ApplyError> {
         let elsewhere = |what: String| Err(ApplyError::FenceElsewhere { what });
         match (self, fences.first()) {
             (Self::Embedded(store), None) if also.is_empty() => {
-                store.apply(changes, due).await.map(drop)
+                Ok(store.apply(changes, due).await?.revision)
             }
             (Self::Embedded(store), _) => {
-                Box::pin(store.apply_with(changes, fences, also, due)).await.map(drop)
+                Ok(Box::pin(store.apply_with(changes, fences, also, due)).await?.revision)
             }
             (Self::Outside(_), Some(fence)) => elsewhere(fence.to_string()),
             (Self::Outside(_), None) if !also.is_empty() => elsewhere("the outbox".to_owned()),
-            (Self::Outside(store), None) => store.apply(changes, due).await,
+            (Self::Outside(store), None) => store.apply(changes, due).await.map(|()| 0),
         }
     }
 

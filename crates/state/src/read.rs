@@ -51,6 +51,33 @@ impl Store {
         keys: &[String],
         level: Level,
     ) -> Result<Vec<Option<Item>>, GetError> {
+        Ok(self.read_at(keys, level).await?.0)
+    }
+
+    /// The values at `keys`, and the revision that they are of. That is the local copy's if it has reached `oldest`; else, and
+    /// without `oldest`, the newest.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    pub async fn read(
+        &self,
+        keys: &[String],
+        oldest: Option<u64>,
+    ) -> Result<(Vec<Option<Item>>, u64), GetError> {
+        if let Some(oldest) = oldest {
+            let (items, revision) = self.read_at(keys, Level::Local).await?;
+            if revision >= oldest {
+                return Ok((items, revision));
+            }
+        }
+        self.read_at(keys, Level::Linearizable).await
+    }
+
+    async fn read_at(
+        &self,
+        keys: &[String],
+        level: Level,
+    ) -> Result<(Vec<Option<Item>>, u64), GetError> {
         if keys.len() > KEYS_PER_READ_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
@@ -68,6 +95,6 @@ impl Store {
                 return Err(GetError::AnswerTooLarge);
             }
         }
-        Ok(items)
+        Ok((items, snapshot.revision()))
     }
 }

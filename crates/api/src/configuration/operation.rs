@@ -153,6 +153,9 @@ pub(crate) fn unread(
     match error {
         GetError::Key(_) | GetError::TooManyKeys { .. } => malformed(&error.to_string()),
         GetError::Elsewhere => not_supported(store, error),
+        GetError::Store(failure) if failure.lacks_majority() => {
+            Fault::new(entry, "").of_store(failure)
+        }
         GetError::AnswerTooLarge | GetError::Store(_) => {
             Fault::new(entry, format!("configuration store {}: {error}", store.name))
         }
@@ -175,9 +178,11 @@ pub(crate) fn unchanged(store: &ConfigurationComponent, error: &ApplyError) -> F
             failed(&catalogue::CONFIGURATION_SET)
                 .status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
         }
-        ApplyError::Store(StoreFault::Unavailable(_)) => failed(&catalogue::CONFIGURATION_SET)
-            .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
-            .retry_after(Duration::from_secs(1)),
+        ApplyError::Store(failure @ StoreFault::Unavailable(_)) if !failure.lacks_majority() => {
+            failed(&catalogue::CONFIGURATION_SET)
+                .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
+                .retry_after(Duration::from_secs(1))
+        }
         ApplyError::Store(failure) => failed(&catalogue::CONFIGURATION_SET).of_store(failure),
     }
 }

@@ -177,6 +177,8 @@ catalogue! {
         "Use the id that the subscription answered.";
     STATE_FENCED = "ERR_STATE_FENCED", "", 412, FailedPrecondition,
         "Take the lock (or wait for the slot) again, and read what it protects again before writing.";
+    STORE_NO_MAJORITY = "ERR_STORE_NO_MAJORITY", "", 503, Unavailable,
+        "Nothing was changed. Start the nodes that are down; state can still be read with consistency=eventual.";
     LOCK_NOT_CONFIGURED = "ERR_LOCK_STORE_NOT_CONFIGURED", "", 500, FailedPrecondition,
         "Add a component of type lock.outrigger to the resources folder.";
     LOCK_NOT_FOUND = "ERR_LOCK_STORE_NOT_FOUND", "", 400, InvalidArgument,

@@ -93,6 +93,10 @@ impl Fault {
                 self.status(StatusCode::INSUFFICIENT_STORAGE, Code::ResourceExhausted)
             }
             StoreFault::Elapsed => self.status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded),
+            _ if failure.lacks_majority() => {
+                Self::new(&catalogue::STORE_NO_MAJORITY, failure.to_string())
+                    .retry_after(Duration::from_secs(1))
+            }
             _ => self,
         }
     }

@@ -362,9 +362,10 @@ impl<'a> Topic<'a> {
             PublishError::Full(_) => {
                 fault.status(StatusCode::INSUFFICIENT_STORAGE, Code::ResourceExhausted)
             }
-            PublishError::Unavailable(_) | PublishError::Outside(_) | PublishError::Unknown(_) => {
-                fault
+            PublishError::Unavailable(why) => {
+                fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }
+            PublishError::Outside(_) | PublishError::Unknown(_) => fault,
         }
     }
 }

@@ -28,8 +28,10 @@ pub(super) fn fault(error: &JobError) -> Fault {
             told(&catalogue::JOB_SCHEDULE).status(StatusCode::CONFLICT, Code::AlreadyExists)
         }
         JobError::NotFound(_) => told(&catalogue::JOB_NOT_FOUND),
-        JobError::Store(StoreFault::Unavailable(_)) => told(&catalogue::JOB_SCHEDULE)
-            .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable),
+        JobError::Store(failure @ StoreFault::Unavailable(_)) if !failure.lacks_majority() => {
+            told(&catalogue::JOB_SCHEDULE)
+                .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
+        }
         JobError::Store(failure) => told(&catalogue::JOB_SCHEDULE).of_store(failure),
     }
 }

@@ -14,7 +14,10 @@ use crate::{
 use outrigger_events::envelope::{is_content_type, without_mark};
 use outrigger_kernel::Deadline;
 use outrigger_proto::{
-    common::v1::{Etag, StateItem, StateOptions, state_options::StateConcurrency},
+    common::v1::{
+        Etag, StateItem, StateOptions,
+        state_options::{StateConcurrency, StateConsistency},
+    },
     runtime::v1 as pb,
 };
 use outrigger_state::{Change, Concurrency};
@@ -33,20 +36,31 @@ pub(crate) static RPCS: &[Rpc] = &[
 ];
 
 async fn get(x: Call, request: Request<pb::GetStateRequest>) -> Answer<pb::GetStateResponse> {
-    let asked = request.into_inner();
-    let item = find(&x.host, &asked.store_name)?.get(&asked.key, x.deadline).await?;
-    Ok(Response::new(item.map_or_else(Default::default, |item| {
-        let metadata = answer_metadata(&item);
-        pb::GetStateResponse { data: item.data, etag: item.etag, metadata }
-    })))
+    let (headers, _, asked) = request.into_parts();
+    let consistency = match asked.consistency() {
+        StateConsistency::ConsistencyUnspecified => consistency_in(&asked.metadata),
+        StateConsistency::ConsistencyEventual => Some("eventual"),
+        StateConsistency::ConsistencyStrong => Some("strong"),
+    };
+    let store = find(&x.host, &asked.store_name)?.reading(consistency, headers.as_ref())?;
+    let item = store.get(&asked.key, x.deadline).await?;
+    Ok(respond(
+        &store,
+        item.map_or_else(Default::default, |item| {
+            let metadata = answer_metadata(&item);
+            pb::GetStateResponse { data: item.data, etag: item.etag, metadata }
+        }),
+    ))
 }
 
 async fn get_many(
     x: Call,
     request: Request<pb::GetBulkStateRequest>,
 ) -> Answer<pb::GetBulkStateResponse> {
-    let asked = request.into_inner();
-    let found = find(&x.host, &asked.store_name)?.get_many(&asked.keys, x.deadline).await?;
+    let (headers, _, asked) = request.into_parts();
+    let consistency = consistency_in(&asked.metadata);
+    let store = find(&x.host, &asked.store_name)?.reading(consistency, headers.as_ref())?;
+    let found = store.get_many(&asked.keys, x.deadline).await?;
     let items = asked.keys.into_iter().zip(found).map(|(key, item)| match item {
         None => pb::BulkStateItem { key, ..Default::default() },
         Some(item) => {
@@ -55,7 +69,7 @@ async fn get_many(
             pb::BulkStateItem { key, data: item.data, etag: item.etag, error, metadata }
         }
     });
-    Ok(Response::new(pb::GetBulkStateResponse { items: items.collect() }))
+    Ok(respond(&store, pb::GetBulkStateResponse { items: items.collect() }))
 }
 
 async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
@@ -64,7 +78,8 @@ async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
     let store = find(&x.host, &asked.store_name)?;
     let changes = asked.states.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
-    Ok(Response::new(store.apply(SAVE, changes, fences, x.deadline).await?))
+    store.apply(SAVE, changes, fences, x.deadline).await?;
+    Ok(respond(&store, ()))
 }
 
 /// Saves what an app's answer has.
@@ -85,7 +100,8 @@ async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()>
     let store = find(&x.host, &asked.store_name)?;
     let terms = terms(asked.etag, asked.options, asked.metadata, &BTreeMap::new());
     let change = store.delete(&asked.key, terms)?;
-    Ok(Response::new(store.apply(DELETE, vec![change], fences, x.deadline).await?))
+    store.apply(DELETE, vec![change], fences, x.deadline).await?;
+    Ok(respond(&store, ()))
 }
 
 async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> Answer<()> {
@@ -94,7 +110,8 @@ async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> A
     let store = find(&x.host, &asked.store_name)?;
     let changes = asked.states.into_iter().map(|item| remove(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
-    Ok(Response::new(store.apply(BULK_DELETE, changes, fences, x.deadline).await?))
+    store.apply(BULK_DELETE, changes, fences, x.deadline).await?;
+    Ok(respond(&store, ()))
 }
 
 async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>) -> Answer<()> {
@@ -110,8 +127,9 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
         changes.add(change(&store, item, &asked.metadata)?, metadata)?;
     }
     let committing = changes.commit_once(&asked.metadata, fences, &x.trace, x.deadline);
-    let mut response = Response::new(());
-    if committing.await? {
+    let done_before = committing.await?;
+    let mut response = respond(&store, ());
+    if done_before {
         let answer = response.metadata_mut();
         answer.insert(names::ALREADY_DONE, MetadataValue::from_static("true"));
     }
@@ -120,6 +138,23 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
 
 async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::QueryStateResponse> {
     Err(find(&x.host, &request.into_inner().store_name)?.no_queries().into())
+}
+
+/// An answer with the revision that was read or written.
+fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
+    let mut response = Response::new(message);
+    if let Some(revision) = store.revision() {
+        response.metadata_mut().insert(names::REVISION, revision.into());
+    }
+    response
+}
+
+/// For bulk reads, and for SDKs whose reads have no such argument.
+fn consistency_in(metadata: &Metadata) -> Option<&str> {
+    metadata
+        .get("consistency")
+        .map(String::as_str)
+        .filter(|word| ["strong", "eventual"].contains(word))
 }
 
 type Metadata = BTreeMap<String, String>;

@@ -1,7 +1,7 @@
 //! State over HTTP.
 
 use super::{
-    operation::{self, DELETE, SAVE, StateStore, Terms, answer_metadata, find},
+    operation::{self, DELETE, SAVE, StateStore, Terms, answer_metadata, check_consistency, find},
     outbox::Transaction as Changes,
 };
 use crate::{
@@ -84,9 +84,11 @@ any_case! {
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, &store)?;
-    check_consistency(x.query.get("consistency").as_deref())?;
-    let Some(item) = store.get(&key, x.deadline).await? else { return Ok(empty()) };
+    let store =
+        find(x.host, &store)?.reading(x.query.get("consistency").as_deref(), &x.parts.headers)?;
+    let Some(item) = store.get(&key, x.deadline).await? else {
+        return Ok(with_revision(empty(), &store));
+    };
     let metadata = answer_metadata(&item);
     let mut reply = data(item.data, item.content_type.as_deref());
     set_header(&mut reply, header::ETAG, &item.etag);
@@ -99,7 +101,7 @@ async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
         let stamp = item.stamp.to_bits().to_string();
         set_header(&mut reply, HeaderName::from_static(names::STAMP), &stamp);
     }
-    Ok(reply)
+    Ok(with_revision(reply, &store))
 }
 
 async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -119,7 +121,7 @@ async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let terms = Terms { etag: etag.transpose()?, concurrency, metadata: x.metadata() };
     let fences = fences(x.host, &x.parts.headers)?;
     store.apply(DELETE, vec![store.delete(&key, terms)?], fences, x.deadline).await?;
-    Ok(empty())
+    Ok(with_revision(empty(), &store))
 }
 
 async fn save(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
@@ -128,7 +130,7 @@ async fn save(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let changes = changes(&store, &body, &x.metadata())?;
     let fences = fences(x.host, &x.parts.headers)?;
     store.apply(SAVE, changes, fences, x.deadline).await?;
-    Ok(empty())
+    Ok(with_revision(empty(), &store))
 }
 
 /// Saves a list of items, as `POST state/{store}` has it.
@@ -173,22 +175,18 @@ async fn transact(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     if done_before {
         set_header(&mut reply, HeaderName::from_static(names::ALREADY_DONE), "true");
     }
-    Ok(reply)
+    Ok(with_revision(reply, &store))
 }
 
 async fn get_many(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = find(x.host, &x.names()?[0])?;
+    let store = store.reading(x.query.get("consistency").as_deref(), &x.parts.headers)?;
     let body = x.read(body).await?;
     let asked: BulkGet<'_> = parse(&body)?;
     let keys = asked.keys.unwrap_or_default();
     let items = store.get_many(&keys, x.deadline).await?;
-    json(
-        &keys
-            .iter()
-            .zip(&items)
-            .map(|(key, item)| Row::new(key, item.as_ref()))
-            .collect::<Vec<_>>(),
-    )
+    let rows = keys.iter().zip(&items).map(|(key, item)| Row::new(key, item.as_ref()));
+    Ok(with_revision(json(&rows.collect::<Vec<_>>())?, &store))
 }
 
 async fn query(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -267,12 +265,12 @@ fn concurrency(word: Option<&str>) -> Result<Option<Concurrency>, Fault> {
     }
 }
 
-/// Every store here is strongly consistent, so the wish is always granted; it still has to be one of the two.
-fn check_consistency(consistency: Option<&str>) -> Result<(), Fault> {
-    match consistency {
-        None | Some("" | "strong" | "eventual") => Ok(()),
-        Some(other) => Err(malformed(&format!("consistency is strong or eventual, not {other:?}"))),
+/// `reply` with the revision that was read or written.
+fn with_revision(mut reply: Reply, store: &StateStore<'_>) -> Reply {
+    if let Some(revision) = store.revision() {
+        reply.headers_mut().insert(HeaderName::from_static(names::REVISION), revision.into());
     }
+    reply
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::{
     policies::{Policed, given_up},
 };
 use bytes::Bytes;
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Space, StoreFault, Write};
@@ -24,7 +24,10 @@ use outrigger_state::{
 use std::{
     collections::BTreeMap,
     fmt::{self, Display},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 use tonic::Code;
 
@@ -57,6 +60,10 @@ impl fmt::Debug for StateComponent {
 pub(super) struct StateStore<'a> {
     host: &'a Host,
     component: Arc<StateComponent>,
+    /// The oldest revision that will do for a read; `None` for the newest.
+    oldest: Option<u64>,
+    /// The revision that was read or written; 0 for none.
+    revision: AtomicU64,
 }
 
 /// What a change demands and brings along, beside key and value.
@@ -85,7 +92,15 @@ pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<StateStore<'a>, Fau
     let component =
         components::find(&host.components.load(), |all| &all.state, "state", name, entries);
     let component = component.map_err(|fault| fault.with("appID", &*host.app_id))?;
-    Ok(StateStore { host, component })
+    Ok(StateStore { host, component, oldest: None, revision: AtomicU64::new(0) })
+}
+
+/// Refuses what is neither of the two. Writes are strongly consistent with either.
+pub(super) fn check_consistency(consistency: Option<&str>) -> Result<(), Fault> {
+    match consistency {
+        None | Some("" | "strong" | "eventual") => Ok(()),
+        Some(other) => Err(malformed(&format!("consistency is strong or eventual, not {other:?}"))),
+    }
 }
 
 /// Whether a step of a transaction sets its key, or removes it.
@@ -103,6 +118,32 @@ pub(super) fn sets(operation: &str) -> Result<bool, Fault> {
 impl StateStore<'_> {
     pub(super) fn host(&self) -> &Host {
         self.host
+    }
+
+    /// The same, with reads as fresh as a request asks for: the newest state, unless it says `eventual` or names a revision.
+    pub(super) fn reading(
+        self,
+        consistency: Option<&str>,
+        headers: &HeaderMap,
+    ) -> Result<Self, Fault> {
+        check_consistency(consistency)?;
+        let seen = headers.get(names::REVISION).filter(|value| !value.is_empty()).map(|value| {
+            let revision = value.to_str().ok().and_then(|text| text.trim().parse().ok());
+            revision.ok_or_else(|| {
+                malformed(&format!("{} is the number that an earlier answer had", names::REVISION))
+            })
+        });
+        let oldest = match (consistency, seen.transpose()?) {
+            (Some("strong"), _) => None,
+            (Some("eventual"), None) => Some(0),
+            (_, seen) => seen,
+        };
+        Ok(Self { oldest, ..self })
+    }
+
+    /// The revision that was read or written, where the store has revisions.
+    pub(super) fn revision(&self) -> Option<u64> {
+        Some(self.revision.load(Ordering::Relaxed)).filter(|revision| *revision > 0)
     }
 
     /// Where transactions publish what they set.
@@ -127,10 +168,10 @@ impl StateStore<'_> {
 
     /// Reads one key.
     pub(super) async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
-        let physical = self.physical(key)?;
-        let reading = |_| self.component.store.get(&physical);
+        let physical = [self.physical(key)?];
+        let reading = |_| self.component.store.read(&physical, self.oldest);
         let answer = self.run("get", deadline, read_class, reading).await;
-        self.read(answer, &catalogue::STATE_GET, &format!("get {key} from"))
+        Ok(self.read(answer, &catalogue::STATE_GET, &format!("get {key} from"))?.pop().flatten())
     }
 
     /// Reads several keys in one snapshot, in the order asked for.
@@ -140,7 +181,7 @@ impl StateStore<'_> {
         deadline: Deadline,
     ) -> Result<Vec<Option<Item>>, Fault> {
         let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
-        let reading = |_| self.component.store.get_many(&physical);
+        let reading = |_| self.component.store.read(&physical, self.oldest);
         let answer = self.run("bulk_get", deadline, read_class, reading).await;
         self.read(answer, &catalogue::STATE_BULK_GET, "get keys from")
     }
@@ -215,7 +256,9 @@ impl StateStore<'_> {
         let answer = self.run(operation, deadline, apply_class, applying).await;
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{what}: {gave_up}"));
         let answer = answer.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
-        answer.map_err(|error| self.not_applied(error, entry, &what))
+        let revision = answer.map_err(|error| self.not_applied(error, entry, &what))?;
+        self.revision.store(revision, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Works on the store under its policy, and counts it. `attempt` is told by when it must be done.
@@ -229,7 +272,7 @@ impl StateStore<'_> {
     where
         F: Future<Output = Result<T, E>>,
     {
-        let Self { host, component } = self;
+        let Self { host, component, .. } = self;
         let place = ("Statestore", &*component.name);
         let started = host.world.mono();
         let answer = component.outbound.run(host, place, deadline, class, attempt).await;
@@ -240,7 +283,7 @@ impl StateStore<'_> {
     }
 
     fn physical(&self, key: &str) -> Result<String, Fault> {
-        let Self { host, component } = self;
+        let Self { host, component, .. } = self;
         component
             .prefix
             .physical(&host.app_id, &host.namespace, &component.name, key)
@@ -249,7 +292,7 @@ impl StateStore<'_> {
 
     /// The key as the app knows it.
     pub(super) fn own_key<'a>(&self, physical: &'a str) -> &'a str {
-        let Self { host, component } = self;
+        let Self { host, component, .. } = self;
         let (prefix, name) = (&component.prefix, &component.name);
         prefix.strip(&host.app_id, &host.namespace, name, physical).unwrap_or(physical)
     }
@@ -267,14 +310,14 @@ impl StateStore<'_> {
 
     fn read<T>(
         &self,
-        answer: Result<Result<T, GetError>, GaveUp>,
+        answer: Result<Result<(T, u64), GetError>, GaveUp>,
         entry: &'static Entry,
         what: &str,
     ) -> Result<T, Fault> {
         let what = format!("could not {what} state store {}", self.component.name);
         let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
         let answer = answer.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
-        answer.map_err(|error| {
+        let (found, revision) = answer.map_err(|error| {
             let fault = fault(&error);
             match error {
                 GetError::Key(key) => self.illegal_key("", &key),
@@ -284,9 +327,12 @@ impl StateStore<'_> {
                 GetError::AnswerTooLarge => {
                     fault.status(StatusCode::PAYLOAD_TOO_LARGE, Code::ResourceExhausted)
                 }
+                GetError::Store(failure) if failure.lacks_majority() => fault.of_store(&failure),
                 GetError::Store(_) => fault,
             }
-        })
+        })?;
+        self.revision.store(revision, Ordering::Relaxed);
+        Ok(found)
     }
 
     fn not_applied(&self, error: ApplyError, entry: &'static Entry, what: &str) -> Fault {

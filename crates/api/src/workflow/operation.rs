@@ -40,9 +40,10 @@ pub(super) fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
         WorkflowError::NoEvent { .. } => {
             told.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
         }
-        WorkflowError::Store(StoreFault::Unavailable(_)) => told
-            .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
-            .retry_after(Duration::from_secs(1)),
+        WorkflowError::Store(failure @ StoreFault::Unavailable(_)) if !failure.lacks_majority() => {
+            told.status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
+                .retry_after(Duration::from_secs(1))
+        }
         WorkflowError::Store(failure) => told.of_store(failure),
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{
     Context, Outcome,
+    cluster::Survey,
     output::{self, Form, OutputArgs},
     registry,
 };
@@ -10,6 +11,7 @@ use crate::{
     logging::{Sink, coloured},
     node::{
         self,
+        cluster::ClusterFile,
         resolution::{Resolution, in_words},
     },
     ports::{Ours, WhenTaken, bind},
@@ -82,6 +84,7 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             ports(&layers, context, &mut findings);
             resources(&layers, &mut findings);
             runtimes(context, &mut findings).await;
+            cluster(&layers, context, &mut findings).await;
             workflows(context, &mut findings).await;
             if let Some(app) = &args.resolve {
                 resolve(app, &layers, context, &mut findings).await;
@@ -92,6 +95,37 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
     show(args.output.form(), &findings);
     let bad = findings.iter().filter(|finding| finding.grade == Grade::Bad).count();
     Ok(if bad == 0 { ExitCode::SUCCESS } else { Exit::Problems.into() })
+}
+
+/// Where the data folder is a node: whether its cluster survives the loss of one, and what is wrong with each.
+async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
+    let group = "cluster";
+    let Ok(folder) = data_dir::choose(layers.text("data.dir"), &context.environment) else {
+        return;
+    };
+    let Some(file) = ClusterFile::read(&folder).transpose() else { return };
+    let survey = match async { Survey::take(&file?, context).await }.await {
+        Ok(survey) => survey,
+        Err(error) => return findings.push(bad(group, "its nodes can be asked", error)),
+    };
+    findings.push(match survey.leader() {
+        Some(leader) => good(group, format!("it has a leader ({leader})")),
+        None => bad(group, "it has a leader", "start the nodes that do not answer"),
+    });
+    let voters = survey.0.iter().filter(|node| node.member.is_voter).count();
+    let hint = if voters < 3 {
+        "it survives the loss of a node only with three; `outrigger cluster token` lets more join"
+    } else {
+        ""
+    };
+    findings.push(checked(group, format!("it has three voters or more ({voters})"), hint));
+    for node in &survey.0 {
+        findings.push(checked(
+            group,
+            format!("{} is healthy", node.member.address),
+            node.problem().unwrap_or_default(),
+        ));
+    }
 }
 
 /// Whether those that run are heard, and agree about the time.

@@ -7,6 +7,7 @@
 mod argv;
 mod backup;
 mod ca;
+mod cluster;
 mod completion;
 mod config;
 mod dead_letter;
@@ -100,6 +101,7 @@ enum Verb {
     Backup(backup::BackupArgs),
     Restore(backup::RestoreArgs),
     Verify(backup::VerifyArgs),
+    Cluster(cluster::ClusterArgs),
     Ca(ca::CaArgs),
     Doctor(doctor::DoctorArgs),
     Config(Box<config::ConfigArgs>),
@@ -229,6 +231,7 @@ fn dispatch(verb: Verb, context: Context) -> Pin<Box<dyn Future<Output = Outcome
         Verb::Restore(args) => Box::pin(ready(backup::restore(&args, &context))),
         Verb::Verify(args) => Box::pin(ready(backup::verify(&args, &context))),
         Verb::Ca(args) => Box::pin(ca::run(args, context)),
+        Verb::Cluster(args) => Box::pin(cluster::run(args, context)),
         Verb::List(args) => Box::pin(list::run(args, context)),
         Verb::Doctor(args) => Box::pin(doctor::run(args, context)),
         Verb::Config(args) => Box::pin(config::run(*args, context)),

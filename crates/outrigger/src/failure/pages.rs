@@ -225,6 +225,18 @@ const OURS: &[Code] = &[
         "On the host that has the data, start a runtime with --enable-mtls and --peer-listen-address; `outrigger ca token --store` there makes a token for --join-token here. A database that another host holds is used by way of that host, with --store outrigger://HOST:50002.",
     ),
     page(
+        "OUTR-0037",
+        "the node of a cluster cannot start",
+        "Its port is taken, no node of the cluster answers or has the same secret, the leader does not reach the new node at its --cluster address, or the folder of a joining node has data of its own.",
+        "Give --cluster an address that the other nodes reach, and a new token of `outrigger cluster token`. Join with an empty folder; `outrigger cluster rejoin` moves old data aside.",
+    ),
+    page(
+        "OUTR-0038",
+        "a cluster command failed",
+        "The cluster has no leader, the change would leave it without a majority, or a node that must be stopped for the command is running.",
+        "`outrigger cluster status` shows which nodes answer. Start those that do not; when most are lost for good, `outrigger cluster recover` founds a new cluster from a survivor.",
+    ),
+    page(
         "OUTR-0070",
         "a bug",
         "Something happened that should be impossible.",

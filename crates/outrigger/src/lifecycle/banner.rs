@@ -4,7 +4,7 @@ use super::Options;
 use crate::{
     dapr_output::{Mark, say},
     launch::Launch,
-    node::{Hold, Node, Ports, Sidecar},
+    node::{Hold, Node, Ports, Sidecar, cluster::ClusterFile},
     settings::{data_dir, node::DataPlace},
 };
 use std::{fmt::Write, io::Write as _, sync::Arc, time::Duration};
@@ -32,8 +32,14 @@ pub(super) fn head(
                 }
                 Some(Hold::Holds) | None => String::new(),
             };
-            let folder = data_dir::show(folder, &options.environment);
-            format!("{folder} ({shared}kept; `--ephemeral` to discard)")
+            let kept = match ClusterFile::read(folder) {
+                Ok(Some(node)) => format!(
+                    "node {} of a cluster; `outrigger cluster status` shows all",
+                    node.address
+                ),
+                _ => "kept; `--ephemeral` to discard".to_owned(),
+            };
+            format!("{} ({shared}{kept})", data_dir::show(folder, &options.environment))
         }
     };
     let mut out = format!("\n  Outrigger {}  data {data}\n\n", env!("CARGO_PKG_VERSION"));

@@ -123,7 +123,7 @@ pub(crate) fn directives(level: &str) -> String {
         other => other,
     };
     if level.contains([',', '=']) || matches!(level, "off" | "error") {
-        return format!("{level},{NOTICE}=info");
+        return format!("openraft=off,{level},{NOTICE}=info");
     }
     let libraries = if level == "trace" { "info" } else { "warn" };
     let ours = [
@@ -132,6 +132,7 @@ pub(crate) fn directives(level: &str) -> String {
         "outrigger_calls",
         "outrigger_connectors",
         "outrigger_engine_local",
+        "outrigger_engine_raft",
         "outrigger_events",
         "outrigger_keyspace",
         "outrigger_resilience",
@@ -139,8 +140,8 @@ pub(crate) fn directives(level: &str) -> String {
         "outrigger_state",
         "dapr",
     ];
-    // The client of Kafka warns of every attempt to connect; its connector tells once.
-    let others = format!("{libraries},krafka=error,{NOTICE}=info");
+    // The client of Kafka and openraft warn of every attempt to connect; our own crates tell once.
+    let others = format!("{libraries},krafka=error,openraft=off,{NOTICE}=info");
     ours.iter().fold(others, |all, name| format!("{all},{name}={level}"))
 }
 

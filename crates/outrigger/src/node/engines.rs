@@ -5,20 +5,25 @@
 //! components keep nothing goes on without, should the folder not open.
 
 use super::{
+    cluster::{self, ClusterFile, NotStarted},
     components::{backend::Backend, served_outside::ServedOutside},
     peers::PeerProcesses,
 };
 use crate::{
     failure::{Exit, Failure},
     procfs,
-    settings::node::{DataPlace, StoreHost},
+    settings::{
+        cluster::ClusterSettings,
+        node::{DataPlace, NodeSettings, StoreHost},
+    },
     topic_tail,
 };
-use outrigger_api::metrics::{EngineReport, FolderReport};
+use outrigger_api::metrics::{ClusterReport, EngineReport, FolderReport};
 use outrigger_connectors::postgres;
-use outrigger_coordination::{SharedLimits, nodes::HeartbeatSettings};
-use outrigger_engine_local::{Local, OpenError, Options};
+use outrigger_coordination::SharedLimits;
+use outrigger_engine_local::{Local, OpenError, Options, replica};
 use outrigger_engine_postgres::{self as postgres_engine, Postgres};
+use outrigger_engine_raft::Cluster;
 use outrigger_engine_remote::{Changes, Opened as Engine, Refused, ShareError, Shared};
 use outrigger_events::{Broker, BrokerSettings};
 use outrigger_kernel::World;
@@ -35,6 +40,7 @@ use tokio::runtime::Handle;
 /// The engines of a node.
 pub(crate) struct Engines {
     place: DataPlace,
+    cluster: ClusterSettings,
     /// Where the processes that share the data meet; `None` where it is in memory.
     folder: Option<PathBuf>,
     world: Arc<dyn World>,
@@ -55,7 +61,7 @@ struct Durable {
     local: Slot,
 }
 
-type Slot = Arc<Mutex<Weak<Local>>>;
+type Slot = Arc<Mutex<(Weak<Local>, Weak<Cluster>)>>;
 
 /// Most that components in memory keep together; beyond, writes are refused as by a full disk.
 const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
@@ -81,7 +87,8 @@ struct Opened {
 }
 
 impl Engines {
-    pub(crate) fn new(place: DataPlace, hearing: HeartbeatSettings, world: Arc<dyn World>) -> Self {
+    pub(crate) fn new(settings: &NodeSettings, world: Arc<dyn World>) -> Self {
+        let (place, cluster) = (settings.data.clone(), settings.cluster.clone());
         let outside = ServedOutside::of(&place);
         let folder = match &place {
             DataPlace::Folder(folder) => Some(folder.clone()),
@@ -91,9 +98,20 @@ impl Engines {
             DataPlace::Memory => None,
         };
         let peers = folder.as_deref();
-        let peers = peers.map(|folder| PeerProcesses::new(folder, hearing, Arc::clone(&world)));
+        let peers =
+            peers.map(|folder| PeerProcesses::new(folder, settings.hearing, Arc::clone(&world)));
         let (durable, limits) = (OnceLock::new(), OnceLock::new());
-        Self { place, folder, world, opened: Mutex::default(), durable, peers, limits, outside }
+        Self {
+            place,
+            cluster,
+            folder,
+            world,
+            opened: Mutex::default(),
+            durable,
+            peers,
+            limits,
+            outside,
+        }
     }
 
     /// The components that other systems serve.
@@ -117,11 +135,17 @@ impl Engines {
             DataPlace::Database(database) => self.open_database(&database.url, folder).await,
             DataPlace::Folder(_) | DataPlace::Memory => {
                 let (path, world) = (folder.clone(), Arc::clone(&self.world));
-                let slot = Arc::clone(&local);
-                let open = move || open_local(&path, &world, &slot);
+                let (cluster, slot) = (self.cluster.clone(), Arc::clone(&local));
+                let open = move || open_folder(&path, &cluster, &world, &slot);
                 Shared::open(folder, Arc::clone(&self.world), open).await
             }
         };
+        peers.reach_cluster();
+        if shared.is_ok() && self.cluster.asks_for_node() && !ClusterFile::exists(folder) {
+            tracing::warn!(
+                "another process holds the data folder on its own; it becomes a node of a cluster when this process takes it over"
+            );
+        }
         let durable = shared.map(|shared| {
             let space =
                 Space::new(Arc::clone(&shared) as Arc<dyn KeySpace>, Arc::clone(&self.world));
@@ -139,7 +163,7 @@ impl Engines {
         peers: &PeerProcesses,
     ) -> Result<Arc<Shared>, ShareError> {
         remove_of_ended(&host.folder);
-        let joined = peers.join_host(host, folder).await;
+        let joined = peers.join_host(host).await;
         joined.map_err(|error| ShareError::Failed(error.into()))?;
         let shared = Shared::elsewhere(folder, Arc::clone(&self.world)).await?;
         tracing::info!("the data is that of {host}");
@@ -189,28 +213,28 @@ impl Engines {
         let Some(Ok(durable)) = self.durable.get() else { return None };
         let shared = &durable.shared;
         let status = shared.status();
+        let (local, cluster) = durable.local.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Some(FolderReport {
+            cluster: cluster.upgrade().as_deref().map(cluster_report),
             holds: shared.holds(),
             failed: status.failed.is_some(),
             disk_bytes: status.disk_bytes,
-            engine: durable.local.lock().unwrap_or_else(PoisonError::into_inner).upgrade().map(
-                |local| {
-                    let figures = local.figures();
-                    EngineReport {
-                        commits: figures.commits,
-                        flushes: figures.flushes,
-                        log_bytes_written: figures.log_bytes_written,
-                        log_bytes_prepared: figures.log_bytes_prepared,
-                        index_bytes_written: figures.index_bytes_written,
-                        checkpoints: figures.checkpoints,
-                        log_bytes: figures.log_bytes,
-                        index_bytes: figures.index_bytes,
-                        recent_bytes: figures.layer_bytes + figures.sealed_bytes,
-                        queued_bytes: figures.queued_bytes,
-                        checkpoint_age: figures.checkpoint_age,
-                    }
-                },
-            ),
+            engine: local.upgrade().map(|local| {
+                let figures = local.figures();
+                EngineReport {
+                    commits: figures.commits,
+                    flushes: figures.flushes,
+                    log_bytes_written: figures.log_bytes_written,
+                    log_bytes_prepared: figures.log_bytes_prepared,
+                    index_bytes_written: figures.index_bytes_written,
+                    checkpoints: figures.checkpoints,
+                    log_bytes: figures.log_bytes,
+                    index_bytes: figures.index_bytes,
+                    recent_bytes: figures.layer_bytes + figures.sealed_bytes,
+                    queued_bytes: figures.queued_bytes,
+                    checkpoint_age: figures.checkpoint_age,
+                }
+            }),
         })
     }
 
@@ -281,6 +305,10 @@ impl Engines {
             durable.shared.close(grace).await;
         }
         self.peers.iter().for_each(|peers| peers.leave_host());
+        if let (DataPlace::Host(_), Some(folder)) = (&self.place, &self.folder) {
+            // Nothing but sockets was in it.
+            drop(fs::remove_dir_all(folder));
+        }
     }
 
     /// The data folder as the processes share it, where it is open.
@@ -342,16 +370,39 @@ async fn open_postgres(
     })
 }
 
-/// Opens the engine of `folder` in this process.
-fn open_local(folder: &Path, world: &Arc<dyn World>, slot: &Slot) -> Result<Engine, Refused> {
-    let local = Local::open(folder, Arc::clone(world), Options::default()).map_err(|error| {
-        if matches!(error, OpenError::InUse { .. }) {
-            Refused::InUse(Box::new(error))
-        } else {
-            Refused::Failed(Box::new(error))
-        }
-    })?;
-    *slot.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&local);
+fn cluster_report(node: &Cluster) -> ClusterReport {
+    let status = node.node_status();
+    ClusterReport {
+        is_leader: status.leader == Some(status.node),
+        has_leader: status.leader.is_some(),
+        term: status.term,
+        revision: status.revision,
+        voters: status.members.iter().filter(|member| member.is_voter).count() as u64,
+        sync_time: Duration::from_micros(status.sync_us),
+    }
+}
+
+/// Opens the engine of `folder` in this process: on its own, or as a node of a cluster.
+fn open_folder(
+    folder: &Path,
+    settings: &ClusterSettings,
+    world: &Arc<dyn World>,
+    slot: &Slot,
+) -> Result<Engine, Refused> {
+    let refused = |error: OpenError| match error {
+        OpenError::InUse { .. } => Refused::InUse(Box::new(error)),
+        _ => Refused::Failed(Box::new(error)),
+    };
+    let slot = || slot.lock().unwrap_or_else(PoisonError::into_inner);
+    if settings.asks_for_node() || ClusterFile::exists(folder) {
+        let replica = replica::open(folder, &**world, &Options::default()).map_err(refused)?;
+        let opened = Handle::current().block_on(cluster::open(folder, replica, settings, world));
+        let (node, engine) = opened.map_err(|error| Refused::Failed(Box::new(error)))?;
+        slot().1 = Arc::downgrade(&node);
+        return Ok(engine);
+    }
+    let local = Local::open(folder, Arc::clone(world), Options::default()).map_err(refused)?;
+    slot().0 = Arc::downgrade(&local);
     let (asked, closed) = (Arc::clone(&local), Arc::clone(&local));
     Ok(Engine {
         engine: local,
@@ -363,7 +414,7 @@ fn open_local(folder: &Path, world: &Arc<dyn World>, slot: &Slot) -> Result<Engi
 /// Opens the data folder, or joins the process that holds it, for work that needs nothing else of a node.
 pub(crate) async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
     let (path, given) = (folder.to_owned(), Arc::clone(&world));
-    let open = move || open_local(&path, &given, &Slot::default());
+    let open = move || open_folder(&path, &ClusterSettings::default(), &given, &Slot::default());
     Shared::open(folder, world, open).await.map_err(|error| not_shared(folder, &error))
 }
 
@@ -393,7 +444,7 @@ fn not_joined(store: &str, error: &ShareError) -> Failure {
     Failure::new("OUTR-0036", Exit::Unavailable, format!("the store {store} cannot be used"))
         .at("--store")
         .why(why)
-        .help("the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token")
+        .help("the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs its --cluster-secret instead")
 }
 
 fn not_shared(folder: &Path, error: &ShareError) -> Failure {
@@ -401,6 +452,14 @@ fn not_shared(folder: &Path, error: &ShareError) -> Failure {
         && let Some(error) = source.downcast_ref::<OpenError>()
     {
         return refused(folder, error);
+    }
+    if let ShareError::Failed(source) = error
+        && source.is::<NotStarted>()
+    {
+        return Failure::new("OUTR-0037", Exit::Unavailable, "the node of the cluster cannot start")
+            .at(format!("--data-dir {}", folder.display()))
+            .why(source)
+            .help("all nodes need the same secret, and must reach each other at their --cluster addresses");
     }
     let what = format!("the data folder {} cannot be shared", folder.display());
     Failure::new("OUTR-0006", Exit::Failed, what)

@@ -12,6 +12,7 @@
 //! built here is handed down as a key space, a world, a directory; nothing below looks back up.
 
 mod breaker_condition;
+pub(crate) mod cluster;
 mod components;
 mod engines;
 pub(crate) mod identity;
@@ -144,7 +145,7 @@ impl Node {
     ) -> Arc<Self> {
         let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
         Arc::new(Self {
-            engines: Engines::new(settings.data.clone(), settings.hearing, Arc::clone(&world)),
+            engines: Engines::new(&settings, Arc::clone(&world)),
             directory: Directory::new(),
             invoker: Invoker::new(outbound, Arc::clone(&world)),
             body_memory: Arc::new(BodyMemory::new(settings.body_memory)),

@@ -326,11 +326,24 @@ pub(crate) static CATALOGUE: &[Setting] = &[
     // The data.
     path("data.dir", "data-dir").env(&["OUTRIGGER_DATA_DIR"]).help("Folder that keeps everything."),
     text("data.store", "store").env(&["OUTRIGGER_STORE"]).help(
-        "Keep the data elsewhere: outrigger://HOST:50002 for the data folder of another host (the first time with --join-token), or postgres://USER@HOST/DATABASE.",
+        "Keep the data elsewhere: outrigger://HOST:50002 for the data folder of another host (the first time with --join-token), outrigger://NODE,NODE,NODE for a cluster (with --cluster-secret), or postgres://USER@HOST/DATABASE.",
     ),
     switch("data.ephemeral", "ephemeral")
         .default("false")
         .help("Keep everything in memory and nothing afterwards."),
+    // A node of a cluster. Its data folder remembers these.
+    text("cluster.address", "cluster").env(&["OUTRIGGER_CLUSTER"]).help(
+        "Make the data folder a node of a cluster, which the others reach at this HOST:PORT; without --join, the first one.",
+    ),
+    text("cluster.join", "join").env(&["OUTRIGGER_JOIN"]).secret().help(
+        "Join a cluster: the token of `outrigger cluster token`, or the addresses of all nodes together with --cluster-secret.",
+    ),
+    text("cluster.secret", "cluster-secret").env(&["OUTRIGGER_CLUSTER_SECRET"]).secret().help(
+        "The cluster's secret, of at least 32 random characters, or a token; the first node makes one when unset.",
+    ),
+    millis("cluster.election-timeout", "election-timeout").default("400ms").between("100ms", "10s").help(
+        "A node that has not heard the leader for 1.5 to 2 times this starts an election; the same on all nodes.",
+    ),
     // The process.
     setting("log.level", "log-level", Shape::Level).help("debug, info, warn, error, or a filter."),
     one_of("log.format", "log-format", &["auto", "text", "json"])

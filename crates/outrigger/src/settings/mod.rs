@@ -8,6 +8,7 @@
 
 pub(crate) mod app;
 pub(crate) mod catalogue;
+pub(crate) mod cluster;
 pub(crate) mod data_dir;
 pub(crate) mod flags;
 pub(crate) mod node;

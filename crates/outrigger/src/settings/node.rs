@@ -1,6 +1,11 @@
 //! What all apps of one process share.
 
-use super::{Environment, Layers, app::Port, data_dir};
+use super::{
+    Environment, Layers,
+    app::Port,
+    cluster::{self, ClusterSettings, Secret},
+    data_dir,
+};
 use crate::failure::{Exit, Failure};
 use outrigger_coordination::nodes::{Detection, HeartbeatSettings};
 use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
@@ -10,6 +15,8 @@ use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
 pub(crate) struct NodeSettings {
     /// Where data lives.
     pub data: DataPlace,
+    /// The cluster that the data folder is to be a node of.
+    pub cluster: ClusterSettings,
     /// Where outside component types are served from.
     pub components: ComponentsMode,
     /// Whether apps that bring no components get a store, a broker and the like.
@@ -178,11 +185,15 @@ impl fmt::Debug for StoreDatabase {
     }
 }
 
-/// The host that has the data folder.
+/// The host that has the data folder, or the nodes of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct StoreHost {
-    /// Its name or address, and its port for other hosts.
+    /// Each as `host:port`.
+    pub addresses: Vec<String>,
+    /// The parts of the first.
     pub at: (String, u16),
+    /// Of a cluster.
+    pub secret: Option<Secret>,
     /// For the first time.
     pub token: Option<String>,
     /// How much clocks may differ.
@@ -192,8 +203,13 @@ pub(crate) struct StoreHost {
 }
 
 impl StoreHost {
-    /// `outrigger://host:port`, or without the port.
-    fn read(text: &str, layers: &Layers, environment: &Environment) -> Result<Self, Failure> {
+    /// `outrigger://host:port`, or without the port; for a cluster, several with commas.
+    fn read(
+        text: &str,
+        secret: Option<Secret>,
+        layers: &Layers,
+        environment: &Environment,
+    ) -> Result<Self, Failure> {
         let origin = layers.origin("data.store");
         if layers.switch("data.ephemeral") {
             let what = "data is in memory or in a store, not in both";
@@ -206,16 +222,20 @@ impl StoreHost {
                 .at(&origin)
                 .help("give outrigger://HOST:PORT, where PORT is that for other hosts (50002 unless it was changed), or postgres://USER@HOST/DATABASE")
         };
-        let place = text.strip_prefix("outrigger://").ok_or_else(unusable)?.trim_end_matches('/');
-        let has_port = place
-            .rsplit_once(':')
-            .is_some_and(|(host, _)| !host.ends_with(':') && !place.ends_with(']'));
-        let place = if has_port { place.to_owned() } else { format!("{place}:{STORE_PORT}") };
-        let at = authority_at(&place, &origin).map_err(|_| unusable())?;
+        let addresses =
+            text.strip_prefix("outrigger://").and_then(cluster::addresses).ok_or_else(unusable)?;
+        if addresses.len() > 1 && secret.is_none() {
+            return Err(Failure::new("OUTR-0001", Exit::Usage, "a cluster is used with its secret")
+                .at(origin)
+                .help("give --cluster-secret with the secret, or with what `outrigger cluster token` prints on a node"));
+        }
+        let at = cluster::host_and_port(&addresses[0]);
         let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
         Ok(Self {
             folder: stores.join(format!("{}_{}", at.0.replace(':', "-"), at.1)),
+            addresses,
             at,
+            secret,
             token: layers.owned("identity.join-token"),
             skew: layers.duration("identity.clock-skew").unwrap_or_default(),
         })
@@ -224,7 +244,7 @@ impl StoreHost {
 
 impl fmt::Display for StoreHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "outrigger://{}:{}", self.at.0, self.at.1)
+        write!(f, "outrigger://{}", self.addresses.join(","))
     }
 }
 
@@ -238,9 +258,6 @@ impl fmt::Debug for StoreHost {
 fn is_postgres(store: &str) -> bool {
     store.starts_with("postgres://") || store.starts_with("postgresql://")
 }
-
-/// The port for other hosts, unless a store says another one.
-const STORE_PORT: u16 = 50002;
 
 /// Where outside component types are served from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -269,11 +286,17 @@ impl NodeSettings {
             Some("embedded") => ComponentsMode::Embedded,
             _ => mode,
         };
+        let cluster = ClusterSettings::read(layers)?;
         let data = match (layers.text("data.store"), layers.switch("data.ephemeral")) {
             (Some(url), false) if is_postgres(url) => {
                 DataPlace::Database(StoreDatabase::read(url, layers, environment)?)
             }
-            (Some(store), _) => DataPlace::Host(StoreHost::read(store, layers, environment)?),
+            (Some(store), _) => DataPlace::Host(StoreHost::read(
+                store,
+                cluster.secret.clone(),
+                layers,
+                environment,
+            )?),
             (None, true) => DataPlace::Memory,
             (None, false) => {
                 DataPlace::Folder(data_dir::choose(layers.text("data.dir"), environment)?)
@@ -282,6 +305,7 @@ impl NodeSettings {
         let second = Duration::from_secs(1);
         Ok(Self {
             data,
+            cluster,
             components: mode,
             default_components: true,
             reload: layers.switch("reload.enabled"),

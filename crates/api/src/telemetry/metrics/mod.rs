@@ -16,7 +16,7 @@ mod reports;
 #[cfg(test)]
 mod tests;
 
-pub use reports::{EngineReport, FolderReport, NodesReport, StoreReport};
+pub use reports::{ClusterReport, EngineReport, FolderReport, NodesReport, StoreReport};
 
 use arc_swap::ArcSwapOption;
 use families::{Counts, Families, Spreads};

@@ -34,6 +34,25 @@ pub struct FolderReport {
     pub disk_bytes: u64,
     /// What the engine counts; only where this process holds the folder.
     pub engine: Option<EngineReport>,
+    /// In its place, where the folder is a node of a cluster.
+    pub cluster: Option<ClusterReport>,
+}
+
+/// How a node of a cluster fares.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct ClusterReport {
+    /// Whether it leads.
+    pub is_leader: bool,
+    /// Whether it is in contact with a leader, or is one with a majority.
+    pub has_leader: bool,
+    /// The Raft term.
+    pub term: u64,
+    /// The last revision that it has applied.
+    pub revision: u64,
+    /// How many voters the cluster has.
+    pub voters: u64,
+    /// A moving average of the time of a sync of its log.
+    pub sync_time: Duration,
 }
 
 /// What an engine counts since it was opened, and how large its parts are.
@@ -166,6 +185,29 @@ impl FolderReport {
             ("disk_bytes", "Bytes of the store on disk.", number(self.disk_bytes)),
         ];
         gauges(encoder, PREFIX, &rows)?;
+        if let Some(node) = &self.cluster {
+            let rows = [
+                ("is_leader", "Whether this node leads.", f64::from(node.is_leader)),
+                (
+                    "has_leader",
+                    "Whether this node is in contact with a leader.",
+                    f64::from(node.has_leader),
+                ),
+                ("term", "The Raft term, which grows with every election.", number(node.term)),
+                (
+                    "revision",
+                    "The last revision that this node has applied.",
+                    number(node.revision),
+                ),
+                ("voters", "Nodes that count for a majority.", number(node.voters)),
+                (
+                    "sync_seconds",
+                    "Moving average of a sync of the log.",
+                    node.sync_time.as_secs_f64(),
+                ),
+            ];
+            gauges(encoder, "outrigger_cluster_", &rows)?;
+        }
         let Some(engine) = &self.engine else { return Ok(()) };
         let recent = "Changes in the log and not yet in the index, in memory.";
         let age = "How long ago the index was last brought up to the log.";

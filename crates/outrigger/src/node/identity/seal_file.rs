@@ -1,7 +1,11 @@
 //! The key of the seal: a file in the data folder, beside the store and never in it, so that a backup of the store alone
 //! holds no usable key.
 
-use crate::failure::{Exit, Failure};
+use crate::{
+    failure::{Exit, Failure},
+    node::cluster::ClusterFile,
+};
+use outrigger_engine_raft::tls;
 use outrigger_identity::SealKey;
 use std::{
     fs,
@@ -40,7 +44,11 @@ pub(crate) fn of(folder: &Path) -> Result<SealKey, Failure> {
 /// Of several processes that make one at once, one wins, and all read that.
 fn make(folder: &Path, path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let key = SealKey::new().map_err(io::Error::other)?;
+    let key = match ClusterFile::read(folder)? {
+        // The nodes of a cluster share one store, so they need one key.
+        Some(node) => SealKey::from_bytes(tls::derive(&node.secret.0, "outrigger seal")),
+        None => SealKey::new().map_err(io::Error::other)?,
+    };
     let text: String = key.bytes().iter().map(|byte| format!("{byte:02x}")).collect();
     let mut file = NamedTempFile::with_prefix_in(NAME, folder)?;
     writeln!(file, "{text}")?;

@@ -3,13 +3,14 @@
 
 use super::{App, Heartbeats, Instance, Node, PeerProcesses, PeerSockets, Registry};
 use crate::node::Hold;
+use futures_util::{StreamExt, stream};
 use outrigger_calls::{AppChannel, Directory, PeerApp, PeerInstance};
 use outrigger_coordination::{RegistryError, Resident};
 use outrigger_engine_remote::{Change, Changes};
 use outrigger_kernel::{BoxFuture, World};
 use std::{
     collections::{BTreeSet, HashMap},
-    future::pending,
+    future::{pending, ready},
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
 };
@@ -18,6 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 /// The pauses after a registry that could not be read: the first, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// How many sockets are tried at once.
+const TRIED_AT_ONCE: usize = 32;
 
 /// Processes whose socket refused a call or a heartbeat.
 #[derive(Debug, Default)]
@@ -134,6 +138,11 @@ impl Members {
         let Some(apps) = self.node.upgrade().map(|node| node.hosted_apps()) else { return Ok(()) };
         self.registry.announce(&self.own, &apps).await?;
         let mut residents = self.registry.residents().await?;
+        self.node
+            .upgrade()
+            .iter()
+            .filter_map(|node| node.engines.peers())
+            .for_each(|peers| peers.reach_cluster());
         let own = residents.extract_if(.., |resident| resident.instance.id == self.own.id);
         let own = own.map(|resident| resident.incarnation).max().unwrap_or_default();
         let mut unanswered = self.unanswered.take();
@@ -144,12 +153,12 @@ impl Members {
             unanswered.extend(self.sockets.all());
             unanswered.remove(&self.own.id);
         }
-        let mut gone = BTreeSet::new();
-        for process in unanswered {
-            if self.sockets.is_gone(&process).await {
-                gone.insert(process);
-            }
-        }
+        // Several at once: each may wait for a host that does not answer.
+        let sockets = &self.sockets;
+        let tried = stream::iter(unanswered)
+            .map(|process| async move { sockets.is_gone(&process).await.then_some(process) });
+        let gone: BTreeSet<String> =
+            tried.buffer_unordered(TRIED_AT_ONCE).filter_map(ready).collect().await;
         residents.retain(|resident| !gone.contains(&resident.instance.id));
         self.heartbeats.follow(own, &residents);
         self.publish(&residents);

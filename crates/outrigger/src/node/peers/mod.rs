@@ -17,9 +17,10 @@ mod members;
 mod remote;
 mod sockets;
 
+pub(super) use remote::StoreServer;
 pub(crate) use sockets::connect;
 
-use super::Node;
+use super::{Node, cluster::ClusterFile};
 use crate::{settings::node::StoreHost, stop_request, topic_tail};
 use heartbeats::Heartbeats;
 use http::StatusCode;
@@ -30,9 +31,10 @@ use outrigger_coordination::{App, Instance, Registry, nodes::HeartbeatSettings};
 use outrigger_events::Peers;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::Space;
-use remote::{RemoteStore, StoreServer};
+use remote::RemoteStore;
 use sockets::{EVENTS, Open, PeerSockets};
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
@@ -54,6 +56,7 @@ const UPGRADED_MAX: usize = 4_096;
 
 /// The way to the other processes of a data folder.
 pub(crate) struct PeerProcesses {
+    data: PathBuf,
     sockets: Arc<PeerSockets>,
     /// Listening since the engine was opened; served once the node is there.
     open: Mutex<Option<Open>>,
@@ -72,6 +75,7 @@ impl PeerProcesses {
         let sockets = Arc::new(PeerSockets::new(data, own));
         Arc::new(Self {
             heartbeats: Heartbeats::new(Arc::clone(&sockets), hearing, Arc::clone(&world)),
+            data: data.to_owned(),
             sockets,
             open: Mutex::default(),
             changed: Arc::default(),
@@ -95,22 +99,38 @@ impl PeerProcesses {
     }
 
     /// Takes part in the data folder of another host; the sockets are open.
-    pub(super) async fn join_host(&self, host: &StoreHost, folder: &Path) -> Result<(), String> {
-        let world = Arc::clone(&self.world);
-        let store = RemoteStore::open(host, folder, self.sockets.own(), world).await?;
+    pub(super) async fn join_host(&self, host: &StoreHost) -> io::Result<()> {
+        let (unanswered, world) =
+            (Arc::clone(self.heartbeats.unanswered()), Arc::clone(&self.world));
+        let store =
+            Box::pin(RemoteStore::open(host, &self.data, &self.sockets, unanswered, world)).await?;
         self.sockets.lead_through(store);
         Ok(())
     }
 
-    /// Lets go of the other host, where the data folder is there; the last thing that is done with the folder.
+    /// Reaches the processes of the other nodes from now on, if the data folder is a node of a cluster, or has become one.
+    pub(super) fn reach_cluster(&self) {
+        if self.sockets.remote().is_none()
+            && let Ok(Some(file)) = ClusterFile::read(&self.data)
+        {
+            let (unanswered, world) =
+                (Arc::clone(self.heartbeats.unanswered()), Arc::clone(&self.world));
+            match RemoteStore::of_node(&file, self.sockets.proxies(), unanswered, world) {
+                Ok(store) => self.sockets.lead_through(store),
+                Err(error) => tracing::warn!(%error, "runtimes of other nodes cannot be reached"),
+            }
+        }
+    }
+
+    /// Lets go of other hosts; the last thing that is done with the folder.
     pub(super) fn leave_host(&self) {
         self.sockets.remote().iter().for_each(|store| store.close());
     }
 
     /// Answers runtimes of other hosts that use the data folder `folder`, until `stop`.
     pub(super) fn serve_hosts(&self, folder: &Path, stop: CancellationToken) -> StoreRequests {
-        let (sockets, world) = (Arc::clone(&self.sockets), Arc::clone(&self.world));
-        StoreServer::requests(folder.to_owned(), sockets, world, stop)
+        let server = StoreServer::new(folder, None, Arc::clone(&self.world), stop);
+        StoreRequests::new(move |request| Box::pin(Arc::clone(&server).answer(request)))
     }
 
     /// How brokers reach those of other processes; `None` where they could not reach this one.

@@ -4,12 +4,13 @@
 //! |---|---|
 //! | `<process>.sock` | HTTP: calls to the apps of the process; upgraded, what [`connect`] asks for |
 //! | `<process>-beat.sock` | heartbeats: one message each |
+//! | `<process>/peers/` | the same two for each process of another host, as that process here reaches them |
 //!
 //! The folder is its user's alone, and so are the sockets. A process is there exactly as long as its sockets are answered:
 //! the kernel refuses a connection to a socket whose process is gone, at once and without fail, which no file and no
 //! timer could say so well.
 
-use super::remote::RemoteStore;
+use super::remote::{RemoteStore, is_process};
 use http::{Request, StatusCode, header};
 use http_body_util::Empty;
 use hyper::{body::Bytes, client::conn::http1};
@@ -48,12 +49,12 @@ pub(crate) const EVENTS: &str = "outrigger-events-2";
 /// The sockets of this process, and the way to the others'.
 #[derive(Debug)]
 pub(super) struct PeerSockets {
-    own: String,
+    pub(super) own: String,
     folder: PathBuf,
     opened: AtomicBool,
     /// Keeps a short name of a folder good whose own name is too long.
     handle: OnceLock<File>,
-    /// Set where the data folder is that of another host.
+    /// Set where there are processes on other hosts.
     remote: OnceLock<Arc<RemoteStore>>,
 }
 
@@ -88,10 +89,15 @@ impl PeerSockets {
         Ok(open)
     }
 
-    /// The other processes are those of another host from now on, which `store` leads to.
+    /// Processes that have no socket here are looked for through `store` from now on.
     pub(super) fn lead_through(&self, store: Arc<RemoteStore>) {
         // A data folder is opened once.
         drop(self.remote.set(store));
+    }
+
+    /// The folder for this process's sockets that lead to other hosts.
+    pub(super) fn proxies(&self) -> PathBuf {
+        self.folder.join(&self.own)
     }
 
     pub(super) fn remote(&self) -> Option<&Arc<RemoteStore>> {
@@ -127,6 +133,13 @@ impl PeerSockets {
     /// Removes the names of a process that is gone.
     pub(super) fn remove(&self, process: &str) {
         self.remote().iter().for_each(|remote| remote.forget(process));
+        if is_process(process) {
+            drop(fs::remove_dir_all(self.folder.join(process)));
+        }
+        self.remove_sockets(process);
+    }
+
+    fn remove_sockets(&self, process: &str) {
         for ending in [HTTP, HEARTBEATS] {
             // What stays behind is removed by the next process that looks.
             drop(fs::remove_file(self.folder.join(format!("{process}{ending}"))));
@@ -151,32 +164,39 @@ impl PeerSockets {
     /// Whether a process is gone for certain: there is no socket, or it refuses. Anything else (no descriptors left, a
     /// queue that is full) proves nothing.
     pub(super) async fn is_gone(&self, process: &str) -> bool {
-        if let Some(remote) = self.remote() {
-            return remote.is_gone(process).await;
+        let connected =
+            async { UnixStream::connect(self.short(&format!("{process}{HTTP}"))?).await };
+        match (connected.await.map_err(|error| error.kind()), self.remote()) {
+            (Err(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused), None) => true,
+            (Err(io::ErrorKind::NotFound), Some(remote)) => remote.is_gone(process).await,
+            (Err(io::ErrorKind::ConnectionRefused), Some(remote)) => {
+                // It may have been attached to this node, and be at another by now.
+                self.remove_sockets(process);
+                remote.is_gone(process).await
+            }
+            _ => false,
         }
-        let connected = async { UnixStream::connect(self.http_of(process)?).await };
-        connected.await.is_err_and(|error| {
-            matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
-        })
     }
 
     /// Where `process` takes HTTP.
     pub(super) fn http_of(&self, process: &str) -> io::Result<PathBuf> {
-        self.reach(process)?;
-        self.short(&format!("{process}{HTTP}"))
+        self.reach(process, HTTP)
     }
 
     /// Where heartbeats for `process` go.
     pub(super) fn heartbeats_of(&self, process: &str) -> io::Result<PathBuf> {
-        self.reach(process)?;
-        self.short(&format!("{process}{HEARTBEATS}"))
+        self.reach(process, HEARTBEATS)
     }
 
-    /// Sees to it that a process of another host has sockets here.
-    fn reach(&self, process: &str) -> io::Result<()> {
+    /// A socket of `process`; if it has none in this folder, one that leads to its host.
+    fn reach(&self, process: &str, ending: &str) -> io::Result<PathBuf> {
+        let name = format!("{process}{ending}");
         match self.remote() {
-            Some(remote) if process != self.own => remote.lead_to(process),
-            _ => Ok(()),
+            Some(remote) if process != self.own && !self.folder.join(&name).exists() => {
+                remote.lead_to(process)?;
+                self.short(&format!("{}/peers/{name}", self.own))
+            }
+            _ => self.short(&name),
         }
     }
 

@@ -7,6 +7,8 @@
 //! | `GET processes/<process>` | says whether it is there: 204, or 404 |
 //! | `POST attach/<process>` | sockets here in the name of a process there, for as long as the request lasts; heartbeats, both ways |
 //! | `POST accept/<process>` | the next connection to such a socket |
+//! | `POST heartbeat/<process>` | one heartbeat for a process |
+//! | `GET nodes` | the addresses of the cluster's nodes, with commas |
 
 use super::{
     super::sockets::{Open, PeerSockets},
@@ -15,15 +17,16 @@ use super::{
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use outrigger_api::StoreRequests;
 use outrigger_calls::{Body, body};
+use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
+use outrigger_engine_raft::Cluster;
 use outrigger_engine_remote::{RemoteRequests, SocketPath};
 use outrigger_kernel::World;
 use std::{
     collections::HashMap,
     io,
     os::unix::net::UnixDatagram,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 use tokio::{
@@ -40,7 +43,8 @@ const ATTACHED_MAX: usize = 1_000;
 /// Answers runtimes of other hosts.
 pub(crate) struct StoreServer {
     folder: PathBuf,
-    sockets: Arc<PeerSockets>,
+    sockets: PeerSockets,
+    node: Option<Arc<Cluster>>,
     attached: Mutex<HashMap<String, Attached>>,
     world: Arc<dyn World>,
     stop: CancellationToken,
@@ -56,23 +60,24 @@ struct Attached {
 }
 
 impl StoreServer {
-    /// Answers for the data folder `folder` until `stop`.
-    pub(in super::super) fn requests(
-        folder: PathBuf,
-        sockets: Arc<PeerSockets>,
+    /// Answers for the data folder `folder`, which may be a `node` of a cluster, until `stop`.
+    pub(crate) fn new(
+        folder: &Path,
+        node: Option<Arc<Cluster>>,
         world: Arc<dyn World>,
         stop: CancellationToken,
-    ) -> StoreRequests {
-        let server = Arc::new(Self { folder, sockets, attached: Mutex::default(), world, stop });
-        StoreRequests::new(move |request| {
-            let server = Arc::clone(&server);
-            Box::pin(async move { server.answer(request).await })
-        })
+    ) -> Arc<Self> {
+        let (sockets, folder) = (PeerSockets::new(folder, String::new()), folder.to_owned());
+        Arc::new(Self { folder, sockets, node, attached: Mutex::default(), world, stop })
     }
 
-    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path().strip_prefix(BASE).unwrap_or_default().to_owned();
         let (what, process) = path.split_once('/').unwrap_or((&path, ""));
+        if let ("nodes", Some(node)) = (what, &self.node) {
+            let nodes: Vec<_> = node.members().into_iter().map(|member| member.address).collect();
+            return Response::new(body::full(Bytes::from(nodes.join(","))));
+        }
         if what != "engine" && !streams::is_process(process) {
             return status(StatusCode::NOT_FOUND);
         }
@@ -91,6 +96,13 @@ impl StoreServer {
             }
             "attach" => Arc::clone(&self).attach(process, body),
             "accept" => self.accept(process, body).await,
+            "heartbeat" => {
+                let heartbeat =
+                    body::collect(body, HEARTBEAT_BYTES_MAX).await.map_err(io::Error::other);
+                heartbeat
+                    .and_then(|heartbeat| self.pass_on(process, &heartbeat))
+                    .map(|()| status(StatusCode::NO_CONTENT))
+            }
             _ => Ok(status(StatusCode::NOT_FOUND)),
         };
         answered.unwrap_or_else(|error| {
@@ -158,7 +170,7 @@ impl StoreServer {
         let (server, process) = (Arc::clone(&self), process.to_owned());
         let attending = async move {
             let pass = streams::collect(heartbeats, process.clone(), || Some(say.clone()));
-            let hear = |other: &str, heartbeat: &[u8]| server.pass_on(other, heartbeat);
+            let hear = |other: &str, heartbeat: &[u8]| drop(server.pass_on(other, heartbeat));
             tokio::select! {
                 () = streams::attend(from, &say, hear, &*server.world, &over) => {}
                 () = pass => {}
@@ -175,15 +187,13 @@ impl StoreServer {
         Ok(Response::new(streams::queued(said)))
     }
 
-    /// Hands a heartbeat to a process here. One that is gone does not hear it.
-    fn pass_on(&self, process: &str, heartbeat: &[u8]) {
-        let sent = self.sockets.heartbeats_of(process).and_then(|socket| {
-            let sender = UnixDatagram::unbound()?;
-            sender.set_nonblocking(true)?;
-            sender.send_to(heartbeat, socket)
-        });
-        if let Err(error) = sent {
-            tracing::debug!(%error, process, "a heartbeat of another host was not passed on");
+    /// Hands a heartbeat to a process here. One that does not read misses it.
+    fn pass_on(&self, process: &str, heartbeat: &[u8]) -> io::Result<()> {
+        let sender = UnixDatagram::unbound()?;
+        sender.set_nonblocking(true)?;
+        match sender.send_to(heartbeat, self.sockets.heartbeats_of(process)?) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+            _ => Ok(()),
         }
     }
 

@@ -32,7 +32,7 @@ const SAID_EVERY: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Whether `name` is that of a process, and so part of the name of a socket and nothing else.
-pub(super) fn is_process(name: &str) -> bool {
+pub(crate) fn is_process(name: &str) -> bool {
     name.len() == NAME_BYTES && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

@@ -1,0 +1,189 @@
+//! `outrigger cluster`: the nodes of a cluster, seen and changed from the data folder of one of them.
+
+mod survey;
+
+pub(super) use survey::Survey;
+
+use super::{
+    Context, Outcome,
+    backup::DataArgs,
+    output::{self, Column, Form, OutputArgs},
+};
+use crate::{
+    failure::{Exit, Failure},
+    node::cluster::ClusterFile,
+    settings::cluster,
+};
+use outrigger_engine_local::{Options, replica};
+use outrigger_engine_raft::{self as raft, Command};
+use outrigger_kernel::{Deadline, World, within};
+use serde_json::json;
+use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// See and change the cluster that a data folder belongs to.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct ClusterArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct Common {
+    #[command(flatten)]
+    data: DataArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Verb {
+    /// Show every node. Fails when there is no leader.
+    Status(Common),
+    /// Print the token with which a node joins. It contains the cluster's secret.
+    Token(Common),
+    /// Pass leadership to another voter.
+    HandOver(Common),
+    /// Make five voters of three voters and two learners.
+    Promote(Common),
+    /// Remove a node. A learner, if there is one, takes the place of a voter.
+    Remove {
+        /// Its id or its address.
+        node: String,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Move the data of this stopped node aside, so that it joins as a new one at its next start.
+    Rejoin(Common),
+    /// Found a new cluster from this stopped node, when the majority is lost for good.
+    Recover {
+        /// Do it. Commits that only the lost nodes had are gone, and no other node's data can be used again.
+        #[arg(long)]
+        accept_loss: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+const COLUMNS: [Column; 8] = [
+    Column("NODE", "node"),
+    Column("ADDRESS", "address"),
+    Column("ROLE", "role"),
+    Column("TERM", "term"),
+    Column("LOG", "logIndex"),
+    Column("REVISION", "revision"),
+    Column("VERSION", "version"),
+    Column("PROBLEM", "problem"),
+];
+
+pub(super) async fn run(ClusterArgs { verb }: ClusterArgs, context: Context) -> Outcome {
+    let (Verb::Status(common)
+    | Verb::Token(common)
+    | Verb::HandOver(common)
+    | Verb::Promote(common)
+    | Verb::Rejoin(common)
+    | Verb::Remove { common, .. }
+    | Verb::Recover { common, .. }) = &verb;
+    let (folder, form) = (common.data.folder(&context)?, common.output.form());
+    let file = ClusterFile::read(&folder).map_err(failed)?.ok_or_else(|| {
+        Failure::new("OUTR-0022", Exit::NotFound, format!("{} is no node of a cluster", folder.display()))
+            .help("name a node's folder with --data-dir, or found a cluster: outrigger run --cluster HOST:50002")
+    });
+    if let Verb::Rejoin(_) = verb {
+        return rejoin(&folder, form, &context);
+    }
+    let file = file?;
+    if let Verb::Token(_) = verb {
+        let token = cluster::token(&file.addresses(), &file.secret);
+        output::done(form, &token, "token", &json!({ "token": token }));
+        return Ok(ExitCode::SUCCESS);
+    }
+    let survey = Survey::take(&file, &context).await.map_err(failed)?;
+    let command = match &verb {
+        Verb::Recover { accept_loss, .. } => {
+            return recover(&folder, file, &survey, *accept_loss, form, &context);
+        }
+        Verb::HandOver(_) => Command::HandOver,
+        Verb::Promote(_) => Command::Promote,
+        Verb::Remove { node, .. } => Command::Remove {
+            node: survey.find(node).ok_or_else(|| {
+                Failure::new(
+                    "OUTR-0022",
+                    Exit::NotFound,
+                    format!("{node:?} names no single node of the cluster"),
+                )
+                .help("`outrigger cluster status` lists their ids")
+            })?,
+        },
+        _ => return show(&survey, form),
+    };
+    let (client, world) = (file.client(context.world.clone()).map_err(failed)?, &*context.world);
+    let done = raft::command(&client, survey.leader().ok_or_else(no_leader)?, command);
+    within(world, Deadline::after(world, COMMAND_TIMEOUT), done)
+        .await
+        .map_err(failed)?
+        .map_err(failed)?;
+    // A leader that has removed itself is being replaced just now.
+    output::rows(form, &COLUMNS, &Survey::take(&file, &context).await.map_err(failed)?.rows());
+    Ok(ExitCode::SUCCESS)
+}
+
+fn show(survey: &Survey, form: Form) -> Outcome {
+    output::rows(form, &COLUMNS, &survey.rows());
+    survey.leader().map(|_| ExitCode::SUCCESS).ok_or_else(no_leader)
+}
+
+fn rejoin(folder: &Path, form: Form, context: &Context) -> Outcome {
+    if !folder.is_dir() {
+        return Err(Failure::new(
+            "OUTR-0022",
+            Exit::NotFound,
+            format!("there is no data in {}", folder.display()),
+        ));
+    }
+    let aside = folder.join(format!("aside-{}", context.world.wall().0));
+    replica::move_aside(folder, &aside).map_err(failed)?;
+    let told = format!(
+        "the data is in {}; start the node, and delete that folder once it has joined",
+        aside.display()
+    );
+    output::done(form, &told, "aside", &json!({ "aside": aside }));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn recover(
+    folder: &Path,
+    file: ClusterFile,
+    survey: &Survey,
+    accept_loss: bool,
+    form: Form,
+    context: &Context,
+) -> Outcome {
+    if let Some(leader) = survey.leader() {
+        return Err(failed(format!("the cluster works: {leader} leads it"))
+            .help("to replace this node's data, use `outrigger cluster rejoin`"));
+    }
+    if !accept_loss {
+        return Err(Failure::new("OUTR-0001", Exit::Usage, "recovery loses the commits that only the lost nodes had")
+            .help("make sure that they never start again, choose the survivor with the highest TERM and LOG in `outrigger cluster status`, stop it, and repeat this there with --accept-loss"));
+    }
+    let storage = replica::open(folder, &*context.world, &Options::default()).map_err(failed)?;
+    let last = raft::recover(storage, &file.address, &*context.world).map_err(failed)?;
+    ClusterFile { nodes: vec![file.address.clone()], ..file }.write(folder).map_err(failed)?;
+    let (revision, time) = (last.revision, output::time(last.time.0));
+    let told = format!(
+        "this node is a cluster of its own, with all commits up to revision {revision}, {time}; start it, and let new nodes join"
+    );
+    output::done(form, &told, "revision", &json!({ "revision": revision, "time": time }));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn no_leader() -> Failure {
+    Failure::new("OUTR-0038", Exit::Unavailable, "the cluster has no leader")
+        .help("start the nodes that do not answer; if most are lost for good, see `outrigger cluster recover --help`")
+}
+
+fn failed(why: impl Display) -> Failure {
+    Failure::new("OUTR-0038", Exit::Failed, "the cluster command failed").why(why)
+}

@@ -1,0 +1,107 @@
+//! The file `cluster.json`, which makes a data folder a node: what any process needs to start the node, or to talk to it.
+
+use crate::settings::cluster::{ClusterSettings, PORT, Secret};
+use outrigger_engine_raft::tls;
+use outrigger_identity::SealKey;
+use outrigger_kernel::World;
+use serde::{Deserialize, Serialize};
+use std::{
+    fs, io,
+    net::{SocketAddr, ToSocketAddrs, UdpSocket},
+    path::Path,
+    sync::Arc,
+};
+use tempfile::NamedTempFile;
+
+const NAME: &str = "cluster.json";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClusterFile {
+    /// Where the other nodes reach this one.
+    pub(crate) address: String,
+    pub(crate) secret: Secret,
+    /// The addresses of the members, as this node knew them last. Empty until a founder has started.
+    pub(crate) nodes: Vec<String>,
+    pub(crate) election_timeout_ms: Option<u64>,
+}
+
+impl ClusterFile {
+    pub(crate) fn exists(folder: &Path) -> bool {
+        folder.join(NAME).exists()
+    }
+
+    /// That of `folder`; `None` where that is no node.
+    pub(crate) fn read(folder: &Path) -> io::Result<Option<Self>> {
+        let path = folder.join(NAME);
+        let read = || Ok::<_, io::Error>(serde_json::from_slice(&fs::read(&path)?)?);
+        let named = |error| io::Error::other(format!("{} cannot be read: {error}", path.display()));
+        path.exists().then(read).transpose().map_err(named)
+    }
+
+    /// That of `folder`, or a new one, with what `settings` say in place of what it has.
+    pub(super) fn with(folder: &Path, settings: &ClusterSettings) -> io::Result<Self> {
+        let mut file = match Self::read(folder)? {
+            Some(file) => file,
+            None => {
+                let random = SealKey::new().map_err(io::Error::other)?;
+                let secret =
+                    Secret(random.bytes().iter().map(|byte| format!("{byte:02x}")).collect());
+                let address = settings
+                    .address
+                    .clone()
+                    .or_else(|| settings.join.iter().find_map(|node| own_address(node)));
+                let unknown = || {
+                    io::Error::other("this node's own address is not known; give it with --cluster")
+                };
+                Self {
+                    address: address.ok_or_else(unknown)?,
+                    secret,
+                    nodes: Vec::new(),
+                    election_timeout_ms: None,
+                }
+            }
+        };
+        let ClusterSettings { address, join, secret, election_timeout, .. } = settings.clone();
+        file.address = address.unwrap_or(file.address);
+        file.secret = secret.unwrap_or(file.secret);
+        file.nodes = if join.is_empty() { file.nodes } else { join };
+        let millis = election_timeout.and_then(|time| u64::try_from(time.as_millis()).ok());
+        file.election_timeout_ms = millis.or(file.election_timeout_ms);
+        Ok(file)
+    }
+
+    /// Replaces the file atomically. Only its user may read it.
+    pub(crate) fn write(&self, folder: &Path) -> io::Result<()> {
+        if Self::read(folder)?.as_ref() == Some(self) {
+            return Ok(());
+        }
+        let mut file = NamedTempFile::with_prefix_in(NAME, folder)?;
+        serde_json::to_writer_pretty(&mut file, self)?;
+        file.as_file().sync_all()?;
+        file.persist(folder.join(NAME))?;
+        fs::File::open(folder)?.sync_all()
+    }
+
+    /// The addresses of the other nodes.
+    pub(crate) fn others(&self) -> Vec<String> {
+        self.nodes.iter().filter(|node| **node != self.address).cloned().collect()
+    }
+
+    /// This node's address, and then those of the others.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        [vec![self.address.clone()], self.others()].concat()
+    }
+
+    pub(crate) fn client(&self, world: Arc<dyn World>) -> io::Result<tls::Client> {
+        Ok(tls::Client::new(tls::configs(&self.secret.0)?.0, world))
+    }
+}
+
+/// The address from which this machine reaches `other`. Nothing is sent.
+fn own_address(other: &str) -> Option<String> {
+    let other = other.to_socket_addrs().ok()?.next()?;
+    let socket = UdpSocket::bind(if other.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect(other).ok()?;
+    Some(SocketAddr::new(socket.local_addr().ok()?.ip(), PORT).to_string())
+}

@@ -1,0 +1,192 @@
+//! A data folder as a node of a cluster. The process that holds the folder runs the node; its other processes share it as
+//! they share any folder.
+//!
+//! ```text
+//!   storage open -> port open -> a new node founds or joins -> engine runs -> it has the data -> served
+//! ```
+
+mod file;
+mod port;
+
+pub(crate) use file::ClusterFile;
+
+use super::peers::StoreServer;
+use crate::settings::cluster::ClusterSettings;
+use futures_util::future::join_all;
+use outrigger_engine_raft::{self as raft, Blocking, Cluster, NodeStatus, Options, tls};
+use outrigger_engine_remote::Opened;
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_keyspace::{Direction, KeyRange, replica::Replica};
+use port::Port;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+/// How long a new node tries to get in: with a token, whose cluster is running, and with a list of nodes that are starting too.
+const JOIN_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(120));
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Why a node did not start.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(super) struct NotStarted(#[from] io::Error);
+
+/// Starts the node of `folder`, whose storage `replica` is. Waits for the disk: not for a thread that serves requests.
+pub(super) async fn open(
+    folder: &Path,
+    mut replica: Replica,
+    settings: &ClusterSettings,
+    world: &Arc<dyn World>,
+) -> Result<(Arc<Cluster>, Opened), NotStarted> {
+    let file = ClusterFile::with(folder, settings)?;
+    let port = Port::open(&file, settings.listen, Arc::clone(world)).await?;
+    let closes_port = port.stop.clone().drop_guard();
+    let client = file.client(Arc::clone(world))?;
+    let has_list = !settings.join.is_empty() && !settings.has_token;
+    let until = Deadline::after(&**world, if has_list { JOIN_TIMEOUTS.1 } else { JOIN_TIMEOUTS.0 });
+    if replica.records.is_empty() {
+        let may_found = file.nodes.first().is_none_or(|first| has_list && *first == file.address);
+        let cluster = find_cluster(&file, may_found, &client, until, &**world).await?;
+        let rows = replica.map.view().scan(&KeyRange::all(), 1, Direction::Forward).await;
+        if cluster.is_some() && !rows.map_err(io::Error::other)?.entries.is_empty() {
+            let reason = "the folder has data of its own, which joining would replace; use an empty folder, or move the data aside with `outrigger cluster rejoin`";
+            return Err(io::Error::other(reason).into());
+        }
+        file.write(folder)?;
+        match cluster {
+            Some(cluster) => raft::join(&mut replica, cluster)?,
+            None => raft::found(&mut replica, &file.address, &**world).map(drop)?,
+        }
+    }
+    file.write(folder)?;
+    let mut options = Options { seeds: file.others(), ..Options::at(file.address.clone()) };
+    options.election_timeout =
+        file.election_timeout_ms.map_or(options.election_timeout, Duration::from_millis);
+    let node = Cluster::open(
+        replica,
+        options,
+        Arc::new(client),
+        Blocking::on_threads(),
+        Arc::clone(world),
+    )
+    .await?;
+    drop(port.node.set(Arc::clone(&node)));
+    if let Err(error) = wait_for_data(&node, until, &**world).await {
+        node.close().await;
+        return Err(error.into());
+    }
+    let store =
+        StoreServer::new(folder, Some(Arc::clone(&node)), Arc::clone(world), port.stop.clone());
+    drop(port.store.set(store));
+    port.spawn(
+        "cluster file",
+        note_members(folder.to_owned(), file, Arc::clone(&node), Arc::clone(world)),
+    );
+    let (failing, closing) = (Arc::clone(&node), Arc::clone(&node));
+    let close = async move {
+        closing.close().await;
+        drop(closes_port);
+    };
+    let failure = Box::pin(async move { failing.failure().await });
+    Ok((Arc::clone(&node), Opened { engine: node, failure, close: Box::new(|| Box::pin(close)) }))
+}
+
+/// What the node at `address` says of itself; `None` where it belongs to no cluster yet.
+pub(crate) async fn status_of(
+    client: &tls::Client,
+    address: &str,
+    world: &dyn World,
+) -> io::Result<Option<NodeStatus>> {
+    let asked =
+        within(world, Deadline::after(world, STATUS_TIMEOUT), raft::status(client, address));
+    asked.await.map_err(|_| io::ErrorKind::TimedOut)?
+}
+
+/// The cluster of the other nodes. `None` where this one `may_found` it and every other says that there is none: a node that
+/// does not answer may have the data.
+async fn find_cluster(
+    file: &ClusterFile,
+    may_found: bool,
+    client: &tls::Client,
+    until: Deadline,
+    world: &dyn World,
+) -> io::Result<Option<u64>> {
+    let (others, mut told) = (file.others(), String::new());
+    if others.is_empty() && !may_found {
+        return Err(io::Error::other(
+            "no other node is known to join through; give --join with a new token",
+        ));
+    }
+    loop {
+        let answers =
+            join_all(others.iter().map(|address| status_of(client, address, world))).await;
+        if let Some(status) =
+            answers.iter().flatten().flatten().max_by_key(|status| status.leader.is_some())
+        {
+            return Ok(Some(status.cluster));
+        }
+        if may_found && answers.iter().all(Result::is_ok) {
+            return Ok(None);
+        }
+        let reasons = others.iter().zip(answers).map(|(address, answer)| match answer {
+            Ok(_) => format!("{address}: in no cluster yet"),
+            Err(error) => format!("{address}: {error}"),
+        });
+        let reasons = reasons.collect::<Vec<_>>().join("; ");
+        if until.expired(world.mono()) {
+            return Err(io::Error::other(reasons));
+        }
+        if told != reasons {
+            tracing::warn!("waiting for the cluster: {reasons}");
+            told = reasons;
+        }
+        world.sleep(PAUSE).await;
+    }
+}
+
+/// Waits until a new node is let in, and then for as long as its copy of the data takes.
+async fn wait_for_data(node: &Cluster, until: Deadline, world: &dyn World) -> io::Result<()> {
+    let mut is_member = false;
+    while !node.has_data() {
+        if !is_member {
+            match node.announce().await {
+                Ok(()) => {
+                    tracing::info!(
+                        "this node has joined the cluster, and waits for a copy of the data"
+                    );
+                    is_member = true;
+                }
+                Err(error) if until.expired(world.mono()) => return Err(error),
+                Err(_) => {}
+            }
+        }
+        tokio::select! {
+            reason = node.failure() => return Err(io::Error::other(reason)),
+            () = world.sleep(PAUSE) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Keeps the members' addresses in the file, for commands that run while this node does not.
+async fn note_members(
+    folder: PathBuf,
+    mut file: ClusterFile,
+    node: Arc<Cluster>,
+    world: Arc<dyn World>,
+) {
+    loop {
+        let nodes: Vec<String> = node.members().into_iter().map(|member| member.address).collect();
+        if nodes != file.nodes {
+            file.nodes = nodes;
+            if let Err(error) = file.write(&folder) {
+                tracing::warn!(%error, "the addresses of the cluster's nodes were not saved");
+            }
+        }
+        world.sleep(PAUSE).await;
+    }
+}

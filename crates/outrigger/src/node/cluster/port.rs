@@ -1,0 +1,144 @@
+//! The port of a node. Inside TLS that only holders of the cluster's secret pass, it serves two protocols: Raft for the other
+//! nodes, and HTTP/2 for runtimes that reach the processes of this data folder.
+
+use super::ClusterFile;
+use crate::{node::peers::StoreServer, settings::cluster::host_and_port};
+use futures_util::FutureExt;
+use hyper::{server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use outrigger_engine_raft::{Cluster, answer_without_cluster, tls};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use socket2::{SockRef, TcpKeepalive};
+use std::{
+    convert::Infallible,
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_util::sync::CancellationToken;
+
+/// Connections at once that have not proved anything yet.
+const HANDSHAKES_MAX: usize = 256;
+/// Requests at once on one connection.
+const STREAMS_MAX: u32 = 1_024;
+/// After this much silence the system checks whether the other machine is still there.
+const KEEP_ALIVE: Duration = Duration::from_secs(30);
+
+pub(super) struct Port {
+    /// Set once the node has founded or joined a cluster.
+    pub(super) node: OnceLock<Arc<Cluster>>,
+    /// Set once it has the data.
+    pub(super) store: OnceLock<Arc<StoreServer>>,
+    pub(super) stop: CancellationToken,
+    acceptor: TlsAcceptor,
+    world: Arc<dyn World>,
+}
+
+impl Port {
+    pub(super) async fn open(
+        file: &ClusterFile,
+        listen: Option<IpAddr>,
+        world: Arc<dyn World>,
+    ) -> io::Result<Arc<Self>> {
+        let listener = bind(&file.address, listen).await;
+        let listener = listener.map_err(|error| {
+            io::Error::other(format!("cannot listen on {}: {error}", file.address))
+        })?;
+        let (_, mut config) = tls::configs(&file.secret.0)?;
+        config.alpn_protocols.push(b"h2".to_vec());
+        let (acceptor, stop) = (Arc::new(config).into(), CancellationToken::new());
+        let port =
+            Arc::new(Self { node: OnceLock::new(), store: OnceLock::new(), stop, acceptor, world });
+        port.spawn("cluster port", Arc::clone(&port).accept(listener));
+        Ok(port)
+    }
+
+    /// Runs `work` until the port is closed.
+    pub(super) fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let work = self.stop.clone().run_until_cancelled_owned(Box::pin(work));
+        drop(self.world.spawn(name, Box::pin(work.map(drop))));
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener) {
+        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        while let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await {
+            let Ok((stream, from)) = listener.accept().await else {
+                self.world.sleep(Duration::from_millis(100)).await;
+                continue;
+            };
+            let served = Arc::clone(&self).serve(stream, permit);
+            self.spawn(
+                "cluster connection",
+                served.map(move |ended| {
+                    tracing::debug!(%from, ?ended, "a connection to the cluster port has ended");
+                }),
+            );
+        }
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        permit: OwnedSemaphorePermit,
+    ) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE))?;
+        let until = Deadline::after(&*self.world, tls::HANDSHAKE_TIMEOUT);
+        let stream = within(&*self.world, until, self.acceptor.accept(stream))
+            .await
+            .map_err(io::Error::other)??;
+        drop(permit);
+        if stream.get_ref().1.alpn_protocol() == Some(tls::PROTOCOL) {
+            return tls::serve(stream, |request| self.answer(request)).await;
+        }
+        let store = Arc::clone(self.store.get().ok_or(io::ErrorKind::NotConnected)?);
+        serve_runtime(stream, store).await.map_err(io::Error::other)
+    }
+
+    async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
+        match self.node.get() {
+            Some(node) => node.answer(request).await,
+            None => answer_without_cluster(&request),
+        }
+    }
+}
+
+fn serve_runtime(
+    stream: TlsStream<TcpStream>,
+    store: Arc<StoreServer>,
+) -> BoxFuture<'static, hyper::Result<()>> {
+    let service =
+        service_fn(move |request| Arc::clone(&store).answer(request).map(Ok::<_, Infallible>));
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    // A stream whose reader is stopped must not use up the window of the others.
+    builder.max_concurrent_streams(STREAMS_MAX).initial_connection_window_size(1 << 30);
+    Box::pin(builder.serve_connection(TokioIo::new(stream), service))
+}
+
+/// Unless told otherwise, listens on the node's address where that is one of this machine; on all of them for a name, or behind a translation.
+async fn bind(address: &str, listen: Option<IpAddr>) -> io::Result<TcpListener> {
+    let (host, port) = host_and_port(address);
+    if let Some(listen) = listen {
+        return TcpListener::bind((listen, port)).await;
+    }
+    if host == "localhost" || host.parse::<IpAddr>().is_ok() {
+        match TcpListener::bind(address).await {
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {}
+            bound => return bound,
+        }
+    }
+    match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
+        Ok(listener) => Ok(listener),
+        Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await,
+    }
+}

@@ -1,0 +1,168 @@
+//! The hosts of a store: the one that has its data folder, or the nodes of a cluster. And which of them has a process.
+
+use super::{BASE, PROCESSES};
+use crate::settings::cluster::{Secret, addresses, host_and_port};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use http::{Method, Request, Response, StatusCode, Uri};
+use outrigger_calls::{AppChannel, Body, ClientTls, PeerAddress, Timeouts, body};
+use outrigger_engine_raft::tls;
+use outrigger_kernel::{Deadline, World};
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// How long a host may take to answer: the only one, and one of several.
+const ANSWER_WITHIN: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
+/// Longest list of nodes.
+const LIST_BYTES_MAX: usize = 8 * 1024;
+
+pub(super) struct Hosts {
+    pub(super) is_cluster: bool,
+    tls: Arc<ClientTls>,
+    /// The addresses that were given. They are asked also when the cluster does not list them: one may be a load balancer's.
+    given: Vec<String>,
+    known: Mutex<Known>,
+    world: Arc<dyn World>,
+}
+
+#[derive(Default)]
+struct Known {
+    members: Vec<String>,
+    channels: HashMap<String, Arc<AppChannel>>,
+    /// By process: the address of its node.
+    places: HashMap<String, String>,
+}
+
+impl Hosts {
+    pub(super) fn one(given: Vec<String>, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Self {
+        Self { is_cluster: false, tls, given, known: Mutex::default(), world }
+    }
+
+    pub(super) fn cluster(
+        given: Vec<String>,
+        secret: &Secret,
+        world: Arc<dyn World>,
+    ) -> io::Result<Self> {
+        let (mut config, _) = tls::configs(&secret.0)?;
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let tls = ClientTls::mutual(config, tls::SERVER_NAME).map_err(io::Error::other)?;
+        Ok(Self { is_cluster: true, ..Self::one(given, tls, world) })
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let known = self.known();
+        let learnt = known.members.iter().filter(|member| !self.given.contains(member));
+        self.given.iter().chain(learnt).cloned().collect()
+    }
+
+    /// Asks a host. The answer must begin in time; from then on it may be silent for any time.
+    pub(super) async fn ask(
+        &self,
+        host: &str,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> io::Result<Response<Body>> {
+        let within = if self.is_cluster { ANSWER_WITHIN.1 } else { ANSWER_WITHIN.0 };
+        let timeouts =
+            Timeouts::stream(Duration::MAX).answer_by(Deadline::after(&*self.world, within));
+        self.ask_with(host, method, path, body, timeouts).await
+    }
+
+    pub(super) async fn ask_with(
+        &self,
+        host: &str,
+        method: Method,
+        path: &str,
+        body: Body,
+        timeouts: Timeouts,
+    ) -> io::Result<Response<Body>> {
+        let mut request = Request::new(body);
+        *request.method_mut() = method;
+        *request.uri_mut() = Uri::try_from(format!("{BASE}{path}")).map_err(io::Error::other)?;
+        let channel =
+            Arc::clone(self.known().channels.entry(host.to_owned()).or_insert_with(|| {
+                let (host, port) = host_and_port(host);
+                AppChannel::secured(
+                    PeerAddress { host, port },
+                    Arc::clone(&self.tls),
+                    Arc::clone(&self.world),
+                )
+            }));
+        let answer = channel.send_with(request, timeouts).await.map_err(io::Error::other)?;
+        match answer.status() {
+            status if status.is_success() => Ok(answer),
+            StatusCode::NOT_FOUND => Err(io::ErrorKind::NotFound.into()),
+            status => Err(io::Error::other(format!("the other host answered {status}"))),
+        }
+    }
+
+    /// Asks all at once; the first that answers with success.
+    async fn first(&self, path: &str) -> io::Result<(String, Body)> {
+        let ask = async |host: String| {
+            let answer = self.ask(&host, Method::GET, path, body::empty()).await?;
+            Ok((host, answer.into_body()))
+        };
+        let mut answers: FuturesUnordered<_> = self.addresses().into_iter().map(ask).collect();
+        let mut last = Err(io::ErrorKind::NotFound.into());
+        while last.is_err()
+            && let Some(answer) = answers.next().await
+        {
+            last = answer;
+        }
+        last
+    }
+
+    /// A host that answers. From a node, the other nodes are learnt on the way.
+    pub(super) async fn any(&self) -> io::Result<String> {
+        if !self.is_cluster {
+            return self.given.first().cloned().ok_or_else(|| io::ErrorKind::NotFound.into());
+        }
+        let (host, list) = self.first("nodes").await?;
+        let list = body::collect(list, LIST_BYTES_MAX).await.map_err(io::Error::other)?;
+        self.known().members = addresses(&String::from_utf8_lossy(&list)).unwrap_or_default();
+        Ok(host)
+    }
+
+    /// Asks where `process` is; [`io::ErrorKind::NotFound`] if it is gone. In a cluster, so is one whose node does not answer.
+    pub(super) async fn locate(&self, process: &str) -> io::Result<String> {
+        self.forget(process);
+        self.any().await?;
+        match self.first(&format!("{PROCESSES}{process}")).await {
+            Ok((host, _)) => {
+                self.known().places.insert(process.to_owned(), host.clone());
+                Ok(host)
+            }
+            Err(_) if self.is_cluster => Err(io::ErrorKind::NotFound.into()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Posts to `what` of `process`, at the host that has it.
+    pub(super) async fn post_to(
+        &self,
+        what: &str,
+        process: &str,
+        body: Body,
+    ) -> io::Result<Response<Body>> {
+        let place = self.known().places.get(process).cloned();
+        let host = match place {
+            Some(host) => host,
+            None => self.locate(process).await?,
+        };
+        self.ask(&host, Method::POST, &format!("{what}{process}"), body)
+            .await
+            .inspect_err(|_| self.forget(process))
+    }
+
+    pub(super) fn forget(&self, process: &str) {
+        self.known().places.remove(process);
+    }
+}
