@@ -5,7 +5,7 @@ use crate::{
     schema::{self, INDEXED_BYTES_MAX, Typed, ms, signed},
 };
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::{BoxFuture, join_all};
 use outrigger_keyspace::{Committed, KeyRange, Value, sequencer::Plan};
 use std::{collections::BTreeMap, ops::Bound};
 use tokio_postgres::{Client, Error, types::Type};
@@ -63,10 +63,7 @@ impl Batch {
         epoch: i64,
         has_long: bool,
     ) -> Result<(), Error> {
-        let of = |long: bool| {
-            self.rows.iter().filter(move |(key, _)| (key.len() > INDEXED_BYTES_MAX) == long)
-        };
-        let (short, long) = (Rows::of(of(false)), Rows::of(of(true)));
+        let tables = Rows::by_table(self.rows.iter().map(|(key, value)| (key, value.as_ref())));
         let (revision, time) = (signed(self.last.revision), ms(self.last.time));
         let before = signed(self.before.revision);
         let head: [Typed<'_>; 4] = [
@@ -87,8 +84,7 @@ impl Batch {
                 steps.push(Box::pin(delete_range(client, table, clear)));
             }
         }
-        short.steps(client, [schema::DELETE, schema::PUT], &mut steps);
-        long.steps(client, [schema::DELETE_LONG, schema::PUT_LONG], &mut steps);
+        steps.extend(tables.iter().flat_map(|table| table.steps(client)));
         let old = names_before(self.last.time);
         if !self.names.is_empty() {
             let names = [
@@ -110,7 +106,8 @@ impl Batch {
             }
         }
         steps.push(Box::pin(client.batch_execute("COMMIT")));
-        try_join_all(steps).await.map(drop)
+        // The first error in order is the cause; later ones only say that the transaction is aborted.
+        join_all(steps).await.into_iter().collect()
     }
 }
 
@@ -130,7 +127,10 @@ async fn delete_range(client: &Client, table: &str, range: &KeyRange) -> Result<
 }
 
 /// What becomes of the keys of one table, a column each.
-struct Rows<'a> {
+#[derive(Default)]
+pub(crate) struct Rows<'a> {
+    /// The statements that delete and put.
+    statements: [&'static str; 2],
     deleted: Vec<&'a [u8]>,
     keys: Vec<&'a [u8]>,
     values: Vec<&'a [u8]>,
@@ -139,17 +139,16 @@ struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    fn of(rows: impl Iterator<Item = (&'a Bytes, &'a Option<Value>)>) -> Self {
-        let mut all = Self {
-            deleted: Vec::new(),
-            keys: Vec::new(),
-            values: Vec::new(),
-            revisions: Vec::new(),
-            expiries: Vec::new(),
-        };
+    pub(crate) fn by_table(
+        rows: impl Iterator<Item = (&'a Bytes, Option<&'a Value>)>,
+    ) -> [Self; 2] {
+        let mut tables = [[schema::DELETE, schema::PUT], [schema::DELETE_LONG, schema::PUT_LONG]]
+            .map(|statements| Self { statements, ..Self::default() });
         for (key, value) in rows {
+            let is_long = key.len() > INDEXED_BYTES_MAX;
+            let all = &mut tables[usize::from(is_long)];
             // A long key has no index that finds the row which it replaces.
-            if value.is_none() || key.len() > INDEXED_BYTES_MAX {
+            if value.is_none() || is_long {
                 all.deleted.push(key);
             }
             if let Some(value) = value {
@@ -159,15 +158,12 @@ impl<'a> Rows<'a> {
                 all.expiries.push(value.expires_at.map(ms));
             }
         }
-        all
+        tables
     }
 
-    fn steps<'b>(
-        &'b self,
-        client: &'b Client,
-        [delete, put]: [&'static str; 2],
-        steps: &mut Vec<BoxFuture<'b, Result<(), Error>>>,
-    ) {
+    pub(crate) fn steps<'b>(&'b self, client: &'b Client) -> Vec<BoxFuture<'b, Result<(), Error>>> {
+        let [delete, put] = self.statements;
+        let mut steps: Vec<BoxFuture<'_, _>> = Vec::new();
         if !self.deleted.is_empty() {
             steps.push(Box::pin(async move {
                 let deleted: [Typed<'_>; 1] = [(&self.deleted, Type::BYTEA_ARRAY)];
@@ -185,5 +181,6 @@ impl<'a> Rows<'a> {
                 client.execute_typed(put, &rows).await.map(drop)
             }));
         }
+        steps
     }
 }

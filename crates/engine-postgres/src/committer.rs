@@ -4,15 +4,16 @@
 use crate::{
     Connect, Shared,
     batch::Batch,
-    holder::{self, Held, told},
+    connection::{self, PAUSE, RETRY_FOR, is_transient, told},
+    holder::{self, Held},
     latest::Known,
-    readers::is_passing,
-    schema::{self, CLAIM, unsigned},
+    replication,
+    schema::{self, CLAIM, Typed, signed, unsigned},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};
 use outrigger_keyspace::{
-    CommitError, Committed, Transaction, Write,
+    CommitError, Committed, KeyRange, Transaction, Write,
     sequencer::{Plan, Sequencer},
 };
 use std::{
@@ -25,12 +26,9 @@ use tokio_postgres::{Client, Error, error::SqlState, types::Type};
 /// Most commits in one SQL transaction, and their bytes.
 const GATHERED_MAX: usize = 1_000;
 const GATHERED_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How long commits wait for a server that is away.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The pause before it is asked again.
-const PAUSE: Duration = Duration::from_millis(100);
 
-type Reply = oneshot::Sender<Result<Committed, CommitError>>;
+type Answer = Result<Committed, CommitError>;
+type Reply = oneshot::Sender<Answer>;
 
 /// What the committer is told.
 pub(crate) enum Order {
@@ -44,38 +42,60 @@ pub(crate) enum Order {
 
 pub(crate) struct Committer {
     connect: Connect,
-    /// `None` after it was lost: the sequencer has to begin anew from what the database says.
+    /// `None` after an error.
     client: Option<Client>,
+    name: String,
     epoch: i64,
-    timeline: String,
     sequencer: Sequencer,
+    /// Whether the sequencer has decided on something that will not be in the database, and has to be rebuilt.
+    is_stale: bool,
+    /// The batch that was sent and not confirmed. Only the very same is sent again, since the first copy may still arrive.
+    in_doubt: Option<Decided>,
     /// The last commit in the database.
     last: Committed,
     renewed: Mono,
     shared: Arc<Shared>,
 }
 
-/// What became of a batch.
-enum Written {
-    Yes,
-    /// The database says why.
-    Refused(CommitError),
+/// A batch, with what to publish and answer once it is written.
+struct Decided {
+    batch: Batch,
+    plans: Vec<Plan>,
+    /// One for each commit; `None` once the callers were told that the outcome is unknown.
+    answers: Option<Vec<Answer>>,
 }
 
-/// Another runtime holds the database.
-struct Replaced;
+/// Why an attempt has failed.
+#[derive(Debug, thiserror::Error)]
+enum Failed {
+    #[error("another runtime holds the database now")]
+    Replaced,
+    #[error("{}", told(.0))]
+    Database(#[from] Error),
+}
 
 impl Committer {
-    pub(crate) fn new(connect: Connect, held: Held, shared: Arc<Shared>) -> Self {
-        let Held { client, epoch, last, timeline, sequencer, .. } = held;
-        let renewed = shared.world.mono();
-        Self { connect, client: Some(client), epoch, timeline, sequencer, last, renewed, shared }
+    pub(crate) fn new(connect: Connect, name: &str, held: Held, shared: Arc<Shared>) -> Self {
+        let Held { client, epoch, last, sequencer, .. } = held;
+        let (client, name, renewed) = (Some(client), name.to_owned(), shared.world.mono());
+        Self {
+            connect,
+            client,
+            name,
+            epoch,
+            sequencer,
+            is_stale: false,
+            in_doubt: None,
+            last,
+            renewed,
+            shared,
+        }
     }
 
     pub(crate) async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
         let mut gathered = Vec::new();
+        self.tell_due();
         loop {
-            self.tell_due();
             if gathered.is_empty() {
                 let due = self.sequencer.next_due().map(|due| due.since(self.now()));
                 let rest = due.unwrap_or(Duration::MAX).min(CLAIM / 3);
@@ -89,12 +109,14 @@ impl Committer {
                 }
             }
             let (commits, advances, closing) = take(&mut gathered);
-            if self.round(commits).await.is_err() {
-                let why = "another runtime holds the database now";
-                self.shared.failed.send_replace(Some(why.to_owned()));
+            let answers = self.round(&commits).await;
+            self.tell_due();
+            for ((_, reply), answer) in commits.into_iter().zip(answers) {
+                drop(reply.send(answer));
+            }
+            if self.shared.failed.borrow().is_some() {
                 return;
             }
-            self.tell_due();
             for done in advances {
                 let _gone = done.send(());
             }
@@ -116,64 +138,82 @@ impl Committer {
         self.shared.next_due.store(due, Ordering::Release);
     }
 
-    /// Decides on `commits`, writes what they come to, and answers them.
-    async fn round(&mut self, commits: Vec<(Box<Transaction>, Reply)>) -> Result<(), Replaced> {
-        if let Err(error) = self.begin_anew_if_lost().await? {
-            commits.into_iter().for_each(|(_, reply)| drop(reply.send(Err(error.clone()))));
-            return Ok(());
-        }
-        let mut batch = Batch::after(self.last);
-        let (mut plans, mut answers) = (Vec::new(), Vec::new());
-        let decided = self.decide(commits, &mut batch, &mut plans, &mut answers).await;
-        let written = match decided {
-            // What was decided on is not in the database, so it is forgotten.
-            Err(error) => {
-                self.client = None;
-                Written::Refused(CommitError::Unavailable(told(&error)))
-            }
-            Ok(()) if plans.is_empty() && !self.has_to_renew() => Written::Yes,
-            Ok(()) => self.write(&batch).await?,
-        };
-        match written {
-            Written::Yes => {
-                self.last = batch.last;
-                self.publish(&plans);
-                answers.into_iter().for_each(|(reply, answer)| drop(reply.send(answer)));
-            }
-            Written::Refused(error) => {
-                for (reply, answer) in answers {
-                    drop(reply.send(answer.and(Err(error.clone()))));
+    /// Decides on `commits` and writes them, however often the connection is lost in between.
+    async fn round(&mut self, commits: &Commits) -> Vec<Answer> {
+        let deadline = Deadline::after(&*self.shared.world, RETRY_FOR);
+        let failed = loop {
+            match self.attempt(commits).await {
+                Ok(Some(answers)) => return answers,
+                Ok(None) => {}
+                Err(Failed::Database(error)) => {
+                    self.shared.world.sleep(PAUSE).await;
+                    if !is_transient(&error) || deadline.expired(self.shared.world.mono()) {
+                        tracing::warn!(error = told(&error), "PostgreSQL cannot be written to");
+                        break Failed::Database(error);
+                    }
+                }
+                Err(replaced) => {
+                    self.shared.failed.send_replace(Some(replaced.to_string()));
+                    break replaced;
                 }
             }
+        };
+        let were_sent = self.in_doubt.as_mut().and_then(|sent| sent.answers.take()).is_some();
+        let full = [Some(&SqlState::DISK_FULL), Some(&SqlState::OUT_OF_MEMORY)];
+        let error = match &failed {
+            _ if were_sent => CommitError::Unknown,
+            Failed::Database(error) if full.contains(&error.code()) => CommitError::Full,
+            _ => CommitError::Unavailable,
+        };
+        vec![Err(error(failed.to_string())); commits.len()]
+    }
+
+    /// Writes the batch that is in doubt, or else a new one of `commits`. `None` if the batch was that of an earlier round.
+    async fn attempt(&mut self, commits: &Commits) -> Result<Option<Vec<Answer>>, Failed> {
+        let (client, found) = match self.client.take() {
+            Some(client) => (client, self.last.revision),
+            None => self.reconnect().await?,
+        };
+        let decided = match self.in_doubt.take() {
+            Some(decided) => decided,
+            None => self.decide(&client, commits).await?,
+        };
+        let Decided { batch, plans, .. } = &decided;
+        let now = self.shared.world.mono();
+        if batch.last.revision != found
+            || (plans.is_empty() && now.since(self.renewed) >= CLAIM / 3)
+        {
+            let adds_long = batch.has_long();
+            let has_long = self.shared.has_long.fetch_or(adds_long, Ordering::AcqRel) || adds_long;
+            if let Err(error) = batch.write(&client, self.epoch, has_long).await {
+                self.is_stale = !is_transient(&error);
+                self.in_doubt = is_transient(&error).then_some(decided);
+                return Err(error.into());
+            }
+            self.renewed = now;
         }
-        Ok(())
+        self.client = Some(client);
+        self.last = batch.last;
+        self.publish(plans);
+        Ok(decided.answers)
     }
 
-    fn has_to_renew(&self) -> bool {
-        self.shared.world.mono().since(self.renewed) >= CLAIM / 3
-    }
-
-    async fn decide(
-        &mut self,
-        commits: Vec<(Box<Transaction>, Reply)>,
-        batch: &mut Batch,
-        plans: &mut Vec<Plan>,
-        answers: &mut Vec<(Reply, Result<Committed, CommitError>)>,
-    ) -> Result<(), Error> {
-        let Some(client) = &self.client else { return Ok(()) };
-        if commits.is_empty() && self.sequencer.next_due().is_none() {
-            return Ok(());
+    async fn decide(&mut self, client: &Client, commits: &Commits) -> Result<Decided, Error> {
+        // Stale until the end, since any query below may fail halfway.
+        if std::mem::replace(&mut self.is_stale, true) {
+            self.sequencer = holder::sequencer(client, self.last, &*self.shared.world).await?;
         }
         holder::look_up_expiries(client, &mut self.sequencer).await?;
         let (now, mono) = (self.now(), self.shared.world.mono());
-        let mut known = Known::default();
+        let (mut known, mut batch, mut plans) =
+            (Known::default(), Batch::after(self.last), Vec::new());
         if self.sequencer.is_due(now) {
             known.fetch_due(client, now).await?;
         }
         loop {
             match self.sequencer.advance(now, mono, &known) {
                 Ok(None) => break,
-                Ok(Some(plan)) => accept(plan, &mut known, batch, plans),
+                Ok(Some(plan)) => accept(plan, &mut known, &mut batch, &mut plans),
                 Err(_) => known.fetch_missing(client).await?,
             }
         }
@@ -184,134 +224,51 @@ impl Committer {
             });
         let added: Vec<Bytes> = added.collect();
         known.fetch(client, added).await?;
-        for (transaction, reply) in commits {
-            let decided = self.sequencer.sequence(mono, *transaction, &known);
-            let answer = decided.map(|plan| {
-                let committed = plan.committed;
-                if !plan.is_empty() {
-                    accept(plan, &mut known, batch, plans);
-                }
-                committed
-            });
-            answers.push((reply, answer));
-        }
-        Ok(())
-    }
-
-    /// Writes `batch`, however often the connection is lost in between.
-    async fn write(&mut self, batch: &Batch) -> Result<Written, Replaced> {
-        let deadline = Deadline::after(&*self.shared.world, PATIENCE);
-        let has_long = self.shared.has_long.load(Ordering::Acquire) || batch.has_long();
-        self.shared.has_long.store(has_long, Ordering::Release);
-        loop {
-            let outcome = match &self.client {
-                Some(client) => batch.write(client, self.epoch, has_long).await,
-                None => match holder::connect(&self.connect, &*self.shared.world).await {
-                    Ok(client) => match self.found(&client, batch).await? {
-                        // The sequencer begins anew.
-                        Some(Written::Refused(why)) => return Ok(Written::Refused(why)),
-                        found => {
-                            self.client = Some(client);
-                            match found {
-                                Some(written) => return Ok(written),
-                                None => continue,
-                            }
-                        }
-                    },
-                    Err(error) => Err(error),
-                },
-            };
-            let Err(error) = outcome else {
-                self.renewed = self.shared.world.mono();
-                return Ok(Written::Yes);
-            };
-            self.client = None;
-            match error.as_db_error() {
-                Some(said) if *said.code() == SqlState::DIVISION_BY_ZERO => return Err(Replaced),
-                Some(said) if !is_passing(said.code().code()) => {
-                    let why = told(&error);
-                    let full = [SqlState::DISK_FULL, SqlState::OUT_OF_MEMORY].contains(said.code());
-                    tracing::warn!(error = why, "PostgreSQL refuses what is to be written");
-                    let refused = if full { CommitError::Full } else { CommitError::Unavailable };
-                    return Ok(Written::Refused(refused(why)));
-                }
-                _ if deadline.expired(self.shared.world.mono()) => {
-                    return Ok(Written::Refused(CommitError::Unknown(told(&error))));
-                }
-                _ => self.shared.world.sleep(PAUSE).await,
+        let answers = commits.iter().map(|(transaction, _)| {
+            // A copy: after a failover that lost commits, it is decided on again.
+            let plan = self.sequencer.sequence(mono, (**transaction).clone(), &known)?;
+            let committed = plan.committed;
+            if !plan.is_empty() {
+                accept(plan, &mut known, &mut batch, &mut plans);
             }
-        }
+            Ok(committed)
+        });
+        let answers = Some(answers.collect());
+        self.is_stale = false;
+        Ok(Decided { batch, plans, answers })
     }
 
-    /// What became of `batch`, whose connection was lost; `None` when it did not happen and can be written again.
-    async fn found(&mut self, client: &Client, batch: &Batch) -> Result<Option<Written>, Replaced> {
-        let Ok(head) = client.query_one(schema::LOOK, &[]).await else { return Ok(None) };
-        if head.get::<_, i64>(2) != self.epoch {
-            return Err(Replaced);
+    /// A new connection, and the revision of the database: that of the last commit, or that of the batch in doubt.
+    async fn reconnect(&mut self) -> Result<(Client, u64), Failed> {
+        let client = connection::open(&self.connect, &*self.shared.world).await?;
+        // A write: it waits for a transaction that is still under way, and until a synchronous standby has what it finds.
+        let claim: [Typed<'_>; 2] = [(&self.epoch, Type::INT8), (&self.name, Type::TEXT)];
+        let head =
+            holder::claim(&client, schema::RECLAIM, &claim).await?.ok_or(Failed::Replaced)?;
+        let (found, timeline) = (unsigned(head.get(0)), holder::timeline(&client).await?);
+        if found < self.last.revision {
+            replication::report_loss(&client, found, self.last.revision).await;
         }
-        let revision = unsigned(head.get(3));
-        let (before, last) = (batch.before.revision, batch.last.revision);
-        Ok(match revision {
-            revision if revision == before => None,
-            revision if revision == last => Some(Written::Yes),
-            _ => {
-                let why = "another PostgreSQL server has taken over meanwhile";
-                Some(Written::Refused(CommitError::Unknown(why.to_owned())))
-            }
-        })
-    }
-
-    /// After a connection was lost for good, the sequencer begins anew from what the database has.
-    async fn begin_anew_if_lost(&mut self) -> Result<Result<(), CommitError>, Replaced> {
-        if self.client.is_some() {
-            return Ok(Ok(()));
-        }
-        let deadline = Deadline::after(&*self.shared.world, PATIENCE);
-        loop {
-            let error = match self.begin_anew().await {
-                Ok(true) => return Ok(Ok(())),
-                Ok(false) => return Err(Replaced),
-                Err(error) => error,
-            };
-            if deadline.expired(self.shared.world.mono()) {
-                return Ok(Err(CommitError::Unavailable(told(&error))));
-            }
-            self.shared.world.sleep(PAUSE).await;
-        }
-    }
-
-    /// Whether this one still holds the database.
-    async fn begin_anew(&mut self) -> Result<bool, Error> {
-        let world = &*self.shared.world;
-        let client = holder::connect(&self.connect, world).await?;
-        let head = client.query_one(schema::LOOK, &[]).await?;
-        if head.get::<_, i64>(2) != self.epoch {
-            return Ok(false);
-        }
-        let (found, timeline) = (unsigned(head.get(3)), holder::timeline(&client).await);
-        let mut last = Committed { revision: found, time: self.last.time };
-        if found < self.last.revision || timeline != self.timeline {
-            // A standby took over. No revision is given out twice, whatever it lacks.
-            last.revision = found.max(self.last.revision) + (1 << 40);
-            let lost = self.last.revision.saturating_sub(found);
-            tracing::error!(
-                lost,
-                "another PostgreSQL server has taken over; so many revisions that were answered are not in it"
-            );
-            let moved = "UPDATE outrigger_head SET revision = $1, timeline = $2 WHERE epoch = $3";
-            let revision = schema::signed(last.revision);
-            let values = [
-                (&revision as _, Type::INT8),
-                (&timeline as _, Type::TEXT),
-                (&self.epoch as _, Type::INT8),
+        let is_intact = found == self.last.revision
+            || self.in_doubt.as_ref().is_some_and(|sent| sent.batch.last.revision == found);
+        let revision =
+            if is_intact { found } else { found.max(self.last.revision) + schema::REVISION_GAP };
+        if !is_intact || timeline != head.get::<_, &str>(1) {
+            let moved: [Typed<'_>; 3] = [
+                (&signed(revision), Type::INT8),
+                (&timeline, Type::TEXT),
+                (&self.epoch, Type::INT8),
             ];
-            client.execute_typed(moved, &values).await?;
-            self.timeline = timeline;
+            client.execute_typed(schema::MOVE, &moved).await?;
         }
-        self.sequencer = holder::sequencer(&client, last, world).await?;
-        self.last = last;
-        self.client = Some(client);
-        Ok(true)
+        if !is_intact {
+            (self.in_doubt, self.is_stale, self.last.revision) = (None, true, revision);
+            // Any key may have changed back.
+            self.shared.has_long.fetch_or(head.get(2), Ordering::AcqRel);
+            self.shared.visible.send_replace(revision);
+            self.shared.registry.notify([], [(revision, &KeyRange::all())]);
+        }
+        Ok((client, revision))
     }
 
     /// Shows what was written, and wakes those who wait for it.

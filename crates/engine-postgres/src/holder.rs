@@ -1,14 +1,15 @@
 //! Who holds the database: claiming it, and what a new holder has to know.
 
 use crate::{
-    Connect,
-    schema::{self, Typed, ms, unsigned},
+    Connect, Standby,
+    connection::{self, told},
+    schema::{self, Typed, ms, signed, unsigned},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::{CommitId, Committed, sequencer::Sequencer};
 use std::sync::Arc;
-use tokio_postgres::{Client, Error, Row, types::Type};
+use tokio_postgres::{Client, Error, Row, error::SqlState, types::Type};
 
 /// Why a database is not held.
 #[derive(Debug, thiserror::Error)]
@@ -36,62 +37,87 @@ impl From<Error> for OpenError {
     }
 }
 
-/// What the server or the connection says, in words.
-pub(crate) fn told(error: &Error) -> String {
-    match (error.as_db_error(), std::error::Error::source(error)) {
-        (Some(said), _) => said.message().to_owned(),
-        (None, Some(source)) => format!("{error}: {source}"),
-        (None, None) => error.to_string(),
-    }
-}
-
 /// What a holder begins with.
 pub(crate) struct Held {
     pub(crate) client: Client,
     pub(crate) epoch: i64,
     pub(crate) last: Committed,
-    pub(crate) timeline: String,
     pub(crate) has_long: bool,
     pub(crate) sequencer: Sequencer,
 }
 
-/// A connection, with the task that drives it.
-pub(crate) async fn connect(connect: &Connect, world: &dyn World) -> Result<Client, Error> {
-    let (client, driver) = connect().await?;
-    drop(world.spawn("PostgreSQL connection", driver));
-    Ok(client)
-}
-
 /// Which history of the database this is; nothing where the server does not tell.
-pub(crate) async fn timeline(client: &Client) -> String {
-    let told = client.query_one(schema::TIMELINE, &[]).await;
-    told.ok().and_then(|row| row.try_get(0).ok()).unwrap_or_default()
+pub(crate) async fn timeline(client: &Client) -> Result<String, Error> {
+    match client.query_typed_one(schema::TIMELINE, &[]).await {
+        Ok(row) => Ok(row.try_get(0).unwrap_or_default()),
+        Err(error) if connection::is_transient(&error) => Err(error),
+        Err(_) => Ok(String::new()),
+    }
 }
 
-pub(crate) async fn hold(
-    connects: &Connect,
-    name: &str,
-    world: &Arc<dyn World>,
-) -> Result<Held, OpenError> {
-    let client = connect(connects, &**world).await?;
-    if !client.query_one(schema::IS_MADE, &[]).await?.get::<_, bool>(0) {
+/// Makes the tables if there are none, and answers the last holder and its timeline.
+pub(crate) async fn prepare(client: &Client) -> Result<(String, String), OpenError> {
+    if !schema::has_table(client, "outrigger_head").await? {
         client.batch_execute(schema::MAKE).await?;
     }
-    let head = client.query_one(schema::LOOK, &[]).await?;
-    let layout: i32 = head.get(0);
+    let head = client.query_typed_one(schema::LOOK, &[]).await?;
+    let layout: i32 = head.try_get(0)?;
     if layout > schema::LAYOUT {
         return Err(OpenError::Newer { layout });
     }
-    let timeline = timeline(&client).await;
-    let values: [Typed<'_>; 2] = [(&name, Type::TEXT), (&timeline, Type::TEXT)];
-    let claimed = client.query_typed(schema::CLAIM_IT, &values).await?;
-    let Some(row) = claimed.first() else {
-        return Err(OpenError::InUse { holder: head.get(1) });
+    Ok((head.get(1), head.get(2)))
+}
+
+/// Runs a statement that claims the head, after any transaction that has it locked; `None` if the claim is refused.
+pub(crate) async fn claim(
+    client: &Client,
+    sql: &str,
+    values: &[Typed<'_>],
+) -> Result<Option<Row>, Error> {
+    if let Err(error) = client.batch_execute(schema::END_STALLED).await {
+        tracing::debug!(error = told(&error), "the session of a stalled holder cannot be ended");
+    }
+    let (begun, row, committed) = futures_util::join!(
+        client.batch_execute("BEGIN; SET LOCAL lock_timeout = '1s'"),
+        client.query_typed_opt(sql, values),
+        client.batch_execute("COMMIT"),
+    );
+    let row = begun.and(row)?;
+    committed.map(|()| row)
+}
+
+pub(crate) async fn hold(
+    connect: &Connect,
+    name: &str,
+    world: &Arc<dyn World>,
+) -> Result<Held, OpenError> {
+    let client = connection::open(connect, &**world).await?;
+    // Servers that only speak the protocol may not tell.
+    let standby = Standby::of(&client).await.ok();
+    let mut warning = standby.and_then(Standby::warning);
+    // The first write waits for a disconnected standby, so that is said before it.
+    if let Some(warning) = warning.take_if(|_| standby == Some(Standby::Disconnected)) {
+        tracing::warn!("{warning}");
+    }
+    let (holder, last_timeline) = prepare(&client).await?;
+    let (timeline, gap) = (timeline(&client).await?, signed(schema::REVISION_GAP));
+    let values: [Typed<'_>; 3] = [(&name, Type::TEXT), (&timeline, Type::TEXT), (&gap, Type::INT8)];
+    let row = match claim(&client, schema::CLAIM_IT, &values).await {
+        Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => None,
+        claimed => claimed?,
     };
+    let row = row.ok_or(OpenError::InUse { holder })?;
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
+    }
+    if !last_timeline.is_empty() && last_timeline != timeline {
+        tracing::warn!(
+            "PostgreSQL has failed over while no runtime held it; whether commits were lost is unknown"
+        );
+    }
     let last = Committed { revision: unsigned(row.get(1)), time: Wall(unsigned(row.get(2))) };
     let sequencer = sequencer(&client, last, &**world).await?;
-    let (epoch, has_long) = (row.get(0), row.get(3));
-    Ok(Held { client, epoch, last, timeline, has_long, sequencer })
+    Ok(Held { client, epoch: row.get(0), last, has_long: row.get(3), sequencer })
 }
 
 /// A sequencer that goes on after `last`, and knows what expires and which commits were accepted lately.
@@ -101,7 +127,7 @@ pub(crate) async fn sequencer(
     world: &dyn World,
 ) -> Result<Sequencer, Error> {
     let mut sequencer = Sequencer::new(last.revision, last.time);
-    for row in client.query(schema::NAMES, &[]).await? {
+    for row in client.query_typed(schema::NAMES, &[]).await? {
         let ids: &[u8] = row.get(0);
         for name in ids.chunks_exact(NAME_BYTES) {
             let (id, committed) = name_from(name);

@@ -1,8 +1,8 @@
-//! # The PostgreSQL engine: the key space in a database that somebody else looks after
+//! # The PostgreSQL engine: the key space in a database that is operated separately
 //!
 //! ```text
 //!   commits --> Committer: sequencer --> one SQL transaction for all that wait --> visible, watches woken, answered
-//!   reads   --> Readers: one read-only transaction for each snapshot
+//!   reads   --> Pool: read-only transactions, shared between snapshots
 //! ```
 //!
 //! One runtime at a time *holds* the database: it decides on all commits, in memory, so that revisions are in the order of the
@@ -22,20 +22,27 @@
 
 mod batch;
 mod committer;
+mod connection;
 mod holder;
+mod import;
 mod latest;
+mod pool;
 mod readers;
+mod replication;
 mod schema;
 
 pub use holder::OpenError;
+pub use import::{ImportError, import};
+pub use replication::{Replication, Standby};
 
 use committer::{Committer, Order};
-use outrigger_kernel::{BoxFuture, Wall, World};
+use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status, Transaction,
     Watch, clock::SteadyClock, sequencer, watch::Registry,
 };
-use readers::{Readers, View};
+use pool::Pool;
+use readers::View;
 use std::{
     fmt,
     path::Path,
@@ -43,6 +50,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_postgres::{Client, Error};
@@ -54,11 +62,13 @@ pub type Connect = Arc<
 
 /// Commits that wait to be decided on; more wait for room.
 const QUEUE: usize = 1_024;
+/// How long a caller waits for a server that is connected and silent, as one is that waits for its standby.
+const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
 /// The key space in a PostgreSQL database. See the crate's head.
 pub struct Postgres {
     orders: mpsc::Sender<Order>,
-    readers: Arc<Readers>,
+    pool: Arc<Pool>,
     shared: Arc<Shared>,
 }
 
@@ -98,10 +108,10 @@ impl Postgres {
             world: Arc::clone(&world),
         });
         let (orders, taken) = mpsc::channel(QUEUE);
-        let committer = Committer::new(Arc::clone(&connect), held, Arc::clone(&shared));
+        let pool = Pool::new(Arc::clone(&connect), held.epoch, Arc::clone(&shared));
+        let committer = Committer::new(connect, name, held, Arc::clone(&shared));
         drop(world.spawn("PostgreSQL committer", Box::pin(committer.run(taken))));
-        let readers = Readers::new(connect, Arc::clone(&shared));
-        Ok(Arc::new(Self { orders, readers, shared }))
+        Ok(Arc::new(Self { orders, pool, shared }))
     }
 
     /// Waits until the engine has stopped for good, and answers why: another runtime holds the database.
@@ -113,11 +123,8 @@ impl Postgres {
 
     /// Finishes the commits that wait, and lets go of the database.
     pub async fn close(&self) {
-        let (done, closed) = oneshot::channel();
-        if self.orders.send(Order::Close(done)).await.is_ok() {
-            // One that has failed meanwhile holds nothing any more.
-            drop(closed.await);
-        }
+        // After a failure it holds nothing any more, or its claim expires.
+        drop(self.ask(Order::Close).await);
     }
 
     /// Makes absent what is due by now.
@@ -125,9 +132,19 @@ impl Postgres {
         if self.shared.next_due.load(Ordering::Acquire) > self.now().0 {
             return Ok(());
         }
-        let (done, advanced) = oneshot::channel();
-        drop(self.orders.send(Order::Advance(done)).await);
-        advanced.await.map_err(|_| ReadError::Unavailable(self.stopped()))
+        self.ask(Order::Advance).await.map_err(ReadError::Unavailable)
+    }
+
+    /// Sends an order to the committer, and waits for its answer.
+    async fn ask<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Order) -> Result<T, String> {
+        let (reply, answer) = oneshot::channel();
+        let asked = async {
+            drop(self.orders.send(order(reply)).await);
+            answer.await.map_err(|_| self.stopped())
+        };
+        let world = &*self.shared.world;
+        let answer = within(world, Deadline::after(world, ANSWER_WITHIN), asked).await;
+        answer.unwrap_or_else(|_| Err("PostgreSQL does not answer".to_owned()))
     }
 
     fn stopped(&self) -> String {
@@ -148,19 +165,18 @@ impl KeySpace for Postgres {
                     waited.map_err(|_| ReadError::Unavailable(self.stopped()))?;
                 }
             }
-            Ok(Arc::new(View::new(Arc::clone(&self.readers))) as Arc<dyn Snapshot>)
+            Ok(Arc::new(View::new(Arc::clone(&self.pool))) as Arc<dyn Snapshot>)
         })
     }
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
         Box::pin(async move {
             sequencer::size(&transaction)?;
-            let (reply, answer) = oneshot::channel();
-            let order = Order::Commit(Box::new(transaction), reply);
-            if self.orders.send(order).await.is_err() {
+            if self.orders.is_closed() {
                 return Err(CommitError::Unavailable(self.stopped()));
             }
-            answer.await.unwrap_or_else(|_| Err(CommitError::Unknown(self.stopped())))
+            let answer = self.ask(|reply| Order::Commit(Box::new(transaction), reply)).await;
+            answer.map_err(CommitError::Unknown)?
         })
     }
 

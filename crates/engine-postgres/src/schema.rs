@@ -6,10 +6,16 @@
 //! | `outrigger_entry` | the map |
 //! | `outrigger_long_entry` | entries whose keys are too long for an index |
 //! | `outrigger_names` | the names of the commits of the last minute, a row for each transaction |
+//! | `outrigger_loss` | a row for each time that acknowledged commits were lost; made with the first |
+//!
+//! No statement is prepared by name and no setting outlives its transaction, so that poolers in transaction mode work.
 
 use outrigger_kernel::Wall;
 use std::time::Duration;
-use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{
+    Client, Error,
+    types::{ToSql, Type},
+};
 
 /// A value for a place of a statement.
 pub(crate) type Typed<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -20,6 +26,8 @@ pub(crate) const LAYOUT: i32 = 1;
 pub(crate) const INDEXED_BYTES_MAX: usize = 2_000;
 /// For how long a claim holds that is not renewed; the statements below have it in milliseconds.
 pub(crate) const CLAIM: Duration = Duration::from_secs(5);
+/// Revisions that are skipped where commits may have been lost, so that none is given out twice.
+pub(crate) const REVISION_GAP: u64 = 1 << 40;
 
 /// Two that make the tables at once wait for each other.
 pub(crate) const MAKE: &str = "
@@ -38,7 +46,10 @@ ALTER TABLE outrigger_entry ALTER COLUMN value SET STORAGE EXTERNAL;
 INSERT INTO outrigger_head VALUES (true, 1, 0, '', 0, 0, 0, '') ON CONFLICT DO NOTHING;
 COMMIT";
 
-pub(crate) const IS_MADE: &str = "SELECT to_regclass('outrigger_head') IS NOT NULL";
+pub(crate) async fn has_table(client: &Client, name: &str) -> Result<bool, Error> {
+    let sql = "SELECT to_regclass($1) IS NOT NULL";
+    Ok(client.query_typed_one(sql, &[(&name, Type::TEXT)]).await?.get(0))
+}
 
 /// Which history of the database this is: another one after a standby took over, which may lack the last commits.
 pub(crate) const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
@@ -47,14 +58,48 @@ pub(crate) const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_ls
 pub(crate) const CLAIM_IT: &str = "
 UPDATE outrigger_head SET epoch = epoch + 1, holder = $1, timeline = $2,
   until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000,
-  revision = CASE WHEN timeline IN ('', $2) THEN revision ELSE revision + 1099511627776 END
+  revision = CASE WHEN timeline IN ('', $2) THEN revision ELSE revision + $3 END
 WHERE until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint
 RETURNING epoch, revision, time_ms, EXISTS (SELECT FROM outrigger_long_entry)";
 
-pub(crate) const LOOK: &str =
-    "SELECT layout, holder, epoch, revision, timeline FROM outrigger_head";
+/// Renews the claim after a reconnect. A smaller epoch is that of a standby that never received the claim.
+pub(crate) const RECLAIM: &str = "
+UPDATE outrigger_head SET epoch = $1, holder = $2, until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000
+WHERE epoch < $1 OR (epoch = $1 AND holder = $2) RETURNING revision, timeline, EXISTS (SELECT FROM outrigger_long_entry)";
 
-/// A holder that was replaced divides by zero, which undoes its transaction.
+pub(crate) const MOVE: &str =
+    "UPDATE outrigger_head SET revision = greatest(revision, $1), timeline = $2 WHERE epoch = $3";
+
+/// A holder that is paused or cut off in the middle of a transaction keeps the head locked. Once its claim has expired, this
+/// ends its session.
+pub(crate) const END_STALLED: &str = "
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity, outrigger_head AS head
+WHERE backend_xid = head.xmax AND wait_event = 'ClientRead' AND xact_start < clock_timestamp() - interval '1 second'
+  AND until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint";
+
+pub(crate) const LOOK: &str = "SELECT layout, holder, timeline FROM outrigger_head";
+
+/// Whether commits wait for a standby, and whether one is connected. Users without `pg_monitor` see no `sync_state`.
+pub(crate) const STANDBY: &str = "
+SELECT current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') NOT IN ('off', 'local'),
+  EXISTS (SELECT FROM pg_stat_replication WHERE coalesce(sync_state, 'sync') IN ('sync', 'quorum'))";
+
+pub(crate) fn record_loss(revision: u64, commits: u64) -> String {
+    format!(
+        "CREATE TABLE IF NOT EXISTS outrigger_loss (revision bigint PRIMARY KEY, commits bigint NOT NULL, noticed timestamptz NOT NULL);
+         INSERT INTO outrigger_loss VALUES ({revision}, {commits}, now()) ON CONFLICT DO NOTHING"
+    )
+}
+
+pub(crate) const LOST: &str = "SELECT coalesce(sum(commits), 0)::bigint FROM outrigger_loss WHERE noticed > now() - interval '7 days'";
+
+pub(crate) const IS_FREE: &str = "
+SELECT until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint
+  AND NOT EXISTS (SELECT FROM outrigger_entry) AND NOT EXISTS (SELECT FROM outrigger_long_entry) FROM outrigger_head";
+
+pub(crate) const IMPORTED: &str = "UPDATE outrigger_head SET epoch = epoch + 1, revision = greatest(revision, $1), time_ms = greatest(time_ms, $2)";
+
+/// Divides by zero, which undoes the transaction, if the holder was replaced or the database is at another revision.
 pub(crate) const GO_ON: &str = "
 WITH held AS (UPDATE outrigger_head SET revision = $1, time_ms = $2,
   until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000

@@ -105,6 +105,8 @@ impl Workflows {
                 None if !may_come => return Ok(None),
                 _ => {}
             }
+            // The wait may take days, and a snapshot keeps old data alive or a database connection busy.
+            drop(snapshot);
             let Some(changes) = &mut changes else { return Ok(None) };
             let news = keys.news(until, status);
             if news != range {

@@ -2,7 +2,8 @@
 
 use super::target::{driver, pairs, place};
 use outrigger_kernel::BoxFuture;
-use tokio_postgres::{Client, Config, Error};
+use std::future::poll_fn;
+use tokio_postgres::{AsyncMessage, Client, Config, Error};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// A server as a connection string names it.
@@ -20,6 +21,8 @@ impl Server {
     /// What is wrong with it, without its password.
     pub fn read(text: &str) -> Result<Self, String> {
         let mut said = pairs(text)?;
+        // Of several hosts the primary is wanted.
+        said.entry("target_session_attrs".to_owned()).or_insert_with(|| "read-write".to_owned());
         let (config, tls) = driver(&mut said)?;
         let database = config.get_dbname().or(config.get_user()).unwrap_or_default();
         let place = format!("{}/{database}", place(&said));
@@ -37,10 +40,24 @@ impl Server {
     pub fn connect(&self) -> BoxFuture<'static, Result<(Client, BoxFuture<'static, ()>), Error>> {
         let Self { config, tls, .. } = self.clone();
         Box::pin(async move {
-            let (client, connection) = config.connect(tls).await?;
+            let (client, mut connection) = config.connect(tls).await?;
             let driver: BoxFuture<'static, ()> = Box::pin(async move {
-                if let Err(error) = connection.await {
-                    tracing::debug!(%error, "a connection to PostgreSQL has ended");
+                while let Some(message) = poll_fn(|context| connection.poll_message(context)).await
+                {
+                    match message {
+                        // The wait for the synchronous standby was cancelled, and the server is about to report success.
+                        // Hanging up leaves the commit in doubt, which it is.
+                        Ok(AsyncMessage::Notice(notice))
+                            if notice.routine() == Some("SyncRepWaitForLSN") =>
+                        {
+                            return;
+                        }
+                        Ok(_) => {}
+                        Err(error) => {
+                            tracing::debug!(%error, "a connection to PostgreSQL has ended");
+                            return;
+                        }
+                    }
                 }
             });
             Ok((client, driver))

@@ -151,7 +151,12 @@ impl Engines {
         let failed = |error: String| ShareError::Failed(error.into());
         let server = postgres::Server::read(url).map_err(failed)?;
         let (world, runtime) = (Arc::clone(&self.world), Handle::current());
-        let open = move || runtime.block_on(open_postgres(&server, &world));
+        let open = move || {
+            let (server, world) = (server.clone(), Arc::clone(&world));
+            // As a task, which a shutdown cancels; polled on this thread, its timers would panic then.
+            let opening = runtime.spawn(async move { open_postgres(&server, &world).await });
+            runtime.block_on(opening).map_err(|error| Refused::Failed(error.into()))?
+        };
         Shared::open(folder, Arc::clone(&self.world), open).await
     }
 

@@ -1,0 +1,37 @@
+//! Connecting, and telling transient errors from permanent ones.
+
+use crate::Connect;
+use outrigger_kernel::World;
+use std::time::Duration;
+use tokio_postgres::{Client, Error, error::Severity};
+
+/// How long an operation is retried while the server is unavailable.
+pub(crate) const RETRY_FOR: Duration = Duration::from_secs(30);
+/// The pause between two attempts.
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+
+/// Opens a connection and spawns the task that drives it.
+pub(crate) async fn open(connect: &Connect, world: &dyn World) -> Result<Client, Error> {
+    let (client, driver) = connect().await?;
+    drop(world.spawn("PostgreSQL connection", driver));
+    Ok(client)
+}
+
+/// The message of the server or of the connection.
+pub(crate) fn told(error: &Error) -> String {
+    match (error.as_db_error(), std::error::Error::source(error)) {
+        (Some(said), _) => said.message().to_owned(),
+        (None, Some(source)) => format!("{error}: {source}"),
+        (None, None) => error.to_string(),
+    }
+}
+
+/// Whether another attempt on a new connection may succeed. Otherwise the server has rolled the transaction back.
+pub(crate) fn is_transient(error: &Error) -> bool {
+    let Some(said) = error.as_db_error() else { return true };
+    // Connection exceptions (all errors of PgBouncer), serialization failures, shutdown, too many connections, a read-only
+    // server, a lock timeout, and the failed check in `schema::GO_ON`.
+    let codes = ["08", "40", "57P", "53300", "25006", "55P03", "22012"];
+    matches!(said.parsed_severity(), Some(Severity::Fatal | Severity::Panic))
+        || codes.iter().any(|code| said.code().code().starts_with(code))
+}

@@ -1,0 +1,237 @@
+//! The connections for reading, each with a read-only transaction that snapshots share.
+//!
+//! Callers may keep any number of snapshots for any time, and connections are few. So one new transaction serves all snapshots
+//! that wait for a connection, and while they wait, idle transactions are parked outside the pool or, past a bound, ended.
+
+use crate::{
+    Connect, Shared,
+    connection::{self, PAUSE, told},
+    schema::{Typed, unsigned},
+};
+use outrigger_kernel::{Mono, World};
+use outrigger_keyspace::ReadError;
+use std::{
+    pin::pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio_postgres::{Client, Error, Row};
+
+/// With the committer's connection, these fit into PgBouncer's default pool of 20.
+const CONNECTIONS: usize = 16;
+/// Further connections, for idle transactions that would keep others waiting.
+const PARKED: usize = 32;
+/// For how long others may join a transaction, since the server keeps for it what was deleted meanwhile.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+/// How long a transaction may be idle while others wait for its connection and no more can be parked.
+const IDLE_MAX: Duration = Duration::from_secs(1);
+
+/// The timeout keeps a forgotten snapshot, or one of a paused process, from holding up the server's vacuum.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = '60s'";
+
+/// Why a read has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failed {
+    #[error("{}", told(.0))]
+    Database(#[from] Error),
+    #[error("the snapshot has ended: it was idle for too long, or its connection failed")]
+    Ended,
+    #[error("the PostgreSQL server lacks commits that were acknowledged")]
+    Behind,
+    #[error("another runtime holds the database now")]
+    Replaced,
+    #[error("PostgreSQL does not answer")]
+    TimedOut,
+}
+
+impl Failed {
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Database(error) => connection::is_transient(error),
+            Self::Ended | Self::Behind => true,
+            Self::Replaced | Self::TimedOut => false,
+        }
+    }
+}
+
+impl From<Failed> for ReadError {
+    fn from(failed: Failed) -> Self {
+        Self::Unavailable(failed.to_string())
+    }
+}
+
+pub(crate) struct Pool {
+    connect: Connect,
+    epoch: i64,
+    idle: Mutex<Vec<Client>>,
+    /// The open transactions, oldest first.
+    open: watch::Sender<Vec<Weak<Pinned>>>,
+    /// The highest revision that was read. A reader can see a commit before the committer learns that it is done.
+    seen: AtomicU64,
+    permits: Arc<Semaphore>,
+    parking: Arc<Semaphore>,
+    shared: Arc<Shared>,
+}
+
+impl Pool {
+    pub(crate) fn new(connect: Connect, epoch: i64, shared: Arc<Shared>) -> Arc<Self> {
+        let (idle, open, seen) = Default::default();
+        let [permits, parking] = [CONNECTIONS, PARKED].map(|count| Arc::new(Semaphore::new(count)));
+        Arc::new(Self { connect, epoch, idle, open, seen, permits, parking, shared })
+    }
+
+    pub(crate) fn world(&self) -> &dyn World {
+        &*self.shared.world
+    }
+
+    pub(crate) fn has_long(&self) -> bool {
+        self.shared.has_long.load(Ordering::Acquire)
+    }
+
+    /// The revision that a snapshot taken now has to see.
+    pub(crate) fn floor(&self) -> u64 {
+        self.seen.load(Ordering::Acquire).max(*self.shared.visible.borrow())
+    }
+
+    /// Reads in a transaction that sees at least the revision `floor`.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        floor: u64,
+        sql: &str,
+        values: &[Typed<'_>],
+    ) -> Result<(Arc<Pinned>, Vec<Row>), Failed> {
+        let mut open = self.open.subscribe();
+        let pinned = {
+            let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
+            loop {
+                let newest = open.borrow_and_update().last().and_then(Weak::upgrade);
+                if let Some(newest) =
+                    newest.filter(|newest| newest.serves(floor, self.world().mono()))
+                {
+                    break newest;
+                }
+                tokio::select! {
+                    biased;
+                    _ = open.changed() => {}
+                    Ok(permit) = &mut permit => return self.begin(permit, floor, sql, values).await,
+                    () = self.world().sleep(PAUSE) => self.reclaim_idle(),
+                }
+            }
+        };
+        let rows = pinned.rows(sql, values).await?;
+        Ok((pinned, rows))
+    }
+
+    /// Begins a transaction and reads from it, in one round trip.
+    async fn begin(
+        self: &Arc<Self>,
+        permit: OwnedSemaphorePermit,
+        floor: u64,
+        sql: &str,
+        values: &[Typed<'_>],
+    ) -> Result<(Arc<Pinned>, Vec<Row>), Failed> {
+        let idle = lock(&self.idle).pop().filter(|client| !client.is_closed());
+        let client = match idle {
+            Some(client) => client,
+            None => connection::open(&self.connect, self.world()).await?,
+        };
+        let begun = self.world().mono();
+        let (started, head, rows) = futures_util::join!(
+            client.batch_execute(BEGIN),
+            client.query_typed_one("SELECT revision, epoch FROM outrigger_head", &[]),
+            client.query_typed(sql, values),
+        );
+        let (head, rows) = (started.and(head)?, rows?);
+        let revision = unsigned(head.get(0));
+        if head.get::<_, i64>(1) > self.epoch {
+            return Err(Failed::Replaced);
+        }
+        if revision < floor {
+            // Until the committer has noticed the loss and skipped ahead.
+            return Err(Failed::Behind);
+        }
+        self.seen.fetch_max(revision, Ordering::AcqRel);
+        let (pool, used) = (Arc::clone(self), Mutex::new(self.world().mono()));
+        let lease = Mutex::new(Some(Arc::new(Lease { pool, used, held: Some((client, permit)) })));
+        let pinned = Arc::new(Pinned { revision, begun, lease });
+        self.open.send_modify(|open| {
+            open.retain(|other| other.upgrade().is_some_and(|other| lock(&other.lease).is_some()));
+            open.push(Arc::downgrade(&pinned));
+        });
+        Ok((pinned, rows))
+    }
+
+    fn reclaim_idle(&self) {
+        let now = self.world().mono();
+        for pinned in self.open.borrow().iter().filter_map(Weak::upgrade) {
+            let mut lease = lock(&pinned.lease);
+            // A query under way has a reference of its own.
+            let Some(Lease { used, held: Some((_, permit)), .. }) =
+                lease.as_mut().and_then(Arc::get_mut)
+            else {
+                continue;
+            };
+            if Arc::ptr_eq(permit.semaphore(), &self.parking) {
+                continue;
+            }
+            if let Ok(parked) = Arc::clone(&self.parking).try_acquire_owned() {
+                *permit = parked;
+            } else if now.since(*lock(used)) >= IDLE_MAX {
+                *lease = None;
+            }
+        }
+    }
+}
+
+/// A read-only transaction.
+pub(crate) struct Pinned {
+    pub(crate) revision: u64,
+    begun: Mono,
+    /// `None` once it has ended.
+    lease: Mutex<Option<Arc<Lease>>>,
+}
+
+impl Pinned {
+    fn serves(&self, floor: u64, now: Mono) -> bool {
+        self.revision >= floor && now.since(self.begun) < SHARED_FOR && lock(&self.lease).is_some()
+    }
+
+    pub(crate) async fn rows(&self, sql: &str, values: &[Typed<'_>]) -> Result<Vec<Row>, Failed> {
+        let lease = lock(&self.lease).clone().ok_or(Failed::Ended)?;
+        let (client, _) = lease.held.as_ref().ok_or(Failed::Ended)?;
+        let rows = client.query_typed(sql, values).await;
+        *lock(&lease.used) = lease.pool.world().mono();
+        Ok(rows.inspect_err(|_| *lock(&self.lease) = None)?)
+    }
+}
+
+/// A connection in a transaction. Dropped, it returns to the pool, unless it was parked.
+struct Lease {
+    pool: Arc<Pool>,
+    used: Mutex<Mono>,
+    held: Option<(Client, OwnedSemaphorePermit)>,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let Some((client, permit)) = self.held.take() else { return };
+        let pool = Arc::clone(&self.pool);
+        let end = async move {
+            if client.batch_execute("COMMIT").await.is_ok()
+                && Arc::ptr_eq(permit.semaphore(), &pool.permits)
+            {
+                lock(&pool.idle).push(client);
+            }
+            drop(permit);
+        };
+        drop(self.pool.world().spawn("end of a view", Box::pin(end)));
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,87 @@
+//! What a failover of the database can lose, and what past failovers have lost.
+
+use crate::{
+    Connect, OpenError, connection,
+    schema::{self, unsigned},
+};
+use outrigger_kernel::World;
+use tokio_postgres::{Client, Error};
+
+/// Whether commits reach a standby before they are acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standby {
+    /// They do.
+    Synchronous,
+    /// The server does not wait for a standby.
+    NotRequired,
+    /// The server waits for a standby, and none is connected.
+    Disconnected,
+}
+
+impl Standby {
+    /// The consequence and the remedy, unless all is well.
+    #[must_use]
+    pub fn warning(self) -> Option<&'static str> {
+        match self {
+            Self::Synchronous => None,
+            Self::NotRequired => Some(
+                "PostgreSQL has no synchronous standby, so a failover can lose acknowledged commits; \
+                 set synchronous_standby_names and synchronous_commit = on",
+            ),
+            Self::Disconnected => Some(
+                "the synchronous standby of PostgreSQL is not connected, so commits wait; \
+                 start it, or change synchronous_standby_names",
+            ),
+        }
+    }
+
+    pub(crate) async fn of(client: &Client) -> Result<Self, Error> {
+        let row = client.query_typed_one(schema::STANDBY, &[]).await?;
+        Ok(match (row.get(0), row.get(1)) {
+            (false, _) => Self::NotRequired,
+            (true, true) => Self::Synchronous,
+            (true, false) => Self::Disconnected,
+        })
+    }
+}
+
+/// The replication state of a database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replication {
+    /// Whether it has a synchronous standby.
+    pub standby: Standby,
+    /// Acknowledged commits that it has lost in the last seven days.
+    pub lost_commits: u64,
+}
+
+impl Replication {
+    /// Asks the server. Changes nothing, and works while a runtime holds the database.
+    ///
+    /// # Errors
+    /// When the server does not answer, or refuses.
+    pub async fn read(connect: &Connect, world: &dyn World) -> Result<Self, OpenError> {
+        let client = connection::open(connect, world).await?;
+        let mut lost_commits = 0;
+        if schema::has_table(&client, "outrigger_loss").await? {
+            lost_commits = unsigned(client.query_typed_one(schema::LOST, &[]).await?.get(0));
+        }
+        Ok(Self { standby: Standby::of(&client).await?, lost_commits })
+    }
+}
+
+/// Logs and records that the database is at revision `found`, although `acknowledged` was committed.
+pub(crate) async fn report_loss(client: &Client, found: u64, acknowledged: u64) {
+    // The lost part may include the gap that an earlier loss left.
+    let lost_commits = (acknowledged - found) % schema::REVISION_GAP;
+    tracing::error!(
+        lost_commits,
+        "PostgreSQL has lost acknowledged commits, as after a failover to an asynchronous standby"
+    );
+    if let Err(error) = client.batch_execute(&schema::record_loss(acknowledged, lost_commits)).await
+    {
+        tracing::warn!(
+            error = connection::told(&error),
+            "the loss is not recorded in the database"
+        );
+    }
+}
