@@ -2,17 +2,17 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use futures_util::{FutureExt, future::try_join_all};
 use outrigger_connectors::postgres::Server;
-use outrigger_engine_postgres::{Connect, OpenError, Postgres as Engine};
-use outrigger_kernel::{Deadline, TokioWorld, Wall, World};
-use outrigger_keyspace::{CommitId, KeySpace, Level, Space, Transaction, Write, exam::Examiner};
-use outrigger_tests::servers::Postgres;
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering},
-    },
-    time::Duration,
+use outrigger_engine_postgres::{Connect, OpenError, Postgres as Engine, Replication, Standby};
+use outrigger_kernel::{TokioWorld, Wall, World};
+use outrigger_keyspace::{
+    CommitError, CommitId, KeyRange, KeySpace, Level, Transaction, Write, exam::Examiner,
+};
+use outrigger_tests::{Start, eventually, servers::Postgres};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicU32, Ordering},
 };
 
 /// Connections to a schema of its own.
@@ -21,7 +21,11 @@ fn schema(server: &Postgres) -> Result<Connect> {
     let name = format!("exam{}", NEXT.fetch_add(1, Ordering::Relaxed));
     server.sql("postgres", &format!("create schema {name}"))?;
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres?search_path={name}", server.port);
-    let server = Server::read(&url).map_err(anyhow::Error::msg)?;
+    to(&url)
+}
+
+fn to(url: &str) -> Result<Connect> {
+    let server = Server::read(url).map_err(anyhow::Error::msg)?;
     Ok(Arc::new(move || server.connect()))
 }
 
@@ -58,8 +62,7 @@ async fn the_first_layout_opens() -> Result<()> {
     let tables = include_str!("fixtures/postgres-layout-1.sql");
     server.sql("postgres", &format!("create schema first; set search_path = first; {tables}"))?;
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres?search_path=first", server.port);
-    let server = Server::read(&url).map_err(anyhow::Error::msg)?;
-    let engine = open(&(Arc::new(move || server.connect()) as Connect), "new").await?;
+    let engine = open(&to(&url)?, "new").await?;
     let snapshot = engine.snapshot(Level::Linearizable).await?;
     let keys = ["a", "gone", "n"].map(Bytes::from).to_vec();
     let keys = [keys, vec![vec![b'k'; 3_000].into()]].concat();
@@ -76,53 +79,220 @@ async fn the_first_layout_opens() -> Result<()> {
     Ok(())
 }
 
-fn number(n: u32) -> Vec<Write> {
-    let key = format!("n/{n:05}").into();
-    vec![Write::Put { key, value: "1".into(), expires_at: None }]
+/// Adds one to a counter, and answers the revision.
+async fn add(engine: &Engine) -> Result<u64> {
+    let writes = vec![Write::Add { key: "n".into(), delta: 1 }];
+    Ok(engine.commit(Transaction { writes, ..Transaction::default() }).await?.revision)
+}
+
+async fn counter(engine: &Engine) -> Result<i64> {
+    let value =
+        engine.snapshot(Level::Linearizable).await?.get(b"n").await?.context("no counter")?;
+    Ok(i64::from_le_bytes(value.bytes[..].try_into()?))
+}
+
+/// Eight clients add and read while `fault` happens: no request fails, and each addition counts once.
+async fn survives(engine: &Arc<Engine>, fault: impl FnOnce() -> Result<()>) -> Result<()> {
+    let start = add(engine).await?;
+    let before = counter(engine).await?;
+    let stop = Arc::new(AtomicBool::new(false));
+    let mut clients = tokio::task::JoinSet::new();
+    for _ in 0..8 {
+        let (engine, stop) = (Arc::clone(engine), Arc::clone(&stop));
+        clients.spawn(async move {
+            let (mut added, mut seen) = (0, 0);
+            while !stop.load(Ordering::Relaxed) {
+                add(&engine).await?;
+                let now = counter(&engine).await?;
+                ensure!(now > seen, "{now} after {seen}");
+                (added, seen) = (added + 1, now);
+            }
+            Ok(added)
+        });
+    }
+    eventually("load", || (engine.status().revision > start + 50).then_some(()));
+    fault()?;
+    add(engine).await?;
+    stop.store(true, Ordering::Relaxed);
+    let added = clients.join_all().await.into_iter().sum::<Result<i64>>()?;
+    assert_eq!(counter(engine).await?, before + added + 1);
+    Ok(())
+}
+
+fn at(ports: &[u16]) -> Result<Connect> {
+    let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    to(&format!("postgres://postgres@{}/postgres?sslmode=disable", hosts.join(",")))
+}
+
+/// Runs `sql` until it answers true.
+fn until(server: &Postgres, sql: &str) {
+    eventually(sql, || server.sql("postgres", sql).ok().filter(|answer| answer == "t"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_answered_survives_the_end_of_the_server_and_of_the_holder() -> Result<()> {
+async fn a_killed_server_loses_nothing_directly_or_behind_pgbouncer() -> Result<()> {
     let mut server = Postgres::start()?;
-    let connect = schema(&server)?;
-    let engine = open(&connect, "one").await?;
-    let world = TokioWorld::new();
-    let space = Space::new(Arc::clone(&engine) as _, Arc::clone(&world) as _);
-    let counted = async {
-        for n in 0..600 {
-            space.write(number(n)).await.with_context(|| format!("commit {n}"))?;
-        }
-        Ok::<_, anyhow::Error>(())
-    };
-    let killed = async {
-        world.sleep(Duration::from_millis(300)).await;
-        tokio::task::block_in_place(|| {
+    let (_pgbouncer, pooled) = server.pgbouncer()?;
+    for port in [server.port, pooled] {
+        let engine = open(&at(&[port])?, "one").await?;
+        survives(&engine, || {
             server.kill();
             server.restart()
         })
-    };
-    let (counted, restarted) = tokio::join!(counted, killed);
-    restarted?;
-    counted?;
+        .await?;
+        engine.close().await;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn it_is_strictly_serializable_behind_pgbouncer() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (_pgbouncer, port) = server.pgbouncer()?;
+    let examiner = Examiner::new(TokioWorld::new(), move |world: Arc<dyn World>| async move {
+        let url = format!("postgres://postgres@127.0.0.1:{port}/{}", server.database().unwrap().0);
+        Engine::open(to(&url).unwrap(), "exam", world).await.unwrap() as Arc<dyn KeySpace>
+    });
+    examiner.histories(1).await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_counter_is_added_to_when_its_connection_is_gone() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (name, url) = server.database()?;
+    let engine = open(&to(&url)?, "one").await?;
+    let cut = format!(
+        "select pg_terminate_backend(pid, 10000) from pg_stat_activity where datname = '{name}'"
+    );
+    for expected in 1..=3 {
+        server.sql("postgres", &cut)?;
+        add(&engine).await?;
+        assert_eq!(counter(&engine).await?, expected);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_snapshots_do_not_starve_reads() -> Result<()> {
+    let engine = open(&schema(Postgres::shared()?)?, "one").await?;
+    let mut kept = Vec::new();
+    for _ in 0..52 {
+        add(&engine).await?;
+        let snapshot = engine.snapshot(Level::Linearizable).await?;
+        kept.push((snapshot.get(b"n").await?, snapshot));
+    }
+    assert_eq!(try_join_all((0..200).map(|_| counter(&engine))).await?, [52; 200]);
+    // One that lost its connection fails; it never shows a later state.
+    let mut alive = 0;
+    for (first, snapshot) in kept {
+        if let Ok(again) = snapshot.get(b"n").await {
+            assert_eq!(again, first);
+            alive += 1;
+        }
+    }
+    ensure!((32..=48).contains(&alive), "{alive}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_that_stalls_in_a_transaction_is_replaced() -> Result<()> {
+    let connect = schema(Postgres::shared()?)?;
+    open(&connect, "one").await?.close().await;
+    let (stalled, driver) = connect().await?;
+    drop(TokioWorld::new().spawn("stalled holder", driver));
+    stalled.batch_execute("update outrigger_head set until_ms = 1e15").await?;
     ensure!(
         matches!(open(&connect, "two").await, Err(OpenError::InUse { holder }) if holder == "one")
     );
-    engine.close().await;
-    let next = open(&connect, "two").await?;
-    let space = Space::new(Arc::clone(&next) as _, Arc::clone(&world) as _);
-    let soon = Deadline::after(&*world, Duration::from_secs(10));
-    let all = outrigger_keyspace::KeyRange::prefix("n/");
-    let found = space.transact::<_, std::convert::Infallible, _, _>(soon, async |tx| {
-        Ok(tx.scan(&all, 1_000, outrigger_keyspace::Direction::Forward).await?.entries.len())
-    });
-    ensure!(found.await?.0 == 600);
+    stalled.batch_execute("update outrigger_head set until_ms = 0").await?;
+    stalled.batch_execute("begin; update outrigger_head set revision = 99").await?;
+    let next = match open(&connect, "two").await {
+        // The transaction was too young to count as stalled.
+        Err(OpenError::InUse { .. }) => open(&connect, "two").await?,
+        opened => opened?,
+    };
+    ensure!(stalled.batch_execute("commit").await.is_err());
+    assert_eq!(add(&next).await?, 1);
+    Ok(())
+}
 
-    // One that was paused for too long is replaced, and can write nothing any more.
-    server.sql("postgres", "do $$ declare s text; begin for s in select schemaname from pg_tables where tablename = 'outrigger_head' loop execute format('update %I.outrigger_head set until_ms = 0', s); end loop; end $$")?;
-    let third = open(&connect, "three").await?;
-    ensure!(space.write(number(9_999)).await.is_err());
-    ensure!(next.failure().await.contains("another runtime"));
-    let space = Space::new(third as _, world as _);
-    space.write(number(10_000)).await?;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_to_a_synchronous_standby_loses_nothing() -> Result<()> {
+    let mut primary = Postgres::start()?;
+    let mut standby = primary.standby()?;
+    let (connect, world) = (at(&[standby.port, primary.port])?, TokioWorld::new());
+    let state = async || Replication::read(&connect, &*world).await;
+    let (_, other) = primary.database()?;
+    primary.sql("postgres", "alter system set synchronous_standby_names = '*'")?;
+    primary.sql("postgres", "select pg_reload_conf()")?;
+    until(&primary, "select sync_state = 'sync' from pg_stat_replication");
+    assert_eq!(state().await?.standby, Standby::Synchronous);
+    let engine = open(&connect, "one").await?;
+
+    standby.kill();
+    until(&primary, "select count(*) = 0 from pg_stat_replication");
+    assert_eq!(state().await?.standby, Standby::Disconnected);
+    let mut node = Start::sidecar("app")
+        .flag("--store", &format!("{other}?application_name=other"))
+        .launch()?;
+    eventually("a warning", || node.log().contains("is not connected").then_some(()));
+    node.stop()?;
+    node.assert_calm();
+
+    // A commit whose wait for the standby is cancelled is not acknowledged before the standby has it.
+    let mut waiting = Box::pin(add(&engine));
+    for _ in 0..4 {
+        ensure!((&mut waiting).now_or_never().is_none());
+        until(
+            &primary,
+            "select bool_or(pg_cancel_backend(pid)) from pg_stat_activity where wait_event = 'SyncRep' and application_name = 'outrigger'",
+        );
+    }
+    standby.restart()?;
+    waiting.await?;
+    assert_eq!(counter(&engine).await?, 1);
+
+    survives(&engine, || {
+        primary.kill();
+        standby.sql("postgres", "select pg_promote()").map(drop)
+    })
+    .await?;
+    assert_eq!(state().await?, Replication { standby: Standby::NotRequired, lost_commits: 0 });
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_an_asynchronous_standby_lost_is_counted() -> Result<()> {
+    let mut primary = Postgres::start()?;
+    let earlier = open(&at(&[primary.port])?, "earlier").await?;
+    add(&earlier).await?;
+    earlier.close().await;
+    // It misses the claim of the next holder, too.
+    let mut standby = primary.standby()?;
+    until(&primary, "select count(*) = 1 from pg_stat_replication");
+    standby.kill();
+    until(&primary, "select count(*) = 0 from pg_stat_replication");
+    let connect = at(&[primary.port, standby.port])?;
+    let engine = open(&connect, "one").await?;
+    let lost = try_join_all((0..7).map(|_| add(&engine))).await?;
+    let mut watch = engine.watch(KeyRange::prefix("n"));
+    let (read_revision, read_keys) = (engine.status().revision, vec!["n".into()]);
+    primary.kill();
+    standby.restart()?;
+    standby.sql("postgres", "select pg_promote()")?;
+
+    assert_eq!(counter(&engine).await?, 1);
+    let stale = Transaction { read_revision, read_keys, ..Transaction::default() };
+    ensure!(matches!(engine.commit(stale).await, Err(CommitError::TooOld { .. })));
+    ensure!(watch.changed().now_or_never().is_some());
+    let next = add(&engine).await?;
+    ensure!(lost.iter().all(|revision| *revision < next));
+    assert_eq!(counter(&engine).await?, 2);
+    let found = super::engine_postgres_node::doctor(&format!(
+        "postgres://postgres@127.0.0.1:{}/postgres",
+        standby.port
+    ))?;
+    ensure!(found.contains("\"7 acknowledged commits were lost"), "{found}");
     Ok(())
 }

@@ -4,7 +4,9 @@
 mod component;
 mod configuration;
 mod engine_postgres;
+mod engine_postgres_node;
 mod kafka;
+mod kubernetes;
 mod locks;
 mod nats;
 mod pluggable;

@@ -105,6 +105,14 @@ pub fn kubernetes(program: &str) -> Result<PathBuf> {
     installed(&format!(".tools/kubernetes/bin/{program}"))
 }
 
+/// Helm.
+///
+/// # Errors
+/// When it is not installed.
+pub fn helm() -> Result<PathBuf> {
+    installed(".tools/helm/bin/helm")
+}
+
 /// The program around Dapr's own state component for Redis, see `tests/apps/go`.
 ///
 /// # Errors

@@ -42,6 +42,7 @@ pub(crate) fn install() -> Result<()> {
     kafka::install()?;
     conda("vault", &["vault=2.0.1"])?;
     conda("kubernetes", &["kubernetes-server=1.34.3", "etcd=3.4.16"])?;
+    conda("helm", &["kubernetes-helm=4.2.0"])?;
     shell::say("    tools: everything the tests need is here");
     Ok(())
 }
@@ -63,6 +64,9 @@ fn packages() -> Result<()> {
     }
     if !Path::new("/usr/lib/postgresql").exists() {
         missing.push("postgresql");
+    }
+    if !Path::new("/usr/sbin/pgbouncer").exists() {
+        missing.push("pgbouncer");
     }
     debian(&missing)
 }

@@ -47,6 +47,7 @@ mod http_endpoint;
 mod issue;
 mod leaves;
 mod load;
+mod manifest;
 mod render;
 mod report;
 mod resiliency;
@@ -72,6 +73,7 @@ pub use http_endpoint::{
 pub use issue::{Issue, Origin, Severity};
 pub use leaves::{Leaf, leaves};
 pub use load::{Body, Other, Resource, check_together, load, load_configuration, parse};
+pub use manifest::{Manifest, manifests};
 pub use render::{excerpt, render};
 pub use resiliency::{
     ActorTarget, AppTarget, BUILT_IN_POLICIES, BreakerPolicy, BreakerScope, BulkheadPolicy,

@@ -17,6 +17,8 @@ pub struct Kubernetes {
     folder: Folder,
     _server: Kept,
     _etcd: Kept,
+    /// etcd exits within 30 seconds of losing its folder.
+    _data: Folder,
 }
 
 /// Who there is: token, name, number, and group.
@@ -62,7 +64,7 @@ impl Kubernetes {
             server.arg(format!("--{flag}={value}"));
         }
         let server = Kept::spawn(&server, folder.path())?;
-        let cluster = Self { port, folder, _server: server, _etcd: etcd };
+        let cluster = Self { port, folder, _server: server, _etcd: etcd, _data: data };
         patience::eventually("Kubernetes is ready", || {
             let asked = cluster.ask("GET", "/readyz", &Value::Null).ok()?;
             (asked == "ok").then_some(())
@@ -92,16 +94,39 @@ impl Kubernetes {
     /// # Errors
     /// When the file cannot be written.
     pub fn config(&self, namespace: &str) -> Result<PathBuf> {
+        self.config_of("app", namespace)
+    }
+
+    /// Helm, as the admin in `namespace`.
+    ///
+    /// # Errors
+    /// When it is not installed.
+    pub fn helm(&self, namespace: &str) -> Result<Command> {
+        let mut helm = Command::new(tools::helm()?);
+        helm.env_clear().env("HOME", self.folder.path());
+        helm.env("KUBECONFIG", self.config_of("admin", namespace)?);
+        Ok(helm)
+    }
+
+    /// The object at `path`.
+    ///
+    /// # Errors
+    /// When there is none.
+    pub fn get(&self, path: &str) -> Result<Value> {
+        Ok(serde_json::from_str(&self.ask("GET", path, &Value::Null)?)?)
+    }
+
+    fn config_of(&self, user: &str, namespace: &str) -> Result<PathBuf> {
         let authority = self.folder.join("certificates/apiserver.crt");
         let config = format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: here\ncontexts:\n- name: here\n  \
-             context: {{cluster: c, user: app, namespace: {namespace}}}\nclusters:\n- name: c\n  \
+             context: {{cluster: c, user: {user}, namespace: {namespace}}}\nclusters:\n- name: c\n  \
              cluster: {{server: 'https://127.0.0.1:{}', certificate-authority: '{}'}}\nusers:\n\
-             - name: app\n  user: {{token: token-of-the-app}}\n",
+             - name: {user}\n  user: {{token: token-of-the-{user}}}\n",
             self.port,
             authority.display()
         );
-        self.folder.write("config", &config)
+        self.folder.write(user, &config)
     }
 
     fn ask(&self, method: &str, path: &str, body: &Value) -> Result<String> {

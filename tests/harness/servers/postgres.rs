@@ -6,6 +6,7 @@ use super::Kept;
 use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
+    net::TcpStream,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     sync::{
@@ -16,8 +17,8 @@ use std::{
 };
 
 const PROGRAMS: &str = "/usr/lib/postgresql";
-const ACCESS: &str =
-    "host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";
+const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
+const ACCESS: &str = "host all postgres 127.0.0.1/32 trust\nhost replication postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";
 
 /// A running server.
 #[derive(Debug)]
@@ -61,6 +62,42 @@ impl Postgres {
         Ok(server)
     }
 
+    /// A streaming standby of this server.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn standby(&self) -> Result<Self> {
+        let folder = Folder::new("postgres-standby")?;
+        let data = folder.join("data");
+        run(Command::new("install").args(["-d", "-m", "700"]).args(owner()).arg(&data))?;
+        let from = format!("host=127.0.0.1 port={} user=postgres sslmode=disable", self.port);
+        run(program("pg_basebackup", &["-d", &from, "-R", "-c", "fast", "--no-sync", "-D"])?
+            .arg(&data))?;
+        let mut server = Self { port: ports::free(), folder, process: None };
+        server.restart()?;
+        Ok(server)
+    }
+
+    /// PgBouncer in transaction mode in front of this server, and its port.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn pgbouncer(&self) -> Result<(Kept, u16)> {
+        ensure!(Path::new(PGBOUNCER).exists(), "PgBouncer is missing; run `cargo xtask tools`");
+        let port = ports::free();
+        // Round robin: consecutive transactions of a client get different connections.
+        let settings = format!(
+            "[databases]\n* = host=127.0.0.1 port={} user=postgres\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n\
+             server_round_robin = 1\nserver_login_retry = 1\n",
+            self.port
+        );
+        let file = self.folder.write(&format!("pgbouncer-{port}/pgbouncer.ini"), &settings)?;
+        let process = Kept::spawn(as_owner(PGBOUNCER).arg(&file), &file.with_file_name(""))?;
+        patience::eventually("PgBouncer listens", || TcpStream::connect(("127.0.0.1", port)).ok());
+        Ok((process, port))
+    }
+
     /// Starts it again after [`Postgres::kill`].
     ///
     /// # Errors
@@ -68,7 +105,16 @@ impl Postgres {
     pub fn restart(&mut self) -> Result<()> {
         let (data, port) = (self.folder.join("data"), self.port.to_string());
         let mut command = program("postgres", &["-p", &port, "-c", "listen_addresses=127.0.0.1"])?;
-        command.args(["-c", "unix_socket_directories=", "-c", "fsync=off", "-c", "ssl=on"]);
+        command.args([
+            "-c",
+            "unix_socket_directories=",
+            "-c",
+            "fsync=off",
+            "-c",
+            "ssl=on",
+            "-c",
+            "max_connections=300",
+        ]);
         command.arg("-D").arg(&data);
         // What is left of a killed server can stand in the way for a moment.
         for _ in 0..3 {

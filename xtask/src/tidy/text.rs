@@ -11,7 +11,7 @@ const LINES_MAX: usize = 800;
 const DRAWERS: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
 /// Where the foreign API's name may stand: the crates at the wire, and what speaks to people or to clients.
-const FOREIGN_WORD_HOMES: [&str; 16] = [
+const FOREIGN_WORD_HOMES: [&str; 17] = [
     "crates/api/",
     "crates/connectors/",
     "crates/cryptography/",
@@ -20,6 +20,7 @@ const FOREIGN_WORD_HOMES: [&str; 16] = [
     "crates/resources/",
     "crates/proto/",
     "crates/outrigger/",
+    "deploy/",
     "docs/",
     "tests/",
     "examples/",

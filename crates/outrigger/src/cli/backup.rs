@@ -6,6 +6,7 @@
 use super::{
     Context, Outcome,
     output::{self, OutputArgs},
+    postgres,
 };
 use crate::{
     failure::{Exit, Failure},
@@ -64,6 +65,11 @@ pub(super) struct BackupArgs {
 }
 
 pub(super) async fn backup(args: BackupArgs, context: Context) -> Outcome {
+    if args.data.database(&context)?.is_some() {
+        return Err(failed(&args.folder, "backed up to")
+            .why("the store is in PostgreSQL")
+            .help("back it up with pg_dump or pg_basebackup; for a data folder, give --data-dir"));
+    }
     let data = args.data.folder(&context)?;
     if !data.join("FORMAT").exists() {
         let what = format!("there is no data in {}", data.display());
@@ -85,7 +91,7 @@ pub(super) async fn backup(args: BackupArgs, context: Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Make a data folder of a backup.
+/// Make a data folder of a backup, or fill a PostgreSQL database with it.
 ///
 /// As it was after any commit that the backup holds.
 #[derive(Clone, Debug, clap::Args)]
@@ -98,6 +104,9 @@ pub(super) struct RestoreArgs {
     /// As it was at this time: 2026-11-21T10:30:00Z, or without a zone (UTC) or a time (the start of the day).
     #[arg(long, value_name = "TIME", value_parser = moment)]
     time: Option<Timestamp>,
+    /// Restore into this empty database: postgres://USER@HOST/DATABASE [default: that of `outrigger run`].
+    #[arg(long, value_name = "URL", conflicts_with = "data_dir")]
+    store: Option<String>,
     #[command(flatten)]
     data: DataArgs,
     #[command(flatten)]
@@ -114,22 +123,34 @@ fn moment(text: &str) -> Result<Timestamp, String> {
     })
 }
 
-pub(super) fn restore(args: &RestoreArgs, context: &Context) -> Outcome {
-    let data = args.data.folder(context)?;
+pub(super) async fn restore(args: RestoreArgs, context: Context) -> Outcome {
     let goal = match (args.revision, args.time) {
         (Some(revision), _) => Goal::Revision(revision),
         (None, Some(time)) => Goal::Time(Wall(u64::try_from(time.as_millisecond()).unwrap_or(0))),
         (None, None) => Goal::Latest,
     };
     let options = store::Options::default();
-    let restored = store::restore(&args.folder, &data, goal, &*context.world, &options)
-        .map_err(|error| refused(&args.folder, "restored from", &error))?;
+    let unpack = |to: &Path| {
+        store::restore(&args.folder, to, goal, &*context.world, &options)
+            .map_err(|error| refused(&args.folder, "restored from", &error))
+    };
+    let url = match args.store {
+        None => args.data.database(&context)?.map(|database| database.url),
+        named => named,
+    };
+    let (restored, field, place) = if let Some(url) = url {
+        let database = postgres::Database::read(&url)?;
+        (database.restore(unpack, &context).await?, "store", database.place)
+    } else {
+        let data = args.data.folder(&context)?;
+        (unpack(&data)?, "dataDir", data.display().to_string())
+    };
     let (revision, time) = (restored.last.revision, output::time(restored.last.time.0));
     output::done(
         args.output.form(),
-        &format!("{} is as it was at revision {revision}, {time}", data.display()),
+        &format!("{place} is as it was at revision {revision}, {time}"),
         "revision",
-        &json!({ "dataDir": data, "revision": revision, "time": time, "commits": restored.commits }),
+        &json!({ field: place, "revision": revision, "time": time, "commits": restored.commits }),
     );
     Ok(ExitCode::SUCCESS)
 }

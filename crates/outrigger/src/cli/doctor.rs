@@ -3,7 +3,7 @@
 use super::{
     Context, Outcome,
     output::{self, Form, OutputArgs},
-    registry,
+    postgres, registry,
 };
 use crate::{
     failure::Exit,
@@ -13,8 +13,9 @@ use crate::{
         resolution::{Resolution, in_words},
     },
     ports::{Ours, WhenTaken, bind},
-    settings::{Layers, app::AppSettings, data_dir, flags::Flags},
+    settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
 };
+use outrigger_engine_postgres::{Replication, Standby};
 use outrigger_resources::Severity;
 use serde_json::json;
 use std::{collections::HashSet, fs, path::Path, process::ExitCode, sync::Arc, time::Duration};
@@ -79,6 +80,7 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
                 .map_or_else(|| "no settings file".to_owned(), |path| path.display().to_string());
             findings.push(good("settings", format!("the settings can be read ({from})")));
             data_folder(&layers, context, &mut findings);
+            database(&layers, context, &mut findings).await;
             ports(&layers, context, &mut findings);
             resources(&layers, &mut findings);
             runtimes(context, &mut findings).await;
@@ -209,6 +211,28 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
         let hint = "below 1 GiB a busy store fills it soon; make room or move the folder";
         findings.push(checked(group, check, if free_mb < 1024 { hint } else { "" }));
     }
+}
+
+/// Whether a store in PostgreSQL survives a failover.
+async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
+    let group = "PostgreSQL";
+    let Some(Ok(store)) = StoreDatabase::of(layers, &context.environment) else { return };
+    let asked = async { postgres::Database::read(&store.url)?.replication(context).await };
+    let Replication { standby, lost_commits } = match asked.await {
+        Ok(replication) => replication,
+        Err(failure) => return findings.push(bad(group, "the database answers", failure)),
+    };
+    let (check, hint) =
+        ("a synchronous standby is connected", standby.warning().unwrap_or_default());
+    findings.push(match standby {
+        Standby::Disconnected => bad(group, check, hint),
+        Standby::Synchronous | Standby::NotRequired => checked(group, check, hint),
+    });
+    let hint = format!(
+        "{lost_commits} acknowledged commits were lost; the table outrigger_loss says when"
+    );
+    let check = "no loss of commits was recorded in the last 7 days";
+    findings.push(checked(group, check, if lost_commits > 0 { &hint } else { "" }));
 }
 
 fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {

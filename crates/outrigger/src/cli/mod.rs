@@ -17,11 +17,13 @@ mod foreign_words;
 mod group;
 mod invoke;
 mod job;
+mod k8s;
 mod list;
 mod lock;
 mod metadata;
 mod output;
 mod policy;
+mod postgres;
 mod publish;
 mod registry;
 mod run;
@@ -105,6 +107,7 @@ enum Verb {
     Config(Box<config::ConfigArgs>),
     Flag(Box<flag::FlagArgs>),
     Policy(Box<policy::PolicyArgs>),
+    K8s(k8s::K8sArgs),
     Explain(explain::ExplainArgs),
     Completion(completion::CompletionArgs),
     Version(version::VersionArgs),
@@ -226,7 +229,7 @@ fn dispatch(verb: Verb, context: Context) -> Pin<Box<dyn Future<Output = Outcome
         Verb::Metadata(args) => Box::pin(metadata::run(args, context)),
         Verb::Stop(args) => Box::pin(stop::run(args, context)),
         Verb::Backup(args) => Box::pin(backup::backup(args, context)),
-        Verb::Restore(args) => Box::pin(ready(backup::restore(&args, &context))),
+        Verb::Restore(args) => Box::pin(backup::restore(args, context)),
         Verb::Verify(args) => Box::pin(ready(backup::verify(&args, &context))),
         Verb::Ca(args) => Box::pin(ca::run(args, context)),
         Verb::List(args) => Box::pin(list::run(args, context)),
@@ -234,6 +237,7 @@ fn dispatch(verb: Verb, context: Context) -> Pin<Box<dyn Future<Output = Outcome
         Verb::Config(args) => Box::pin(config::run(*args, context)),
         Verb::Flag(args) => Box::pin(flag::run(*args, context)),
         Verb::Policy(args) => Box::pin(policy::run(*args, context)),
+        Verb::K8s(args) => Box::pin(ready(k8s::run(&args))),
         Verb::Explain(args) => Box::pin(ready(explain::run(&args))),
         Verb::Completion(args) => Box::pin(ready(completion::run(&args, Line::command()))),
         Verb::Version(args) => Box::pin(ready(version::run(&args))),

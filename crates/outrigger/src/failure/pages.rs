@@ -225,6 +225,12 @@ const OURS: &[Code] = &[
         "On the host that has the data, start a runtime with --enable-mtls and --peer-listen-address; `outrigger ca token --store` there makes a token for --join-token here. A database that another host holds is used by way of that host, with --store outrigger://HOST:50002.",
     ),
     page(
+        "OUTR-0045",
+        "the sidecar cannot be injected",
+        "A document given to `outrigger k8s inject` is not a Kubernetes object, its pod is malformed, or a dapr.io annotation has a value that the sidecar would refuse.",
+        "Correct the document at the line named. docs/operate/kubernetes.md lists the annotations.",
+    ),
+    page(
         "OUTR-0070",
         "a bug",
         "Something happened that should be impossible.",

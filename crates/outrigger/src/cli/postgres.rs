@@ -1,0 +1,77 @@
+//! What `restore` and `doctor` do with a store in PostgreSQL.
+
+use super::Context;
+use crate::failure::{Exit, Failure};
+use outrigger_connectors::postgres::Server;
+use outrigger_engine_local::{Local, Options, Restored};
+use outrigger_engine_postgres::{Connect, ImportError, Replication, import};
+use outrigger_kernel::{Deadline, within};
+use std::{path::Path, sync::Arc, time::Duration};
+
+/// How long `doctor` waits for the server.
+const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+
+pub(super) struct Database {
+    /// Address and name, without the password.
+    pub(super) place: String,
+    connect: Connect,
+}
+
+impl Database {
+    pub(super) fn read(url: &str) -> Result<Self, Failure> {
+        let server = Server::read(url).map_err(|why| {
+            Failure::new(
+                "OUTR-0001",
+                Exit::Usage,
+                "the store is not a PostgreSQL connection string",
+            )
+            .at("--store")
+            .why(why)
+            .help("give postgres://USER@HOST/DATABASE")
+        })?;
+        Ok(Self { place: server.place().to_owned(), connect: Arc::new(move || server.connect()) })
+    }
+
+    pub(super) async fn replication(&self, context: &Context) -> Result<Replication, Failure> {
+        let world = &*context.world;
+        let asked = Replication::read(&self.connect, world);
+        let failed = || {
+            Failure::new("OUTR-0036", Exit::Unavailable, format!("{} cannot be used", self.place))
+        };
+        match within(world, Deadline::after(world, ANSWER_WITHIN), asked).await {
+            Ok(answer) => answer.map_err(|error| failed().why(error)),
+            Err(_) => Err(failed().why("it does not answer")),
+        }
+    }
+
+    /// Has `unpack` restore a backup into a temporary data folder, and copies that into the database.
+    pub(super) async fn restore(
+        &self,
+        unpack: impl FnOnce(&Path) -> Result<Restored, Failure>,
+        context: &Context,
+    ) -> Result<Restored, Failure> {
+        let failed = || {
+            Failure::new(
+                "OUTR-0031",
+                Exit::Failed,
+                format!("{} cannot be restored into", self.place),
+            )
+        };
+        let temporary = tempfile::tempdir().map_err(|error| {
+            failed().why(error).help("set TMPDIR to a folder with room for the data")
+        })?;
+        let folder = temporary.path().join("data");
+        let restored = unpack(&folder)?;
+        let local = Local::open(&folder, Arc::clone(&context.world) as _, Options::default())
+            .map_err(|error| failed().why(error))?;
+        let imported = import(&self.connect, &*local, &*context.world).await;
+        local.close().await;
+        match imported {
+            Ok(()) => Ok(restored),
+            Err(error @ ImportError::Occupied) => {
+                Err(failed().why(error).help("restore into a new database"))
+            }
+            Err(error) => Err(failed().why(error)),
+        }
+    }
+}

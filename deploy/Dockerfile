@@ -1,0 +1,16 @@
+# From the root of the repository: docker build -f deploy/Dockerfile -t outrigger:0.1.0 .
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN cargo build --release --locked --package outrigger --bin outrigger
+
+FROM debian:bookworm-slim
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends ca-certificates tzdata \
+    && rm -rf /var/lib/apt/lists/* \
+    && install -d -o 65532 -g 65532 /var/lib/outrigger
+COPY --from=build /src/target/release/outrigger /usr/local/bin/outrigger
+USER 65532:65532
+ENV HOME=/tmp OUTRIGGER_DATA_DIR=/var/lib/outrigger/data
+ENTRYPOINT ["outrigger"]
+CMD ["--help"]

@@ -1,0 +1,35 @@
+# Built from deploy/Dockerfile. Empty: outrigger, tagged with the chart's appVersion.
+image: ""
+imagePullSecrets: []
+
+# Nodes of the cluster: 3 or 5.
+replicas: 3
+
+# A Secret with at least 32 characters under the key cluster-secret. Empty: the chart generates one, named as the release.
+existingSecret: ""
+
+# The volume of each node. An empty class is the default one.
+storage:
+  size: 10Gi
+  className: ""
+
+# required: each node on a machine of its own. preferred: for trials with fewer machines.
+antiAffinity: required
+
+# Of the nodes' pods.
+resources:
+  requests:
+    cpu: 250m
+    memory: 512Mi
+nodeSelector: {}
+tolerations: []
+extraArgs: []
+
+# Apps by their ids. Each gets a Deployment with the sidecar, and a disruption budget.
+#   orders:
+#     image: orders:1.0   # has to run as a user other than root
+#     port: 8080
+#     replicas: 2
+#     env: []
+#     resources: {}
+apps: {}

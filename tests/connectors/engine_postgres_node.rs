@@ -1,0 +1,147 @@
+//! Runtimes and commands with `--store postgres://`.
+
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
+use outrigger_tests::{Folder, Node, Start, eventually, http, patience, servers::Postgres, tools};
+use serde_json::json;
+use std::{
+    process::{Command, Output},
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
+
+fn outrigger(store: &str, arguments: &[&str]) -> Result<Output> {
+    let home = Folder::new("home")?;
+    let mut command = Command::new(tools::binary()?);
+    command.env_clear().env("HOME", home.path()).env("OUTRIGGER_STORE", store);
+    Ok(command.args(arguments).output()?)
+}
+
+pub(super) fn doctor(store: &str) -> Result<String> {
+    let line = ["doctor", "-o", "json", "-H", "0", "-G", "0", "-M", "0"];
+    Ok(String::from_utf8(outrigger(store, &line)?.stdout)?)
+}
+
+/// A runtime with a data folder of its own, as on another machine.
+fn start(store: &str) -> Result<Node> {
+    Start::sidecar("app").flag("--store", store).ready()
+}
+
+fn set(node: &Node, key: &str) -> Result<()> {
+    let answer = node.post("/v1.0/state/statestore", &json!([{ "key": key, "value": key }]))?;
+    ensure!(answer.status == 204, "{}", answer.text());
+    Ok(())
+}
+
+fn get(node: &Node, key: &str) -> Result<http::Response> {
+    node.get(&format!("/v1.0/state/statestore/{key}"))
+}
+
+#[test]
+fn tls_with_a_password_and_a_warning_without_a_standby() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (name, _) = server.database()?;
+    server.sql(
+        "postgres",
+        &format!("create user {name} password 'hush'; alter database {name} owner to {name}"),
+    )?;
+    let (port, root) = (server.port, server.certificate());
+    let url = |host: &str| {
+        format!(
+            "postgres://{name}:hush@{host}:{port}/{name}?sslmode=verify-full&sslrootcert={}",
+            root.display()
+        )
+    };
+    let node = start(&url("localhost"))?;
+    set(&node, "a")?;
+    let encrypted = format!(
+        "select bool_and(ssl) from pg_stat_ssl join pg_stat_activity using (pid) where usename = '{name}'"
+    );
+    assert_eq!(server.sql("postgres", &encrypted)?, "t");
+    for told in [node.log(), doctor(&url("localhost"))?] {
+        ensure!(told.contains("no synchronous standby") && !told.contains("hush"), "{told}");
+    }
+    // The certificate is for the name only.
+    for told in [start(&url("127.0.0.1")).unwrap_err().to_string(), doctor(&url("127.0.0.1"))?] {
+        ensure!(
+            told.contains("OUTR-0036") && told.contains("certificate") && !told.contains("hush"),
+            "{told}"
+        );
+    }
+    Ok(())
+}
+
+/// Paused until it is replaced, and for `HOLDER_PAUSE_SECONDS` more.
+#[test]
+fn a_paused_holder_is_replaced_and_writes_nothing_more() -> Result<()> {
+    let (_, url) = Postgres::shared()?.database()?;
+    let mut old = start(&url)?;
+    let acknowledged = AtomicUsize::new(0);
+    let count = || acknowledged.load(Ordering::SeqCst);
+    let (new, found) = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while count() < 10_000 && set(&old, &count().to_string()).is_ok() {
+                acknowledged.fetch_add(1, Ordering::SeqCst);
+            }
+        });
+        eventually("writes", || (count() > 20).then_some(()));
+        old.signal(Signal::SIGSTOP)?;
+        let new = eventually("a new holder", || start(&url).ok());
+        let found =
+            (0_usize..).take_while(|n| get(&new, &n.to_string()).unwrap().status == 200).count();
+        let pause = std::env::var("HOLDER_PAUSE_SECONDS").map_or(Ok(0), |text| text.parse())?;
+        std::thread::sleep(Duration::from_secs(pause));
+        old.signal(Signal::SIGCONT)?;
+        anyhow::Ok((new, found))
+    })?;
+    ensure!(old.wait(patience::SOON)?.code() == Some(74), "{}", old.log());
+    ensure!(old.log().contains("another runtime holds"), "{}", old.log());
+    ensure!(count() <= found, "{} acknowledged, {found} found", count());
+    assert_eq!(get(&new, &found.to_string())?.status, 204);
+    set(&new, "later")
+}
+
+#[test]
+fn a_backup_is_restored_into_an_empty_database() -> Result<()> {
+    let (_, url) = Postgres::shared()?.database()?;
+    let source = Start::sidecar("app").ready()?;
+    let long = "k".repeat(2_500);
+    // More than one page.
+    for key in ["a", "b", &long] {
+        let item = json!([{ "key": key, "value": "v".repeat(2_200_000), "metadata": { "ttlInSeconds": "3600" } }]);
+        assert_eq!(source.post("/v1.0/state/statestore", &item)?.status, 204);
+    }
+    let (backup, data) =
+        (source.home.join("backup").display().to_string(), source.data.display().to_string());
+    for line in [["backup", &backup, "--data-dir", &data], ["restore", &backup, "--store", &url]] {
+        let done = outrigger("", &line)?;
+        ensure!(done.status.success(), "{done:?}");
+    }
+    for (verb, why) in [("restore", "has data already"), ("backup", "pg_dump")] {
+        let told = String::from_utf8(outrigger(&url, &[verb, &backup])?.stderr)?;
+        ensure!(told.contains("OUTR-0031") && told.contains(why), "{told}");
+    }
+    let node = start(&url)?;
+    for key in ["a", "b", &long] {
+        let (was, is) = (get(&source, key)?, get(&node, key)?);
+        ensure!(was.body == is.body);
+        for header in ["etag", "metadata.ttlexpiretime"] {
+            assert_eq!(was.header(header).unwrap(), is.header(header).unwrap());
+        }
+    }
+    set(&node, "new")?;
+    ensure!(get(&node, "new")?.header("etag").unwrap().parse::<u64>()? > 1 << 40);
+    Ok(())
+}
+
+#[test]
+fn more_clients_wait_for_workflows_than_there_are_connections() -> Result<()> {
+    let (_, url) = Postgres::shared()?.database()?;
+    let (python, app) =
+        (tools::python()?, tools::root().join("tests/apps/python/workflow_waiters.py"));
+    let start = Start::run("app", &[python.as_os_str(), app.as_os_str()]).flag("--store", &url);
+    let mut node = start.environment("PYTHONDONTWRITEBYTECODE", "1").launch()?;
+    node.wait(Duration::from_secs(150))?;
+    ensure!(node.log().contains("check workflow.waiters ok"), "{}", node.log());
+    Ok(())
+}
