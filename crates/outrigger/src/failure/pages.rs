@@ -237,6 +237,12 @@ const OURS: &[Code] = &[
         "`outrigger cluster status` shows which nodes answer. Start those that do not; when most are lost for good, `outrigger cluster recover` founds a new cluster from a survivor.",
     ),
     page(
+        "OUTR-0045",
+        "the sidecar cannot be injected",
+        "A document given to `outrigger k8s inject` is not a Kubernetes object, its pod is malformed, or a dapr.io annotation has a value that the sidecar would refuse.",
+        "Correct the document at the line named. docs/operate/kubernetes.md lists the annotations.",
+    ),
+    page(
         "OUTR-0070",
         "a bug",
         "Something happened that should be impossible.",
