@@ -85,10 +85,11 @@ impl Cluster {
         let sets = members.get_joint_config();
         let addresses: BTreeMap<_, _> =
             members.nodes().map(|(node, address)| (*node, address.clone())).collect();
+        // A node that died just now still counts as answering, but lacks the entry that added its successor.
+        let needed = last.saturating_sub(LAG_MAX).max(members.log_id().map_or(0, |id| id.index));
         let mut responsive = self.responsive(&metrics);
         responsive.retain(|(_, matched)| {
-            matched.is_some_and(|index| index + LAG_MAX >= last)
-                || planted::is(Bug::PromoteEmptyLearner)
+            matched.is_some_and(|index| index >= needed) || planted::is(Bug::PromoteEmptyLearner)
         });
         let ready = responsive.into_iter().map(|(node, _)| node).chain([self.id]);
         Roster {

@@ -136,7 +136,7 @@ impl Hosts {
             self.simulation.run_for(Duration::from_millis(50));
         }
         panic!(
-            "not within a minute: {what}; {:#?}",
+            "not within a minute: {what}; {:?}",
             self.nodes().iter().map(|node| node.node_status()).collect::<Vec<_>>()
         );
     }

@@ -1,15 +1,19 @@
 //! What an operator does to a cluster, and what it does without a majority; simulated, so times are exact.
 
 use super::{faults::rows, hosts::Hosts, storage};
-use crate::{Command, command, recover};
+use crate::{
+    Command, command,
+    planted::{Bug, PLANTED},
+    recover,
+};
 use futures_util::FutureExt;
 use outrigger_engine_local::{Goal, Local, Options, restore};
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{
-    CommitError, Committed, KeyRange, KeySpace, Level, StoreFault, Transaction, Write,
+    CommitError, CommitId, Committed, KeyRange, KeySpace, Level, StoreFault, Transaction, Write,
 };
 use outrigger_sim::disk::Survivors;
-use std::{io, sync::Arc, time::Duration};
+use std::{io, panic::catch_unwind, sync::Arc, time::Duration};
 
 /// Three voters, of which the first leads, and two more hosts.
 fn three() -> Hosts {
@@ -150,6 +154,43 @@ fn a_snapshot_replaces_everything_and_wakes_watches() {
     hosts.wait("it has caught up", || rows(&behind) == rows(&hosts.node(0)));
     assert!(watch.changed().now_or_never().is_some());
     Local::verify_by_hand(Arc::new(hosts.host(2).disk.crash(Survivors::Nothing))).unwrap();
+}
+
+/// A node that was cut off while it led, and has caught up by the log or by a snapshot, leads again.
+fn lead_again(by_snapshot: bool) {
+    let hosts = three();
+    hosts.put(0, "a").unwrap();
+    let named = |at: usize, name: u8| {
+        let writes = vec![Write::Add { key: vec![name].into(), delta: 1 }];
+        let (node, id) = (hosts.node(at), Some(CommitId([name; 16])));
+        async move { node.commit(Transaction { writes, id, ..Transaction::default() }).await }
+    };
+    let network = hosts.simulation.network();
+    for (from, to) in [(0, 1), (0, 2), (1, 0), (2, 0)] {
+        network.cut(&hosts.host(from).machine, &hosts.host(to).machine);
+    }
+    assert!(named(0, 1).now_or_never().is_none(), "decided on, and lost");
+    let committed = hosts.run(1, named(1, 2)).unwrap();
+    hosts.write(1, vec![put("a", if by_snapshot { 100_000 } else { 1 }, None)]).unwrap();
+    hosts.simulation.run_for(Duration::from_secs(5));
+    network.heal();
+    hosts.wait("it has caught up", || rows(&hosts.node(0)) == rows(&hosts.node(1)));
+    let leader = hosts.leader().unwrap();
+    hosts.crash(3 - leader, Survivors::Nothing);
+    hosts.put(0, "a").unwrap();
+    hosts.command(leader, Command::HandOver).unwrap();
+    assert_eq!(hosts.run(0, named(0, 2)), Ok(committed));
+    assert!(hosts.run(0, named(0, 1)).unwrap().revision > committed.revision);
+}
+
+#[test]
+fn a_later_leader_knows_which_commits_happened() {
+    for (by_snapshot, bug) in [(false, Bug::KeepLostBatch), (true, Bug::LoseIdsInSnapshot)] {
+        PLANTED.set(None);
+        lead_again(by_snapshot);
+        PLANTED.set(Some(bug));
+        assert!(catch_unwind(|| lead_again(by_snapshot)).is_err(), "{bug:?} was not found");
+    }
 }
 
 #[test]
