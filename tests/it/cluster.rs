@@ -10,9 +10,10 @@ use outrigger_tests::{
     cluster::{Member, SECRET, addresses, formed, listed},
     eventually, http,
     patience::SOON,
+    tools,
 };
 use serde_json::json;
-use std::thread;
+use std::{process::Command, thread};
 
 const STATE: &str = "/v1.0/state/statestore";
 
@@ -202,5 +203,26 @@ fn wrong_settings_are_named() -> Result<()> {
         let log = refusal(flags.iter().fold(sidecar("shop"), |start, flag| start.switch(flag)))?;
         ensure!(log.contains("OUTR-0001") && log.contains(said), "{flags:?}: {log}");
     }
+    Ok(())
+}
+
+/// `layout-3.tar.gz` is the folder of a node that was killed: `a` is from before the founding, `b` is in a checkpoint, and `c` in
+/// the log, with a change of members.
+#[test]
+fn a_node_of_layout_3_opens() -> Result<()> {
+    let (member, archive) =
+        (Member::new()?, tools::root().join("tests/it/cluster/layout-3.tar.gz"));
+    ensure!(
+        Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .arg("-C")
+            .arg(member.data.path())
+            .status()?
+            .success()
+    );
+    let node = member.place(Start::sidecar("a")).ready()?;
+    ensure!([value(&node, "a")?, value(&node, "b")?, value(&node, "c")?] == ["1", "2", "3"]);
+    ensure!(formed(std::slice::from_ref(&member)) == 0, "it is listed at its new address");
     Ok(())
 }

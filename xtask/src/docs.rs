@@ -279,12 +279,14 @@ const FAMILIES: &str = "crates/api/src/telemetry/metrics/families.rs";
 fn metrics() -> Result<String> {
     let source = fs::read_to_string(FAMILIES)?;
     let mut rows: Vec<String> = source.lines().filter_map(|line| declared(line, &source)).collect();
-    let page = scrape()?;
+    let node = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.to_string();
+    let page = scrape(&[])? + &scrape(&["--cluster", &node])?;
     let name = |row: &str| row.split('`').nth(1).unwrap_or_default().to_owned();
     let known: Vec<String> = rows.iter().map(|row| name(row)).collect();
     let served = page.lines().filter_map(|line| family(line, &page));
     rows.extend(served.filter(|row| !known.contains(&name(row))));
     rows.sort();
+    rows.dedup();
     Ok(format!("| metric | type | labels | what |\n|---|---|---|---|\n{}\n", rows.join("\n")))
 }
 
@@ -317,14 +319,14 @@ fn family(line: &str, page: &str) -> Option<String> {
 }
 
 /// What a runtime serves before anything has happened.
-fn scrape() -> Result<String> {
+fn scrape(flags: &[&str]) -> Result<String> {
     let port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
     let port_flag = port.to_string();
     let arguments = ["sidecar", "--metrics-port", &port_flag, "--log-level", "error"];
     let mut command = binary(&arguments)?;
     // With a folder of its own, because some metrics are about it.
     let data = shell::target()?.join(format!("reference-data-{}", std::process::id()));
-    command.arg("--data-dir").arg(&data);
+    command.arg("--data-dir").arg(&data).args(flags);
     // 0 takes any free port.
     command.args(["--app-id", "reference", "--http-port", "0", "--grpc-port", "0"]);
     command.env_clear().env("HOME", shell::target()?);

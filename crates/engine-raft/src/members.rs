@@ -194,6 +194,7 @@ impl Cluster {
             .into_iter()
             .chain(members.nodes().map(|(_, address)| address))
             .chain(&self.options.seeds)
+            .filter(|address| *address == own || members.get_node(&self.id) != Some(address))
             .collect();
         let mut outcome = Ok(());
         for address in known {

@@ -116,7 +116,7 @@ pub(super) async fn run(ClusterArgs { verb }: ClusterArgs, context: Context) -> 
                 .help("`outrigger cluster status` lists their ids")
             })?,
         },
-        _ => return show(&survey, form),
+        _ => return show(&survey, &file, form),
     };
     let (client, world) = (file.client(context.world.clone()).map_err(failed)?, &*context.world);
     let done = raft::command(&client, survey.leader().ok_or_else(no_leader)?, command);
@@ -129,8 +129,13 @@ pub(super) async fn run(ClusterArgs { verb }: ClusterArgs, context: Context) -> 
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(survey: &Survey, form: Form) -> Outcome {
+fn show(survey: &Survey, file: &ClusterFile, form: Form) -> Outcome {
     output::rows(form, &COLUMNS, &survey.rows());
+    if survey.0.iter().all(|node| node.member.address != file.address) {
+        output::note(
+            "this folder's node is no member; if it was removed, `outrigger cluster rejoin` lets it join anew",
+        );
+    }
     survey.leader().map(|_| ExitCode::SUCCESS).ok_or_else(no_leader)
 }
 

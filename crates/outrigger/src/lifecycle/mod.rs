@@ -127,7 +127,7 @@ pub(crate) async fn start(
     });
     let environment = options.environment.clone();
     let node = Node::open(launch.node.clone(), environment, Arc::clone(world) as _, on_shutdown);
-    node.open_store().await;
+    node.open_store().await?;
     node.reserve_ports(launch.apps.iter().map(|app| &app.settings));
     let mut sidecars = Vec::with_capacity(launch.apps.len());
     for app in &launch.apps {

@@ -69,6 +69,8 @@ const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// The pause after a database that could not be held.
 const CLAIM_PAUSE: Duration = Duration::from_millis(250);
 
+const OTHER_HOST: &str = "the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs its --cluster-secret instead";
+const DATABASE: &str = "check the URL and the server; a database that another host holds is used through that host, with --store outrigger://HOST:50002";
 const ELSEWHERE: &str = "use another folder with --data-dir, or keep nothing with --ephemeral";
 
 /// How this process has the data folder.
@@ -174,12 +176,10 @@ impl Engines {
     async fn open_database(&self, url: &str, folder: &Path) -> Result<Arc<Shared>, ShareError> {
         let failed = |error: String| ShareError::Failed(error.into());
         let server = postgres::Server::read(url).map_err(failed)?;
-        let (world, runtime) = (Arc::clone(&self.world), Handle::current());
+        let world = Arc::clone(&self.world);
         let open = move || {
             let (server, world) = (server.clone(), Arc::clone(&world));
-            // As a task, which a shutdown cancels; polled on this thread, its timers would panic then.
-            let opening = runtime.spawn(async move { open_postgres(&server, &world).await });
-            runtime.block_on(opening).map_err(|error| Refused::Failed(error.into()))?
+            block_on(async move { open_postgres(&server, &world).await })?
         };
         Shared::open(folder, Arc::clone(&self.world), open).await
     }
@@ -195,8 +195,8 @@ impl Engines {
         match self.durable.get() {
             Some(Ok(durable)) => Ok(Some(durable.space.clone())),
             Some(Err(error)) => Err(match &self.place {
-                DataPlace::Host(host) => not_joined(&host.to_string(), error),
-                DataPlace::Database(_) => not_joined("in PostgreSQL", error),
+                DataPlace::Host(host) => not_joined(&host.to_string(), error).help(OTHER_HOST),
+                DataPlace::Database(_) => not_joined("in PostgreSQL", error).help(DATABASE),
                 DataPlace::Folder(_) | DataPlace::Memory => not_shared(folder, error),
             }),
             None => Err(Failure::internal("the data folder was not opened")),
@@ -375,6 +375,14 @@ async fn open_postgres(
     })
 }
 
+/// Waits for `work` on a blocking thread. It runs as a task, which a shutdown cancels; polled here, its timers would panic then.
+fn block_on<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<T, Refused> {
+    let runtime = Handle::current();
+    runtime.block_on(runtime.spawn(work)).map_err(|error| Refused::Failed(error.into()))
+}
+
 fn cluster_report(node: &Cluster) -> ClusterReport {
     let status = node.node_status();
     ClusterReport {
@@ -401,7 +409,9 @@ fn open_folder(
     let slot = || slot.lock().unwrap_or_else(PoisonError::into_inner);
     if settings.asks_for_node() || ClusterFile::exists(folder) {
         let replica = replica::open(folder, &**world, &Options::default()).map_err(refused)?;
-        let opened = Handle::current().block_on(cluster::open(folder, replica, settings, world));
+        let (folder, settings, world) = (folder.to_owned(), settings.clone(), Arc::clone(world));
+        let opened =
+            block_on(async move { cluster::open(&folder, replica, &settings, &world).await })?;
         let (node, engine) = opened.map_err(|error| Refused::Failed(Box::new(error)))?;
         slot().1 = Arc::downgrade(&node);
         return Ok(engine);
@@ -449,7 +459,6 @@ fn not_joined(store: &str, error: &ShareError) -> Failure {
     Failure::new("OUTR-0036", Exit::Unavailable, format!("the store {store} cannot be used"))
         .at("--store")
         .why(why)
-        .help("the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs its --cluster-secret instead")
 }
 
 fn not_shared(folder: &Path, error: &ShareError) -> Failure {

@@ -176,9 +176,15 @@ impl Node {
 
     /// Opens the data folder, or joins the process that holds it. Before the first app; whether it worked shows when an
     /// app needs it.
-    pub(crate) async fn open_store(&self) {
+    ///
+    /// # Errors
+    /// When it is to be a node of a cluster, and is not: the other nodes count on it, whatever the apps here need.
+    pub(crate) async fn open_store(&self) -> Result<(), Failure> {
         self.engines.prepare().await;
         self.tell_of_hold();
+        let is_node = self.settings.cluster.asks_for_node()
+            || self.engines.shared_folder().is_some_and(cluster::ClusterFile::exists);
+        if is_node { self.engines.durable().map(drop) } else { Ok(()) }
     }
 
     /// Logs which process holds the data folder, whenever that is another one than before.

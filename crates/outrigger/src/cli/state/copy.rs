@@ -68,7 +68,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
     let world = Arc::clone(&context.world);
     let node =
         Node::open(settings, context.environment, Arc::clone(&world) as _, Arc::new(|_, _| {}));
-    node.open_store().await;
+    node.open_store().await?;
     let copied = async {
         let app = &launch.apps[0].settings;
         let find = async |name: &str| match name.strip_prefix(EMBEDDED) {

@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[error(transparent)]
 pub(super) struct NotStarted(#[from] io::Error);
 
-/// Starts the node of `folder`, whose storage `replica` is. Waits for the disk: not for a thread that serves requests.
+/// Starts the node of `folder`, whose storage `replica` is.
 pub(super) async fn open(
     folder: &Path,
     mut replica: Replica,
