@@ -199,6 +199,7 @@ impl Cluster {
         node.spawn("cluster members", node.clone().tend_members().boxed());
         node.spawn("cluster disk", node.clone().maintain_disk().boxed());
         node.spawn("cluster log", node.clone().maintain_log().boxed());
+        node.spawn("cluster room", node.clone().watch_room().boxed());
         Ok(node)
     }
 
@@ -242,6 +243,7 @@ impl Cluster {
     #[must_use]
     pub fn node_status(&self) -> NodeStatus {
         let (metrics, sync_time) = (self.metrics(), self.machine.log.state().sync_time);
+        let last = self.machine.log.state().contents.last();
         NodeStatus {
             cluster: self.network.cluster,
             node: self.id,
@@ -251,11 +253,12 @@ impl Cluster {
                 Route::Election | Route::NoMajority => None,
             },
             term: metrics.current_term,
-            log_index: metrics.last_log_index.unwrap_or(0),
+            last_entry: last.map_or((0, 0), |id| (id.term, id.index)),
             revision: self.machine.last().revision,
             time: self.world.wall(),
             sync_us: u64::try_from(sync_time.as_micros()).unwrap_or(u64::MAX),
             free_bytes: self.machine.map.disk_bytes().1,
+            is_full: self.machine.map.lacks_room(0, false, self.world.mono()).is_some(),
             members: self.members(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }
@@ -333,7 +336,7 @@ impl KeySpace for Cluster {
     fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
         Box::pin(async move {
             // Without a majority, what this node has is worth a backup all the more.
-            drop(self.linearize().await);
+            let current = self.linearize().await;
             let (view, cluster, target) =
                 (self.machine.view(), self.network.cluster, target.to_owned());
             let log = self.machine.log.clone();
@@ -362,11 +365,15 @@ impl KeySpace for Cluster {
                 };
                 Ok(view.backup(&target, cluster, &since))
             };
-            self.machine
+            let revision = self
+                .machine
                 .blocking
                 .run(backup)
                 .await
-                .map_err(|error| ReadError::Unavailable(error.to_string()))?
+                .map_err(|error| ReadError::Unavailable(error.to_string()))??;
+            current.map(|()| revision).map_err(|why| {
+                ReadError::Unavailable(format!("the backup was written up to revision {revision}, but other nodes may have more: {why}"))
+            })
         })
     }
 }

@@ -144,7 +144,7 @@ impl Cluster {
             let metrics = self.metrics();
             let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
             let others =
-                self.responsive(&metrics).into_iter().filter(|(node, _)| voters.contains(node));
+                self.responsive(&metrics, 1).into_iter().filter(|(node, _)| voters.contains(node));
             let (node, _) = others
                 .max_by_key(|(_, matched)| *matched)
                 .ok_or_else(|| io::Error::other("no other voter answers"))?;
@@ -158,10 +158,15 @@ impl Cluster {
             .map_err(|_| io::Error::other("no other voter took over in time"))?
     }
 
-    /// At the leader: the other members that answer, each with the index up to which it has the log.
-    pub(crate) fn responsive(&self, metrics: &RaftMetrics<Types>) -> Vec<(u64, Option<u64>)> {
+    /// At the leader: the other members that have answered within so many election timeouts, each with the index up to which it has the log.
+    pub(crate) fn responsive(
+        &self,
+        metrics: &RaftMetrics<Types>,
+        timeouts: u32,
+    ) -> Vec<(u64, Option<u64>)> {
         let heard = metrics.heartbeat.iter().flatten().filter(|(node, at)| {
-            **node != self.id && at.is_some_and(|at| at.elapsed() < self.options.election_timeout)
+            **node != self.id
+                && at.is_some_and(|at| at.elapsed() < self.options.election_timeout * timeouts)
         });
         let matched = |node| Some(metrics.replication.as_ref()?.get(node)?.as_ref()?.index);
         heard.map(|(node, _)| (*node, matched(node))).collect()

@@ -64,6 +64,10 @@ impl Contents {
         Ok((log, applied))
     }
 
+    pub(crate) fn last(&self) -> Option<EntryId> {
+        self.entries.back().map(|entry| entry.id).or(self.purged)
+    }
+
     fn next_index(&self) -> u64 {
         after(self.purged) + self.entries.len() as u64
     }
@@ -255,7 +259,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let log = &self.state().contents;
-        let last = log.entries.back().map(|entry| entry.id).or(log.purged);
+        let last = log.last();
         Ok(LogState {
             last_purged_log_id: log.purged.map(Into::into),
             last_log_id: last.map(Into::into),

@@ -22,7 +22,10 @@ use outrigger_keyspace::{
 };
 use std::{
     io, mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 use tokio::sync::watch;
 
@@ -39,6 +42,8 @@ pub(crate) struct Machine {
     pub(crate) map: Arc<dyn ReplicaMap>,
     /// Held for a checkpoint, a compaction, a lookup of expiries and the installation of a snapshot.
     pub(crate) disk_work: tokio::sync::Mutex<()>,
+    /// At the leader: whether so many other voters have a full disk that the rest is no majority.
+    pub(crate) are_others_full: AtomicBool,
     pub(crate) log: Log,
     pub(crate) blocking: Blocking,
     clock: SteadyClock,
@@ -67,6 +72,7 @@ impl Machine {
             view: watch::Sender::new(map.view()),
             registry: Registry::default(),
             disk_work: tokio::sync::Mutex::default(),
+            are_others_full: AtomicBool::new(false),
             map,
             log,
             blocking,
@@ -162,6 +168,12 @@ impl Machine {
         if transaction.writes.iter().all(frees) {
             return None;
         }
+        if self.are_others_full.load(Ordering::Relaxed) && !transaction.makes_room {
+            return Some(
+                "the disks of too many nodes are full; `outrigger cluster status` names them"
+                    .to_owned(),
+            );
+        }
         self.map.lacks_room(sequencer::size(transaction).ok()?, transaction.makes_room, mono)
     }
 
@@ -178,6 +190,7 @@ impl Machine {
                 plans = state.plans_of(&batch, id.term, &*self.view(), self.world.mono())?;
                 self.map.apply(&plans);
                 self.publish(&state);
+                state.sequencer.correct_expiries(&*self.view()).map_err(io::Error::other)?;
             }
         }
         state.applied.id = Some(id);

@@ -1,12 +1,24 @@
-//! Periodic work of a node: checkpoints and compaction, bounding the log in memory, and expiry while nothing is written.
+//! Periodic work of a node: checkpoints and compaction, bounding the log in memory, expiry while nothing is written, and
+//! watching the room on the disks.
 
-use crate::{Cluster, leadership::Route};
-use std::{io, sync::Arc, time::Duration};
+use crate::{
+    Cluster,
+    leadership::Route,
+    messages::{Reply, Request},
+};
+use futures_util::future::join_all;
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// When nothing was applied for so many ticks, what is in memory is written out.
 const IDLE_TICKS: u32 = 100;
 /// For a node that is catching up, the leader keeps so many times the usual log.
 const CATCHING_UP: usize = 16;
+/// A node answers nothing while it installs a snapshot, and counts as catching up for so many election timeouts.
+const INSTALL_TIMEOUTS: u32 = 150;
 /// How long a checkpoint waits that found the disk full.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -70,12 +82,30 @@ impl Cluster {
         Ok(())
     }
 
+    /// A follower cannot refuse an entry, so the leader refuses commits before a majority runs out of room.
+    pub(crate) async fn watch_room(self: Arc<Self>) -> io::Result<()> {
+        loop {
+            self.world.sleep(self.tick() * 10).await;
+            let mut others: Vec<u64> = self.metrics().membership_config.voter_ids().collect();
+            others.retain(|node| *node != self.id && matches!(self.route(), Route::Here { .. }));
+            let is_full = async |node: u64| match self.network.peer(node).ask(Request::Status).await
+            {
+                Ok(Reply::Status { status }) => status.map(|status| status.is_full),
+                _ => None,
+            };
+            let answers = join_all(others.into_iter().map(is_full)).await;
+            let with_room = answers.iter().filter(|answer| **answer == Some(false)).count();
+            let are_full = answers.contains(&Some(true)) && with_room * 2 < answers.len();
+            self.machine.are_others_full.store(are_full, Ordering::Relaxed);
+        }
+    }
+
     /// Drops old entries from memory; answers whether there were none to drop. A node that needs them gets a snapshot.
     async fn purge(&self) -> bool {
         let (log, kept) = (&self.machine.log, self.options.log_bytes_kept);
         let Some(mut last) = log.excess(kept) else { return true };
         let slowest = self
-            .responsive(&self.metrics())
+            .responsive(&self.metrics(), INSTALL_TIMEOUTS)
             .into_iter()
             .map(|(_, matched)| matched.unwrap_or(0))
             .min();

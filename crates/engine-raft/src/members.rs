@@ -5,6 +5,7 @@ use crate::{
     leadership::{Route, no_majority},
     messages::{ANY, Command, Request},
     planted::{self, Bug},
+    runtime::in_world,
 };
 use openraft::ChangeMembers;
 use std::{
@@ -87,7 +88,7 @@ impl Cluster {
             members.nodes().map(|(node, address)| (*node, address.clone())).collect();
         // A node that died just now still counts as answering, but lacks the entry that added its successor.
         let needed = last.saturating_sub(LAG_MAX).max(members.log_id().map_or(0, |id| id.index));
-        let mut responsive = self.responsive(&metrics);
+        let mut responsive = self.responsive(&metrics, 1);
         responsive.retain(|(_, matched)| {
             matched.is_some_and(|index| index >= needed) || planted::is(Bug::PromoteEmptyLearner)
         });
@@ -98,6 +99,14 @@ impl Cluster {
             is_changing: sets.len() > 1,
             addresses,
         }
+    }
+
+    /// Whether this node leads, and the one at `address` answers it and has caught up.
+    pub async fn leads(&self, address: &str) -> bool {
+        let Roster { ready, addresses, .. } =
+            in_world(self.world.clone(), async { self.roster() }).await;
+        matches!(self.route(), Route::Here { .. })
+            && ready.iter().any(|node| addresses[node] == address)
     }
 
     /// Makes the change that `choose` finds for the members as they are.

@@ -138,8 +138,8 @@ pub struct NodeStatus {
     pub leader: Option<u64>,
     /// The Raft term: it grows with every election.
     pub term: u64,
-    /// The index of the last entry in its log, committed or not.
-    pub log_index: u64,
+    /// The term and the index of the last entry in its log, committed or not. The greater pair is the more complete log.
+    pub last_entry: (u64, u64),
     /// The last revision that it has applied.
     pub revision: u64,
     /// What its clock says.
@@ -148,6 +148,8 @@ pub struct NodeStatus {
     pub sync_us: u64,
     /// Free bytes on its disk.
     pub free_bytes: u64,
+    /// Whether nothing is left of them but the reserve for deletes.
+    pub is_full: bool,
     /// The members that it knows of.
     pub members: Vec<Member>,
     /// Its release.
@@ -194,4 +196,4 @@ layout! { Command, "a command of a newer release":
 layout! { Proposal { transaction, after } }
 layout! { SnapshotHead { applied, last, ids } }
 layout! { Member { node, address, is_voter } }
-layout! { NodeStatus { cluster, node, leader, term, log_index, revision, time, sync_us, free_bytes, members, version } }
+layout! { NodeStatus { cluster, node, leader, term, last_entry, revision, time, sync_us, free_bytes, is_full, members, version } }

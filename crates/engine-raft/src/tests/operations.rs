@@ -206,6 +206,29 @@ fn more_keys_expire_than_are_kept_in_memory() {
 }
 
 #[test]
+fn a_follower_forgets_the_expiry_of_a_cleared_key() {
+    let hosts = three();
+    let soon = hosts.node(0).now().plus(Duration::from_millis(100));
+    hosts.write(1, vec![put("a", 1, Some(soon))]).unwrap();
+    hosts.write(1, vec![Write::DeleteRange { range: KeyRange::all() }]).unwrap();
+    hosts.simulation.run_for(Duration::from_secs(1));
+    hosts.put(1, "b").unwrap();
+    assert!(!hosts.node(1).machine.is_due(soon));
+}
+
+#[test]
+fn commits_are_refused_before_a_majority_runs_out_of_room() {
+    let hosts = three();
+    for (at, capacity, is_full) in [(1, 10 << 20, false), (2, 10 << 20, true), (1, 1 << 30, false)]
+    {
+        hosts.host(at).disk.set_capacity(capacity);
+        hosts.simulation.run_for(Duration::from_secs(3));
+        assert_eq!(matches!(hosts.put(0, "a"), Err(CommitError::Full(_))), is_full);
+        hosts.write(0, vec![Write::Delete { key: "a".into() }]).unwrap();
+    }
+}
+
+#[test]
 fn any_node_continues_a_backup() {
     let (hosts, folder) = (three(), tempfile::tempdir().unwrap());
     let backup = folder.path().join("backup");
@@ -218,4 +241,8 @@ fn any_node_continues_a_backup() {
     let restored = restore(&backup, &data, Goal::Latest, &*world, &Options::default()).unwrap();
     assert_eq!((restored.commits, restored.last), (2, hosts.node(0).machine.last()));
     assert_eq!(outrigger_engine_local::verify(&data).unwrap().rows, 3);
+    (0..2).for_each(|at| hosts.crash(at, Survivors::Nothing));
+    let alone = hosts.node(2);
+    let stale = hosts.run(2, async move { alone.checkpoint(&backup).await });
+    assert!(stale.unwrap_err().to_string().contains("other nodes may have more"));
 }

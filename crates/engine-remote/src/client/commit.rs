@@ -7,7 +7,7 @@ use crate::{
     wire::{Answer, Commit, Request},
 };
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{CommitError, CommitId, Committed, Transaction, sequencer};
+use outrigger_keyspace::{CommitError, CommitId, Committed, StoreFault, Transaction, sequencer};
 use std::{sync::Arc, time::Duration};
 
 /// How long a holder that says it cannot go on may take to leave.
@@ -52,7 +52,8 @@ impl Follower {
                 }
             };
             // Both are said by an engine that has stopped; the next one may take the commit, or have it.
-            let is_leaving = matches!(error, CommitError::Unknown(_) | CommitError::Unavailable(_));
+            let is_leaving = matches!(error, CommitError::Unknown(_) | CommitError::Unavailable(_))
+                && !StoreFault::from(error.clone()).lacks_majority();
             sent |= matches!(error, CommitError::Unknown(_));
             let may_repeat = is_leaving && !until.expired(self.world.mono());
             if !may_repeat || !self.is_replaced(&connection).await {

@@ -191,7 +191,8 @@ pub(crate) async fn commit(
     Commit { resent, transaction }: Commit,
 ) -> Result<Committed, CommitError> {
     if let Some(known) = resent {
-        let latest = revision_of(engine).await;
+        // Not a local read: a node of a cluster may be far behind.
+        let latest = engine.snapshot(Level::Linearizable).await.map(|snapshot| snapshot.revision());
         let latest = latest.map_err(|error| CommitError::Unknown(error.to_string()))?;
         if latest.saturating_sub(known) > REMEMBERED_COMMITS {
             let why =

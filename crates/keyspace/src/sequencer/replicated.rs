@@ -1,6 +1,6 @@
 //! The sequencer on a node of a cluster: it follows the leader's decisions, so that it can take over without reading the data.
 
-use super::{Latest, Plan, Sequencer, window::Window};
+use super::{DUE_BYTES_PER_STEP, DUE_KEYS_PER_STEP, Latest, Plan, Sequencer, window::Window};
 use crate::{Committed, ReadError};
 use outrigger_kernel::Mono;
 
@@ -15,6 +15,18 @@ impl Sequencer {
             self.ids.remember(id, plan.committed, mono);
         }
         (self.revision, self.time) = (plan.committed.revision, plan.committed.time);
+    }
+
+    /// Corrects some expiries that time has passed although no plan removed their keys: those were cleared, or live longer.
+    /// The sequencer that decides does so as it advances.
+    ///
+    /// # Errors
+    /// When `state` cannot be read.
+    pub fn correct_expiries(&mut self, state: &dyn Latest) -> Result<(), ReadError> {
+        for (_, key) in self.expiry_index.due(self.time, DUE_KEYS_PER_STEP, DUE_BYTES_PER_STEP) {
+            self.expiry_index.set(&key, state.expiry(&key)?);
+        }
+        Ok(())
     }
 
     /// Goes back to the commit `last`, whose state is `state`; `lost` are the plans made after it. A transaction that read

@@ -71,7 +71,7 @@ const COLUMNS: [Column; 8] = [
     Column("ADDRESS", "address"),
     Column("ROLE", "role"),
     Column("TERM", "term"),
-    Column("LOG", "logIndex"),
+    Column("LAST ENTRY", "lastEntry"),
     Column("REVISION", "revision"),
     Column("VERSION", "version"),
     Column("PROBLEM", "problem"),
@@ -171,7 +171,7 @@ fn recover(
     }
     if !accept_loss {
         return Err(Failure::new("OUTR-0001", Exit::Usage, "recovery loses the commits that only the lost nodes had")
-            .help("make sure that they never start again, choose the survivor with the highest TERM and LOG in `outrigger cluster status`, stop it, and repeat this there with --accept-loss"));
+            .help("make sure that they never start again, choose the survivor with the highest LAST ENTRY in `outrigger cluster status`, stop it, and repeat this there with --accept-loss"));
     }
     let storage = replica::open(folder, &*context.world, &Options::default()).map_err(failed)?;
     let last = raft::recover(storage, &file.address, &*context.world).map_err(failed)?;

@@ -15,7 +15,6 @@ use std::io;
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;
 /// A commit waits for a sync, and so does a heartbeat.
 const SYNC_MAX_US: u64 = 50_000;
-const FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// The members, as the node that is furthest ahead lists them.
 pub(in crate::cli) struct Survey(pub(in crate::cli) Vec<Surveyed>);
@@ -43,8 +42,7 @@ impl Survey {
         };
         let answers = join_all(file.addresses().into_iter().map(ask)).await;
         let statuses = answers.iter().filter_map(|(_, answer)| Some(&answer.as_ref().ok()?.0));
-        let newest =
-            statuses.max_by_key(|status| (status.leader.is_some(), status.term, status.log_index));
+        let newest = statuses.max_by_key(|status| (status.leader.is_some(), status.last_entry));
         let unknown = |address| Member { node: 0, address, is_voter: true };
         let members = newest.map_or_else(
             || file.addresses().into_iter().map(unknown).collect(),
@@ -94,7 +92,7 @@ impl Survey {
                 "address": address,
                 "role": is_known.then_some(if leads { "leader" } else if *is_voter { "voter" } else { "learner" }),
                 "term": status.map(|status| status.term),
-                "logIndex": status.map(|status| status.log_index),
+                "lastEntry": status.map(|status| format!("{}/{}", status.last_entry.0, status.last_entry.1)),
                 "revision": status.map(|status| status.revision),
                 "syncMicros": status.map(|status| status.sync_us),
                 "freeBytes": status.map(|status| status.free_bytes),
@@ -118,7 +116,7 @@ impl Surveyed {
             Ok((status, _)) if status.leader.is_none() => {
                 "it is in contact with no leader".to_owned()
             }
-            Ok((status, _)) if status.free_bytes < FREE_BYTES_MIN => {
+            Ok((status, _)) if status.is_full => {
                 format!("its disk has {} MiB left; free some space", status.free_bytes >> 20)
             }
             Ok((_, millis)) if *millis > CLOCK_DIFFERENCE_MAX_MS => {

@@ -1,12 +1,14 @@
 //! The hosts of a store: the one that has its data folder, or the nodes of a cluster. And which of them has a process.
 
 use super::{BASE, PROCESSES};
-use crate::settings::cluster::{Secret, addresses, host_and_port};
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use crate::settings::cluster::{Secret, host_and_port};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use http::{Method, Request, Response, StatusCode, Uri};
 use outrigger_calls::{AppChannel, Body, ClientTls, PeerAddress, Timeouts, body};
 use outrigger_engine_raft::tls;
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, World, within};
+use serde::{Deserialize, Serialize};
 use std::{
     collections::HashMap,
     io,
@@ -19,6 +21,15 @@ const ANSWER_WITHIN: (Duration, Duration) = (Duration::from_secs(10), Duration::
 /// Longest list of nodes.
 const LIST_BYTES_MAX: usize = 8 * 1024;
 
+/// What a node says of its cluster.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Nodes {
+    pub(super) cluster: u64,
+    pub(super) has_leader: bool,
+    pub(super) addresses: Vec<String>,
+}
+
 pub(super) struct Hosts {
     pub(super) is_cluster: bool,
     tls: Arc<ClientTls>,
@@ -30,6 +41,8 @@ pub(super) struct Hosts {
 
 #[derive(Default)]
 struct Known {
+    /// The cluster that answered first. Another one at the same address has other data.
+    cluster: Option<u64>,
     members: Vec<String>,
     channels: HashMap<String, Arc<AppChannel>>,
     /// By process: the address of its node.
@@ -104,45 +117,79 @@ impl Hosts {
         }
     }
 
-    /// Asks all at once; the first that answers with success.
-    async fn first(&self, path: &str) -> io::Result<(String, Body)> {
-        let ask = async |host: String| {
-            let answer = self.ask(&host, Method::GET, path, body::empty()).await?;
-            Ok((host, answer.into_body()))
+    /// Asks all at once; their answers as they come.
+    fn ask_all(&self, path: &str) -> impl Stream<Item = (String, io::Result<Bytes>)> + Unpin {
+        let ask = move |host: String| async move {
+            let answer = async {
+                let answer = self.ask(&host, Method::GET, path, body::empty()).await?;
+                let until = Deadline::after(&*self.world, ANSWER_WITHIN.1);
+                let read =
+                    within(&*self.world, until, body::collect(answer.into_body(), LIST_BYTES_MAX));
+                read.await.map_err(io::Error::other)?.map_err(io::Error::other)
+            };
+            let answer = answer.await;
+            (host, answer)
         };
-        let mut answers: FuturesUnordered<_> = self.addresses().into_iter().map(ask).collect();
-        let mut last = Err(io::ErrorKind::NotFound.into());
-        while last.is_err()
-            && let Some(answer) = answers.next().await
-        {
-            last = answer;
-        }
-        last
+        self.addresses().into_iter().map(ask).collect::<FuturesUnordered<_>>()
     }
 
-    /// A host that answers. From a node, the other nodes are learnt on the way.
+    /// A host that answers; of nodes, one with a leader if there is any. The other nodes are learnt on the way.
     pub(super) async fn any(&self) -> io::Result<String> {
+        let mut found = Err(io::Error::other(
+            "its nodes belong to another cluster now; restart this runtime to use that",
+        ));
         if !self.is_cluster {
-            return self.given.first().cloned().ok_or_else(|| io::ErrorKind::NotFound.into());
+            return self.given.first().cloned().ok_or_else(|| io::ErrorKind::InvalidInput.into());
         }
-        let (host, list) = self.first("nodes").await?;
-        let list = body::collect(list, LIST_BYTES_MAX).await.map_err(io::Error::other)?;
-        self.known().members = addresses(&String::from_utf8_lossy(&list)).unwrap_or_default();
+        let mut answers = self.ask_all("nodes");
+        while let Some((host, answer)) = answers.next().await {
+            match answer.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
+                Ok(nodes) if self.known().cluster.is_some_and(|own| own != nodes.cluster) => {}
+                Ok(nodes) => found = Ok((host, nodes)),
+                Err(error) => found = found.or(Err(error)),
+            }
+            if found.as_ref().is_ok_and(|(_, nodes)| nodes.has_leader) {
+                break;
+            }
+        }
+        let ((host, nodes), mut known) = (found?, self.known());
+        (known.cluster, known.members) = (Some(nodes.cluster), nodes.addresses);
         Ok(host)
     }
 
-    /// Asks where `process` is; [`io::ErrorKind::NotFound`] if it is gone. In a cluster, so is one whose node does not answer.
+    /// Asks where `process` is; [`io::ErrorKind::NotFound`] if it is gone. In a cluster, so is one whose node answers neither
+    /// this process nor the leader.
     pub(super) async fn locate(&self, process: &str) -> io::Result<String> {
         self.forget(process);
         self.any().await?;
-        match self.first(&format!("{PROCESSES}{process}")).await {
-            Ok((host, _)) => {
-                self.known().places.insert(process.to_owned(), host.clone());
-                Ok(host)
+        let (path, mut silent, mut answering) =
+            (format!("{PROCESSES}{process}"), Vec::new(), Vec::new());
+        let mut answers = self.ask_all(&path);
+        while let Some((host, answer)) = answers.next().await {
+            match answer {
+                Ok(_) => {
+                    self.known().places.insert(process.to_owned(), host.clone());
+                    return Ok(host);
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => answering.push(host),
+                Err(error) => silent.push((host, error)),
             }
-            Err(_) if self.is_cluster => Err(io::ErrorKind::NotFound.into()),
-            Err(error) => Err(error),
         }
+        for (host, error) in silent {
+            if !self.is_cluster {
+                return Err(error);
+            }
+            for other in &answering {
+                if self
+                    .ask(other, Method::GET, &format!("leads/{host}"), body::empty())
+                    .await
+                    .is_ok()
+                {
+                    return Err(error);
+                }
+            }
+        }
+        Err(io::ErrorKind::NotFound.into())
     }
 
     /// Posts to `what` of `process`, at the host that has it.

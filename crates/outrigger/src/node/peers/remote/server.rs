@@ -8,20 +8,24 @@
 //! | `POST attach/<process>` | sockets here in the name of a process there, for as long as the request lasts; heartbeats, both ways |
 //! | `POST accept/<process>` | the next connection to such a socket |
 //! | `POST heartbeat/<process>` | one heartbeat for a process |
-//! | `GET nodes` | the addresses of the cluster's nodes, with commas |
+//! | `GET nodes` | the cluster's [`Nodes`] |
+//! | `GET leads/<address>` | 204 from the leader, if the node there answers it |
 
 use super::{
     super::sockets::{Open, PeerSockets},
-    BASE, streams,
+    BASE,
+    hosts::Nodes,
+    streams,
 };
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use outrigger_calls::{Body, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
-use outrigger_engine_raft::Cluster;
+use outrigger_engine_raft::{Cluster, NodeStatus};
 use outrigger_engine_remote::{RemoteRequests, SocketPath};
 use outrigger_kernel::World;
+use serde_json::json;
 use std::{
     collections::HashMap,
     io,
@@ -74,9 +78,17 @@ impl StoreServer {
     pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path().strip_prefix(BASE).unwrap_or_default().to_owned();
         let (what, process) = path.split_once('/').unwrap_or((&path, ""));
-        if let ("nodes", Some(node)) = (what, &self.node) {
-            let nodes: Vec<_> = node.members().into_iter().map(|member| member.address).collect();
-            return Response::new(body::full(Bytes::from(nodes.join(","))));
+        match (what, &self.node) {
+            ("nodes", Some(node)) => {
+                let NodeStatus { cluster, leader, members, .. } = node.node_status();
+                let addresses = members.into_iter().map(|member| member.address).collect();
+                let nodes = json!(Nodes { cluster, has_leader: leader.is_some(), addresses });
+                return Response::new(body::full(Bytes::from(nodes.to_string())));
+            }
+            ("leads", Some(node)) if node.leads(process).await => {
+                return status(StatusCode::NO_CONTENT);
+            }
+            _ => {}
         }
         if what != "engine" && !streams::is_process(process) {
             return status(StatusCode::NOT_FOUND);
