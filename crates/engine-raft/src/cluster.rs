@@ -156,6 +156,7 @@ impl Cluster {
             cluster: contents.cluster,
             transport,
             addresses: std::sync::Mutex::default(),
+            waiting: std::sync::Mutex::default(),
             election_timeout: options.election_timeout,
             world: world.clone(),
         });

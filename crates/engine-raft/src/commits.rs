@@ -97,7 +97,10 @@ impl Cluster {
                 continue;
             };
             let reply = self
-                .on_route(route, self.network.peer(node).ask(Request::Commit { proposals }))
+                .on_route(
+                    route,
+                    self.network.peer(node).ask(Request::Commit { from: self.id, proposals }),
+                )
                 .await;
             answer(
                 answers,

@@ -51,9 +51,12 @@ pub(crate) enum Request {
         head: SnapshotHead,
     },
     Commit {
+        from: u64,
         proposals: Vec<Proposal>,
     },
-    ReadIndex,
+    ReadIndex {
+        from: u64,
+    },
     Status,
     Command {
         command: Command,
@@ -174,8 +177,8 @@ layout! { Request, "a request of a newer release":
     2 Transfer { vote, to, last }
     3 Rows { snapshot, page, rows }
     4 Install { snapshot, pages, vote, head }
-    5 Commit { proposals }
-    6 ReadIndex {}
+    5 Commit { from, proposals }
+    6 ReadIndex { from }
     7 Status {}
     8 Command { command }
 }

@@ -5,17 +5,21 @@ use crate::{
     records::{Types, decode, encode},
     snapshot::{self, SnapshotData},
 };
+use futures_util::{
+    Stream, StreamExt,
+    stream::{self, BoxStream},
+};
 use openraft::{
     RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::RPCOption,
+    network::{RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
     type_config::alias::{SnapshotOf, VoteOf},
 };
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use std::{
     collections::BTreeMap,
     io,
@@ -25,6 +29,9 @@ use std::{
 
 /// An answer may take so many election timeouts, and a second more for each 10 MB of its request.
 const TIMEOUTS: u32 = 5;
+
+/// How long the news that an entry is committed waits for the next entry, to share its request.
+const NEWS_DELAY: Duration = Duration::from_millis(1);
 
 /// Carries requests to [`crate::Cluster::answer`] of other nodes.
 pub trait Transport: Send + Sync + 'static {
@@ -68,6 +75,8 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     /// Looked up for every request, since a node may move.
     pub(crate) addresses: Mutex<BTreeMap<u64, String>>,
+    /// By node: when it last forwarded a commit or a read, which then waits for news of what is committed.
+    pub(crate) waiting: Mutex<BTreeMap<u64, Mono>>,
     pub(crate) election_timeout: Duration,
     pub(crate) world: Arc<dyn World>,
 }
@@ -75,6 +84,17 @@ pub(crate) struct Network {
 impl Network {
     pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn note_waiting(&self, node: u64) {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(node, self.world.mono());
+    }
+
+    fn is_waiting(&self, node: u64) -> bool {
+        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting
+            .get(&node)
+            .is_some_and(|at| self.world.mono().since(*at) < self.election_timeout / 4)
     }
 
     pub(crate) fn peer(self: &Arc<Self>, node: u64) -> Peer {
@@ -170,6 +190,33 @@ impl RaftNetworkV2<Types> for Peer {
             Ok(Reply::Vote { vote, .. }) => Ok(AppendEntriesResponse::HigherVote(vote.into())),
             other => Err(failed(other)),
         }
+    }
+
+    /// Leaves out a request without entries when another follows at once. Under load that halves the requests to a follower.
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        let state = (requests.fuse(), self.network.peer(self.node));
+        let merged = stream::unfold(state, |(mut requests, peer)| async move {
+            let (mut request, world) = (requests.next().await?, &*peer.network.world);
+            if request.entries.is_empty()
+                && !peer.network.is_waiting(peer.node)
+                && let Ok(Some(next)) =
+                    within(world, Deadline::after(world, NEWS_DELAY), requests.next()).await
+            {
+                request = next;
+            }
+            Some((request, (requests, peer)))
+        });
+        stream_append_sequential(self, merged.boxed(), option)
     }
 
     async fn vote(

@@ -74,7 +74,13 @@ impl Cluster {
                     .unwrap_or_else(|| Verdict::Accepted { committed: self.machine.last() })
             }
             route @ Route::To { node, .. } => {
-                match self.on_route(route, self.network.peer(node).ask(Request::ReadIndex)).await {
+                match self
+                    .on_route(
+                        route,
+                        self.network.peer(node).ask(Request::ReadIndex { from: self.id }),
+                    )
+                    .await
+                {
                     Some(Ok(Reply::Verdicts { mut verdicts })) => {
                         verdicts.pop().unwrap_or(Verdict::Retry)
                     }

@@ -98,10 +98,14 @@ impl Cluster {
                 let vote = answer.map_err(io::Error::other)?.vote.into();
                 Reply::Vote { vote, last: None, is_granted: false }
             }
-            Request::Commit { proposals } => {
+            Request::Commit { from, proposals } => {
+                self.network.note_waiting(from);
                 Reply::Verdicts { verdicts: self.commit_forwarded(proposals).await }
             }
-            Request::ReadIndex => Reply::Verdicts { verdicts: vec![self.read_forwarded().await] },
+            Request::ReadIndex { from } => {
+                self.network.note_waiting(from);
+                Reply::Verdicts { verdicts: vec![self.read_forwarded().await] }
+            }
             Request::Status => Reply::Status { status: Some(self.node_status()) },
             Request::Command { command } => {
                 Box::pin(self.carry_out(command, may_pass_on)).await?;
