@@ -26,7 +26,6 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
-    sync::oneshot,
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -40,7 +39,9 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest transaction fits, behind a full batch.
 const MESSAGE_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + (16 << 20);
 /// Most unused connections that are kept to one node.
-const IDLE_MAX: usize = 8;
+const IDLE_MAX: usize = 16;
+/// How long an exchange goes on after it was given up.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// 32 bytes that follow from `secret`, others for each `purpose`.
 #[must_use]
@@ -164,21 +165,21 @@ impl Client {
         }
     }
 
-    /// In a task of its own: a heartbeat gives up sooner than a slow handshake ends, and the next one finds the connection.
-    async fn connect(&self, address: &str) -> io::Result<Connection> {
-        let (client, address, (tell, told)) =
-            (self.clone(), address.to_owned(), oneshot::channel());
-        let connecting = async move {
-            let until = Deadline::after(&*client.world, HANDSHAKE_TIMEOUT);
-            let made = within(&*client.world, until, client.handshake(&address)).await;
-            if let Err(Ok(unwanted)) =
-                tell.send(made.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())))
-            {
-                client.keep(&address, unwanted);
+    async fn exchange(self, address: String, request: Vec<u8>) -> io::Result<Vec<u8>> {
+        let mut connection = match self.reuse(&address) {
+            Some(connection) => connection,
+            None => {
+                let until = Deadline::after(&*self.world, HANDSHAKE_TIMEOUT);
+                let made = within(&*self.world, until, Box::pin(self.handshake(&address))).await;
+                let made = made.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+                made.map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))?
             }
         };
-        drop(self.world.spawn("connection to a node", Box::pin(connecting)));
-        told.await.map_err(io::Error::other)?
+        // Whatever the system calls these errors, the request may have arrived.
+        write(&mut connection, &request).await.map_err(io::Error::other)?;
+        let reply = read(&mut connection).await.map_err(io::Error::other)?;
+        self.keep(&address, connection);
+        Ok(reply)
     }
 
     async fn handshake(&self, address: &str) -> io::Result<Connection> {
@@ -203,21 +204,30 @@ impl Transport for Client {
         request: Vec<u8>,
     ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
         Box::pin(async move {
-            let mut connection = match self.reuse(address) {
-                Some(connection) => connection,
-                None => self
-                    .connect(address)
-                    .await
-                    .map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))?,
-            };
-            let exchange = async {
-                write(&mut connection, &request).await?;
-                read(&mut connection).await
-            };
-            // Whatever the system calls it, the request may have arrived.
-            let reply = exchange.await.map_err(io::Error::other)?;
-            self.keep(address, connection);
-            Ok(reply)
+            let mut call = Call { world: &self.world, exchange: None };
+            let reply = call
+                .exchange
+                .insert(self.clone().exchange(address.to_owned(), request).boxed())
+                .await;
+            call.exchange = None;
+            reply
         })
+    }
+}
+
+/// An exchange that is given up goes on for a while, so that its connection is used again. Otherwise every late heartbeat would
+/// cost a node that is overloaded already a handshake.
+struct Call<'a> {
+    world: &'a Arc<dyn World>,
+    exchange: Option<BoxFuture<'static, io::Result<Vec<u8>>>>,
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        let Some(exchange) = self.exchange.take() else { return };
+        let world = Arc::clone(self.world);
+        let rest =
+            async move { drop(within(&*world, Deadline::after(&*world, LINGER), exchange).await) };
+        drop(self.world.spawn("late answer of a node", Box::pin(rest)));
     }
 }

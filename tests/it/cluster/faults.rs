@@ -105,10 +105,7 @@ fn strike(
         let since = Stopwatch::start();
         match round % 4 {
             1 => nodes[at].signal(Signal::SIGSTOP)?,
-            2 => {
-                *cut.lock().expect("no panic") =
-                    Some((members[at].address.clone(), nodes[at].pid()))
-            }
+            2 => cut.set(Some((members[at].address.clone(), nodes[at].pid()))),
             _ => nodes[at].kill()?,
         }
         eventually("a write", || super::set(&nodes[(at + 1) % 3], "probe", &json!(round)).ok());
@@ -120,7 +117,7 @@ fn strike(
         }));
         match round % 4 {
             1 => nodes[at].signal(Signal::SIGCONT)?,
-            2 => *cut.lock().expect("no panic") = None,
+            2 => cut.set(None),
             _ => nodes[at] = members[at].place(start()).ready()?,
         }
     }

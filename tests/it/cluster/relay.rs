@@ -2,16 +2,43 @@
 
 use anyhow::Result;
 use std::{
+    collections::{HashMap, HashSet},
     fs,
     io::{Read, Write},
     net::{Shutdown, TcpListener, TcpStream},
+    path::PathBuf,
     sync::{Arc, Mutex},
     thread,
     time::Duration,
 };
 
-/// The node that is cut off, if any: its address and its process. Its connections stay open, and nothing passes.
-pub(super) type Cut = Arc<Mutex<Option<(String, u32)>>>;
+/// The node that is cut off, if any. Its connections stay open, and nothing passes.
+#[derive(Clone, Default)]
+pub(super) struct Cut(Arc<Mutex<Option<Isolated>>>);
+
+struct Isolated {
+    address: String,
+    pid: u32,
+    /// By local port: whether the socket is that process's.
+    ports: HashMap<u16, bool>,
+}
+
+impl Cut {
+    /// Cuts off the node with this address and process, or none.
+    pub(super) fn set(&self, node: Option<(String, u32)>) {
+        *self.0.lock().expect("no panic") =
+            node.map(|(address, pid)| Isolated { address, pid, ports: HashMap::new() });
+    }
+
+    fn blocks(&self, source: u16, target: &str) -> bool {
+        let Some(node) = &mut *self.0.lock().expect("no panic") else { return false };
+        if node.address != target && !node.ports.contains_key(&source) {
+            let known = std::mem::replace(&mut node.ports, ports(node.pid));
+            node.ports.extend(known);
+        }
+        node.address == target || *node.ports.entry(source).or_default()
+    }
+}
 
 /// Relays to the node at `behind` for as long as the tests run; answers the relay's address.
 pub(super) fn start(behind: String, cut: Cut) -> Result<String> {
@@ -28,21 +55,12 @@ fn connect(client: TcpStream, behind: &str, cut: &Cut) -> Result<()> {
     let server = TcpStream::connect(behind)?;
     for (mut from, mut to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
         to.set_nodelay(true)?;
-        let (cut, target) = (Arc::clone(cut), target.clone());
+        let (cut, target) = (cut.clone(), target.clone());
         thread::Builder::new().spawn(move || {
-            let (mut bytes, mut harmless) = ([0; 16 * 1024], None);
+            let mut bytes = [0; 16 * 1024];
             while let Ok(length @ 1..) = from.read(&mut bytes) {
-                let now = cut.lock().expect("no panic").clone();
-                if now != harmless
-                    && now
-                        .as_ref()
-                        .is_some_and(|(address, pid)| *address == target || has_port(*pid, source))
-                {
-                    while *cut.lock().expect("no panic") == now {
-                        thread::sleep(Duration::from_millis(20));
-                    }
-                } else {
-                    harmless = now;
+                while cut.blocks(source, &target) {
+                    thread::sleep(Duration::from_millis(50));
                 }
                 if to.write_all(&bytes[..length]).is_err() {
                     break;
@@ -54,14 +72,17 @@ fn connect(client: TcpStream, behind: &str, cut: &Cut) -> Result<()> {
     Ok(())
 }
 
-/// Whether the process has a TCP socket with this local port.
-fn has_port(pid: u32, port: u16) -> bool {
+/// The local ports of all connections to relays, and whether each is of this process.
+fn ports(pid: u32) -> HashMap<u16, bool> {
+    let sockets = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
     let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    let files: Vec<_> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
-    let (sockets, port) =
-        (fs::read_to_string("/proc/net/tcp").unwrap_or_default(), format!(":{port:04X}"));
-    sockets.lines().filter(|line| line.contains(&port)).any(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        fields[1].ends_with(&port) && files.contains(&format!("socket:[{}]", fields[9]).into())
-    })
+    let files: HashSet<_> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
+    let socket = |line: &str| {
+        // The local port, the remote address, and "established".
+        let (port, rest) = line.split_once(": ")?.1.get(9..)?.split_at(4);
+        (rest.starts_with(" 0200007F") && rest.get(15..17)? == "01").then_some(())?;
+        let file = PathBuf::from(format!("socket:[{}]", line.split_whitespace().nth(9)?));
+        Some((u16::from_str_radix(port, 16).ok()?, files.contains(&file)))
+    };
+    sockets.lines().filter_map(socket).collect()
 }

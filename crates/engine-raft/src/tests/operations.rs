@@ -171,6 +171,8 @@ fn lead_again(by_snapshot: bool) {
     }
     assert!(named(0, 1).now_or_never().is_none(), "decided on, and lost");
     let committed = hosts.run(1, named(1, 2)).unwrap();
+    let deposed = hosts.node(0);
+    assert!(hosts.run(0, async move { deposed.linearize().await }).is_err(), "a stale read");
     hosts.write(1, vec![put("a", if by_snapshot { 100_000 } else { 1 }, None)]).unwrap();
     hosts.simulation.run_for(Duration::from_secs(5));
     network.heal();
@@ -184,8 +186,10 @@ fn lead_again(by_snapshot: bool) {
 }
 
 #[test]
-fn a_later_leader_knows_which_commits_happened() {
-    for (by_snapshot, bug) in [(false, Bug::KeepLostBatch), (true, Bug::LoseIdsInSnapshot)] {
+fn a_deposed_leader_reads_nothing_stale_and_learns_which_commits_happened() {
+    for (by_snapshot, bug) in
+        [(false, Bug::KeepLostBatch), (true, Bug::LoseIdsInSnapshot), (false, Bug::SkipReadIndex)]
+    {
         PLANTED.set(None);
         lead_again(by_snapshot);
         PLANTED.set(Some(bug));
