@@ -19,6 +19,7 @@ mod limits;
 mod locks;
 mod nodes;
 mod noisy;
+mod payloads;
 mod policies;
 mod process;
 mod released;

@@ -243,7 +243,7 @@ pub struct HostState {
     /// The jobs of the app, where there is a store for them.
     pub jobs: OnceLock<Jobs>,
     /// The schemas of events, where there is a store for them.
-    pub schemas: OnceLock<outrigger_schemas::Checker>,
+    pub schemas: Arc<OnceLock<outrigger_schemas::Checker>>,
     /// The registry of apps, once it is open.
     pub registry: OnceLock<RegistryView>,
     /// Open subscriptions to changes of configuration.
@@ -269,7 +269,9 @@ impl Host {
     pub fn new(parts: HostParts) -> Arc<Self> {
         let caller = CallerIdentity::new(&parts);
         let app_id: Arc<str> = parts.app_id.as_str().into();
+        let schemas = Arc::default();
         let subscriptions = Subscriptions::new(DeliveryTarget {
+            schemas: Arc::clone(&schemas),
             app_id: Arc::clone(&app_id),
             world: Arc::clone(&parts.world),
             app: parts.app.clone(),
@@ -303,7 +305,7 @@ impl Host {
             metadata: AppMetadata::default(),
             workflows: OnceLock::new(),
             jobs: OnceLock::new(),
-            schemas: OnceLock::new(),
+            schemas,
             registry: OnceLock::new(),
             feeds: Feeds::default(),
             on_shutdown: parts.on_shutdown,

@@ -57,6 +57,8 @@ pub const NOT_SERVED: &str = "notServed";
 pub const OUTBOX_PROJECTION: &str = "outbox.projection";
 /// Request metadata of a state transaction: by which id it is recognised that it was made before.
 pub const INBOX_ID: &str = "inboxId";
+/// Metadata of a publish, and attribute of an event: the version of the topic's schema that its payload has.
+pub const SCHEMA_VERSION: &str = "outriggerschema";
 /// Request metadata of a state transaction: for how many seconds its id is remembered.
 pub const INBOX_TTL: &str = "inboxTtlInSeconds";
 /// Header and gRPC metadata of the answer to a state transaction that was made before.

@@ -211,6 +211,16 @@ impl Condition {
         }
     }
 
+    /// The value of the expression for `subject`, whatever its type, within the same limits.
+    ///
+    /// # Errors
+    /// Why it has no value that JSON can represent.
+    pub fn value(&self, subject: &Subject<'_>) -> Result<Value, String> {
+        let answer = self.evaluate(subject).0.map_err(|_| "the evaluation panicked")?;
+        let value = answer.map_err(|error| error.to_string())?;
+        to_json(&value).ok_or_else(|| "the result cannot be represented in JSON".to_owned())
+    }
+
     /// What the `cel` crate answers, and whether the evaluation was within its limits.
     fn evaluate(&self, subject: &Subject<'_>) -> (thread::Result<cel::ResolveResult>, bool) {
         self.metered.run(|rule| {
@@ -275,4 +285,23 @@ fn convert<'a>(json: &'a Value) -> Box<dyn Val + 'a> {
             Box::new(CelMap::from(fields.collect::<HashMap<_, _>>()))
         }
     }
+}
+
+/// The inverse of [`convert`].
+fn to_json(value: &cel::Value) -> Option<Value> {
+    Some(match value {
+        cel::Value::Null => Value::Null,
+        cel::Value::Bool(bool) => (*bool).into(),
+        cel::Value::Int(number) => (*number).into(),
+        cel::Value::UInt(number) => (*number).into(),
+        cel::Value::Float(number) => serde_json::Number::from_f64(*number)?.into(),
+        cel::Value::String(text) => text.as_str().into(),
+        cel::Value::List(items) => items.iter().map(to_json).collect::<Option<_>>()?,
+        cel::Value::Map(fields) => {
+            let fields =
+                fields.map.iter().map(|(key, value)| Some((key.to_string(), to_json(value)?)));
+            fields.collect::<Option<_>>()?
+        }
+        _ => return None,
+    })
 }

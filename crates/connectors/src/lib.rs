@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bindings;
+pub mod claim_check;
 pub mod configuration;
 mod http_service;
 #[cfg(any(feature = "vault", feature = "kubernetes"))]

@@ -1,6 +1,7 @@
 //! The broker: topics of one name in one key space.
 
 use crate::{
+    claim_check::{self, ClaimCheck, collector},
     dispatch::{
         self, Start,
         consumers::{Order, Orders, Subscriber, orders},
@@ -14,9 +15,9 @@ use crate::{
     stats::{self, Counters, TopicStats},
     subscription::{SubscribeOptions, SubscriptionHandle},
     sweep::{self, Sweep},
-    tables::GroupKeys,
+    tables::{Blob, GroupKeys, TOPICS},
 };
-use outrigger_kernel::{Deadline, TaskHandle, logical, within};
+use outrigger_kernel::{Deadline, Mono, TaskHandle, logical, within};
 use outrigger_keyspace::{Space, Stamp, Write};
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -92,7 +93,7 @@ pub struct KeepHandled {
 /// what is being handled is delivered again. [`Broker::close`] ends it in order.
 pub struct Broker {
     pub(crate) shared: Arc<Shared>,
-    /// The sweeper, and what moves messages into their topics when they are due.
+    /// The sweeper, the collector of blobs, and what moves messages into their topics when they are due.
     tasks: Vec<TaskHandle>,
 }
 
@@ -106,6 +107,7 @@ pub(crate) struct Shared {
     groups: Mutex<HashMap<GroupName, Running>>,
     announced: Mutex<HashSet<Box<str>>>,
     kept_handled: Mutex<Arc<KeepHandled>>,
+    claim_check: Mutex<Option<ClaimCheck>>,
     /// Changed under the lock of `groups`.
     closed: AtomicBool,
 }
@@ -157,18 +159,27 @@ impl Broker {
             groups: Mutex::default(),
             announced: Mutex::default(),
             kept_handled: Mutex::default(),
+            claim_check: Mutex::default(),
             closed: AtomicBool::new(false),
         });
         let world = shared.space.world();
         let sweeper = world.spawn("events sweeper", Box::pin(sweep::run(Arc::clone(&shared))));
         let mover = world.spawn("events for later", Box::pin(later::run(Arc::clone(&shared))));
-        Arc::new(Self { shared, tasks: vec![sweeper, mover] })
+        let collector = world.spawn("events blobs", Box::pin(collector::run(Arc::clone(&shared))));
+        Arc::new(Self { shared, tasks: vec![sweeper, mover, collector] })
     }
 
     /// From now on keeps messages as `kept` says also when every group has handled them, so that a group can be set back to
     /// them ([`Broker::replay`]) and a new one begins with them.
     pub fn keep_handled(&self, kept: KeepHandled) {
         *self.shared.lock_kept_handled() = Arc::new(kept);
+    }
+
+    /// From now on keeps large payloads in a blob store. With `None` no more go there, and those that did stay readable.
+    pub fn set_claim_check(&self, settings: Option<ClaimCheck>) {
+        let mut current = self.shared.claim_check();
+        let read_only = current.take().map(|old| ClaimCheck { threshold_bytes: usize::MAX, ..old });
+        *current = settings.or(read_only);
     }
 
     /// Its name.
@@ -191,7 +202,7 @@ impl Broker {
         deadline: Deadline,
     ) -> Result<Vec<Stamp>, PublishError> {
         let count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
-        let (mut prepared, announce) = self.prepare(topic, messages)?;
+        let (mut prepared, announce) = self.prepare(topic, messages, deadline).await?;
         if prepared.writes.is_empty() || prepared.is_for_now() && !self.shared.keeps(topic) {
             return Ok(Vec::new());
         }
@@ -215,9 +226,14 @@ impl Broker {
     /// block to see to.
     ///
     /// # Errors
-    /// See [`PublishError`]; only those that say what is wrong with the messages.
-    pub fn plan(&self, topic: &str, messages: Vec<NewMessage>) -> Result<Vec<Write>, PublishError> {
-        let (mut prepared, announce) = self.prepare(topic, messages)?;
+    /// See [`PublishError`].
+    pub async fn plan(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+    ) -> Result<Vec<Write>, PublishError> {
+        let (mut prepared, announce) =
+            self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
         if prepared.is_for_now() && !self.shared.keeps(topic) {
             return Ok(Vec::new());
         }
@@ -225,17 +241,24 @@ impl Broker {
         Ok(prepared.conclude(writes, announce))
     }
 
-    /// What is to be written for `messages`, and whether it is to be said that the topic exists.
-    fn prepare(
+    /// What is to be written for `messages`, and whether it is to be said that the topic exists. Uploads large payloads.
+    async fn prepare(
         &self,
         topic: &str,
         messages: Vec<NewMessage>,
+        deadline: Deadline,
     ) -> Result<(Prepared, bool), PublishError> {
         check_name("broker", &self.shared.name)?;
         let announce = !self.shared.announced_topics().contains(topic);
         let world = &**self.shared.space.world();
         let now = logical::stamp(world, world.wall());
-        Ok((Prepared::new(&self.shared.name, topic, messages, now)?, announce))
+        let threshold = self.shared.claim_check().as_ref().map(|settings| settings.threshold_bytes);
+        let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
+        let prepared = Prepared::new(&self.shared.name, topic, messages, now, offload)?;
+        if !prepared.uploads.is_empty() {
+            Box::pin(claim_check::upload(&self.shared, &prepared.uploads, deadline)).await?;
+        }
+        Ok((prepared, announce))
     }
 
     /// Whether its topics are in `space`, so that [`Broker::plan`] can be part of a commit there.
@@ -396,7 +419,16 @@ impl Broker {
     /// # Errors
     /// When the store cannot be read.
     pub async fn stats(&self) -> Result<Vec<TopicStats>, StoreError> {
-        stats::topics(&self.shared).await
+        stats::topics(&self.shared, TOPICS.range(&(self.name().to_owned(),))).await
+    }
+
+    /// How one topic fares; `None` if it does not exist.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn topic_stats(&self, topic: &str) -> Result<Option<TopicStats>, StoreError> {
+        let range = TOPICS.range(&(self.name().to_owned(), topic.to_owned()));
+        Ok(stats::topics(&self.shared, range).await?.into_iter().find(|one| one.topic == topic))
     }
 
     /// The groups whose names begin with `prefix` and that have no consumers in this process, each with its topic.
@@ -426,9 +458,12 @@ fn join(shared: &Arc<Shared>, name: GroupName, order: Order, over: Option<Held>)
     if shared.closed.load(Ordering::Relaxed) {
         return None;
     }
+    // Ended dispatchers are removed only before the map grows: amortised constant time.
+    if groups.len() == groups.capacity() {
+        groups.retain(|_, running| !running.orders.is_closed());
+    }
     // A dispatcher that ends in order closes its queue under this lock.
-    groups.retain(|_, running| !running.orders.is_closed());
-    if let Some(running) = groups.get(&name) {
+    if let Some(running) = groups.get(&name).filter(|running| !running.orders.is_closed()) {
         drop(running.orders.send(order));
         return Some(running.orders.clone());
     }
@@ -463,6 +498,10 @@ impl Shared {
     /// What is kept though every group has handled it.
     pub(crate) fn kept_handled(&self) -> Arc<KeepHandled> {
         Arc::clone(&self.lock_kept_handled())
+    }
+
+    pub(crate) fn claim_check(&self) -> MutexGuard<'_, Option<ClaimCheck>> {
+        self.claim_check.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock_kept_handled(&self) -> MutexGuard<'_, Arc<KeepHandled>> {

@@ -10,13 +10,14 @@
 
 use crate::{
     Broker,
+    claim_check::{BlobError, referrers},
     dead_letter::Notes,
     error::{IllegalName, StoreError},
     message::{id, parse_id},
     notice,
     publish::check_name,
     sweep::{COMMIT_WITHIN, SCAN_PAGE},
-    tables::{Attempts, GroupKeys, Message, TopicKeys, Trim, stamp_of, stamped},
+    tables::{Attempts, GroupKeys, Message, TopicKeys, Trim, full_size, stamp_of, stamped},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall};
@@ -29,6 +30,8 @@ pub const LETTERS_MAX: usize = 1_000;
 const LETTERS_BYTES: usize = 8 * 1024 * 1024;
 /// Most messages that are looked at in one call.
 const LOOKED_AT_MAX: usize = 100_000;
+/// A download from the blob store counts as so many of them.
+const DOWNLOAD_COST: usize = 1_000;
 /// What goes into one commit: so many letters, or so many bytes and one more letter.
 const BATCH: (usize, usize) = (500, 2 * 1024 * 1024);
 
@@ -37,9 +40,9 @@ const BATCH: (usize, usize) = (500, 2 * 1024 * 1024);
 pub struct DeadLetter {
     /// Its id in the dead-letter topic.
     pub id: String,
-    /// What was published.
-    pub data: Bytes,
-    /// What `data` is.
+    /// The size of its payload; see [`Broker::payload`].
+    pub bytes: u64,
+    /// What the payload is.
     pub content_type: String,
     /// What the publisher attached.
     pub metadata: BTreeMap<String, String>,
@@ -116,9 +119,43 @@ pub enum DeadLetterError {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The blob store failed.
+    #[error(transparent)]
+    Blob(#[from] BlobError),
 }
 
 impl Broker {
+    /// What was published as `letter`.
+    ///
+    /// # Errors
+    /// When it is in the blob store and cannot be read.
+    pub async fn payload(&self, letter: &DeadLetter) -> Result<Bytes, DeadLetterError> {
+        match &letter.stored.blob {
+            Some(blob) => Ok(blob.download(&self.shared).await?),
+            None => Ok(letter.stored.data.clone()),
+        }
+    }
+
+    /// The dead letter in `entry`, if it fits `filter`. Adds the work that this took to `looked_at`.
+    async fn select(
+        &self,
+        entry: Entry,
+        filter: &Filter,
+        looked_at: &mut usize,
+    ) -> Result<Option<DeadLetter>, DeadLetterError> {
+        *looked_at += 1;
+        let letter = DeadLetter::of(entry).filter(|letter| filter.fits(&letter.notes));
+        let (Some(candidate), Some(text)) = (&letter, &filter.text) else { return Ok(letter) };
+        if candidate.stored.blob.is_some() {
+            *looked_at += DOWNLOAD_COST;
+        }
+        match self.payload(candidate).await {
+            Ok(data) => Ok(letter.filter(|_| String::from_utf8_lossy(&data).contains(text))),
+            Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Dead letters in `topic` that fit `filter`, up to `limit` of them. What came into the topic otherwise is none.
     ///
     /// # Errors
@@ -140,8 +177,8 @@ impl Broker {
             for id in filter.ids.iter().take(LETTERS_MAX) {
                 let key = stamped(&keys.messages, stamp(id)?);
                 let value = snapshot.get(&key).await.map_err(StoreError::from)?;
-                let letter = value.and_then(|value| DeadLetter::of(Entry { key, value }));
-                found.letters.extend(letter.filter(|letter| filter.fits(letter)));
+                let Some(value) = value else { continue };
+                found.letters.extend(self.select(Entry { key, value }, filter, &mut 0).await?);
             }
             return Ok(found);
         }
@@ -151,25 +188,21 @@ impl Broker {
             let range = keys.between(after, None);
             let page = snapshot.scan(&range, SCAN_PAGE, Direction::Forward).await;
             let page = page.map_err(StoreError::from)?;
-            looked_at += page.entries.len();
             for entry in page.entries {
                 after = stamp_of(&entry.key).map_err(StoreError::from)?;
-                let Some(letter) = DeadLetter::of(entry).filter(|letter| filter.fits(letter))
-                else {
-                    continue;
-                };
-                bytes += letter.data.len();
-                found.letters.push(letter);
-                if found.letters.len() >= limit || bytes > LETTERS_BYTES {
+                if let Some(letter) = self.select(entry, filter, &mut looked_at).await? {
+                    bytes += letter.stored.data.len();
+                    found.letters.push(letter);
+                }
+                if found.letters.len() >= limit
+                    || bytes > LETTERS_BYTES
+                    || looked_at > LOOKED_AT_MAX
+                {
                     found.next = Some(id(after));
                     return Ok(found);
                 }
             }
             if !page.more {
-                return Ok(found);
-            }
-            if looked_at > LOOKED_AT_MAX {
-                found.next = Some(id(after));
                 return Ok(found);
             }
         }
@@ -195,7 +228,7 @@ impl Broker {
             let mut bytes = 0;
             let count = rest.iter().take(BATCH.0).take_while(|letter| {
                 let fits = bytes <= BATCH.1;
-                bytes += letter.data.len();
+                bytes += letter.stored.data.len();
                 fits
             });
             let (batch, others) = rest.split_at(count.count());
@@ -229,7 +262,7 @@ impl Broker {
             for letter in batch {
                 let key = stamped(&keys.messages, letter.stamp);
                 // Another operator may have been faster.
-                let stored = tx.get_raw(&key).await?.map_or(0, |value| value.bytes.len());
+                let stored = tx.get_raw(&key).await?.map_or(0, |value| full_size(&value.bytes));
                 if stored == 0 {
                     continue;
                 }
@@ -281,7 +314,7 @@ impl DeadLetter {
         let notes = Notes::take(&mut stored.metadata)?;
         Some(Self {
             id: id(stamp),
-            data: stored.data.clone(),
+            bytes: stored.blob.as_ref().map_or(stored.data.len() as u64, |blob| blob.bytes),
             content_type: stored.content_type.clone(),
             metadata: stored.metadata.clone(),
             notes,
@@ -301,7 +334,7 @@ impl DeadLetter {
     ) -> impl Iterator<Item = Write> {
         let mut message = self.stored.clone();
         if let Some(data) = data {
-            message.data = data.clone();
+            (message.data, message.blob) = (data.clone(), None);
         }
         let message = message.encode_record();
         let attempts = Attempts {
@@ -316,12 +349,13 @@ impl DeadLetter {
         };
         let put =
             |prefix, value| Write::Put { key: stamped(prefix, event), value, expires_at: None };
-        [
+        let writes = [
             put(&group.parked, message),
             put(&group.attempts, attempts.encode_record()),
             notice::of(group, event),
-        ]
-        .into_iter()
+        ];
+        let referrers = referrers(&writes);
+        writes.into_iter().chain(referrers)
     }
 }
 
@@ -332,8 +366,8 @@ impl Filter {
         *self == Self { after: self.after.clone(), ..Self::default() }
     }
 
-    fn fits(&self, letter: &DeadLetter) -> bool {
-        let Notes { cause, reason, first_reason, group, at, .. } = &letter.notes;
+    fn fits(&self, notes: &Notes) -> bool {
+        let Notes { cause, reason, first_reason, group, at, .. } = notes;
         let within = |wanted: &Option<String>, texts: &[&str]| {
             wanted.as_ref().is_none_or(|wanted| texts.iter().any(|text| text.contains(&**wanted)))
         };
@@ -341,7 +375,5 @@ impl Filter {
             && self.from.is_none_or(|from| *at >= from)
             && self.until.is_none_or(|until| *at < until)
             && within(&self.reason, &[cause, reason, first_reason])
-            && (self.text.is_none()
-                || within(&self.text, &[&String::from_utf8_lossy(&letter.data)]))
     }
 }

@@ -393,6 +393,17 @@ impl Envelope {
         self.members.push(("data".to_owned(), data.to_owned()));
     }
 
+    /// Replaces the payload by `json` in the form that it had: Base64, a string, or embedded JSON.
+    pub fn replace_payload(&mut self, json: &RawValue) {
+        if self.has("data_base64") {
+            self.set_text("data_base64", &STANDARD.encode(json.get()));
+        } else if Form::of(&self.content_type()) != Form::Json && self.text("data").is_some() {
+            self.set_text("data", json.get());
+        } else {
+            self.set_data(json);
+        }
+    }
+
     /// The envelope as JSON.
     #[must_use]
     pub fn to_json(&self) -> Bytes {

@@ -5,6 +5,7 @@
 
 use crate::{
     broker::Shared,
+    claim_check::referrers,
     publish,
     tables::{LATER, Later, Message, TopicKeys},
 };
@@ -93,7 +94,7 @@ async fn piece(shared: &Shared, tx: Tx) -> Result<(), TransactError<StoreFault>>
     let now = logical::stamp(world, world.wall());
     let mut due = due(&shared.name, world.wall());
     let page = tx.scan(&due, PIECE.0, Direction::Forward).await?;
-    let (mut topics, mut bytes) = (BTreeMap::new(), 0);
+    let (mut topics, mut writes, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
     for entry in page.entries {
         if bytes > PIECE.1 {
             break;
@@ -110,11 +111,13 @@ async fn piece(shared: &Shared, tx: Tx) -> Result<(), TransactError<StoreFault>>
         let keys = || (TopicKeys::new(&shared.name, &topic), 0);
         let (keys, count) = topics.entry(topic.clone()).or_insert_with(keys);
         *count += 1;
-        tx.write(publish::append(keys, message.encode_record()));
+        writes.push(publish::append(keys, message.encode_record()));
         if message.urgent {
-            tx.write(publish::urgent(keys, 1));
+            writes.push(publish::urgent(keys, 1));
         }
     }
+    writes.extend(referrers(&writes));
+    writes.into_iter().for_each(|write| tx.write(write));
     for (keys, count) in topics.values() {
         tx.write(publish::count(keys, *count));
         tx.write(publish::exists(keys));

@@ -59,6 +59,7 @@
 
 mod ack_set;
 mod broker;
+mod claim_check;
 mod compaction;
 pub mod dead_letter;
 mod dead_letters;
@@ -85,10 +86,11 @@ mod sweep;
 mod tables;
 
 pub use broker::{Broker, BrokerSettings, KeepHandled};
+pub use claim_check::{BlobError, BlobStore, ClaimCheck};
 pub use dead_letters::{DeadLetter, DeadLetterError, Fate, Filter, LETTERS_MAX, Letters, Moved};
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
 pub use member::{Connection, Peers, serve_member};
-pub use message::{Consumer, Delivery, NewMessage, Once, Verdict};
+pub use message::{Consumer, Delivery, NewMessage, Once, Verdict, deliver_until};
 pub use outside::{AnyBroker, ForgetError, Outside, OutsideBroker, Reader, Receipt, Received};
 pub use pull::{Pulled, Puller};
 pub use relay::Relay;

@@ -160,3 +160,20 @@ pub trait Consumer: Send + Sync + 'static {
     /// deadline, at which the future is dropped.
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>>;
 }
+
+/// Delivers `batch` up to the message that could not be prepared, given as its index and verdict. Later messages are released,
+/// so that none overtakes it within its key.
+pub async fn deliver_until<F: Future<Output = Vec<Verdict>>>(
+    mut batch: Vec<Delivery>,
+    failure: Option<(usize, Verdict)>,
+    deliver: impl FnOnce(Vec<Delivery>) -> F,
+) -> Vec<Verdict> {
+    let Some((index, verdict)) = failure else { return deliver(batch).await };
+    let count = batch.len();
+    batch.truncate(index);
+    let mut verdicts = if batch.is_empty() { Vec::new() } else { deliver(batch).await };
+    verdicts.resize(index, Verdict::retry("the consumer gave no verdict"));
+    verdicts.push(verdict);
+    verdicts.resize(count, Verdict::Release);
+    verdicts
+}

@@ -5,10 +5,11 @@
 //! topic, and another block can have the writes in a commit of its own.
 
 use crate::{
+    claim_check::referrers,
     error::{IllegalName, PublishError},
     limits::{BULK_BYTES_MAX, BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
     message::{NewMessage, Once},
-    tables::{LATER, Later, Message, Topic, TopicKeys, Urgent, is_urgent},
+    tables::{Blob, LATER, Later, Message, Topic, TopicKeys, Urgent, is_urgent},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, logical::HybridStamp};
@@ -26,15 +27,18 @@ pub(crate) struct Prepared {
     pub(crate) ids: Vec<Option<Once>>,
     /// Whether there are urgent ones.
     any_urgent: bool,
+    /// Payloads that have to be in the blob store before the commit, by name.
+    pub(crate) uploads: Vec<(String, Bytes)>,
 }
 
 impl Prepared {
-    /// Prepares `messages` for `topic`.
+    /// Prepares `messages` for `topic`. `offload` returns a reference for each payload that goes to the blob store.
     pub(crate) fn new(
         broker: &str,
         topic: &str,
         messages: Vec<NewMessage>,
         now: HybridStamp,
+        offload: impl Fn(&[u8]) -> Option<Blob>,
     ) -> Result<Self, PublishError> {
         check_name("topic", topic)?;
         if messages.len() > BULK_MESSAGES_MAX {
@@ -42,7 +46,7 @@ impl Prepared {
         }
         let keys = TopicKeys::new(broker, topic);
         let (mut writes, mut ids) = (Vec::with_capacity(messages.len() + 2), Vec::new());
-        let (mut bytes, mut any_urgent) = (0, false);
+        let (mut bytes, mut any_urgent, mut uploads) = (0, false, Vec::new());
         for (index, mut message) in messages.into_iter().enumerate() {
             let id = message.once.as_ref().map_or("", |once| &once.id);
             for (what, text) in [("key", &*message.key), ("id", id)] {
@@ -61,11 +65,17 @@ impl Prepared {
                 bytes += keys.urgent.len() + Stamp::BYTES + 2 * KEY_OVERHEAD;
             }
             let due = message.not_before.filter(|due| *due > now.wall());
-            let value = Message::new(message, now).encode_record();
-            if value.len() > MESSAGE_BYTES_MAX {
-                return Err(PublishError::MessageTooLarge { index, bytes: value.len() });
+            let mut message =
+                Message { blob: offload(&message.data), ..Message::new(message, now) };
+            let size = prost::Message::encoded_len(&message);
+            if size > MESSAGE_BYTES_MAX {
+                return Err(PublishError::MessageTooLarge { index, bytes: size });
             }
-            bytes += value.len() + keys.messages.len() + Stamp::BYTES + KEY_OVERHEAD;
+            if let Some(blob) = &message.blob {
+                uploads.push((blob.name.clone(), std::mem::take(&mut message.data)));
+            }
+            let value = message.encode_record();
+            bytes += size + keys.messages.len() + Stamp::BYTES + KEY_OVERHEAD;
             writes.push(match due {
                 None => append(&keys, value),
                 Some(due) => put_off(broker, topic, value, due),
@@ -74,7 +84,7 @@ impl Prepared {
         if bytes > BULK_BYTES_MAX {
             return Err(PublishError::BulkTooLarge { bytes });
         }
-        Ok(Self { keys, writes, ids, any_urgent })
+        Ok(Self { keys, writes, ids, any_urgent, uploads })
     }
 
     /// All that is written along with `writes`, which are some of these. The last one is no message but says that the topic
@@ -92,6 +102,9 @@ impl Prepared {
             {
                 writes.push(urgent(&self.keys, writes.len() - index));
             }
+        }
+        if !self.uploads.is_empty() {
+            writes.extend(referrers(&writes));
         }
         if count > 0 {
             writes.push(self::count(&self.keys, count));
@@ -191,7 +204,7 @@ mod tests {
     }
 
     fn refusal(topic: &str, messages: Vec<NewMessage>) -> PublishError {
-        Prepared::new("b", topic, messages, now()).err().unwrap()
+        Prepared::new("b", topic, messages, now(), |_| None).err().unwrap()
     }
 
     #[test]
@@ -224,7 +237,7 @@ mod tests {
     #[test]
     fn a_bulk_is_one_list_of_writes() {
         let plan = |messages, announce| {
-            let mut prepared = Prepared::new("b", "t", messages, now()).unwrap();
+            let mut prepared = Prepared::new("b", "t", messages, now(), |_| None).unwrap();
             let writes = std::mem::take(&mut prepared.writes);
             prepared.conclude(writes, announce)
         };

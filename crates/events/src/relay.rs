@@ -73,14 +73,14 @@ impl Relay {
     ///
     /// # Errors
     /// See [`PublishError`].
-    pub fn plan(&self, mut messages: Vec<NewMessage>) -> Result<Vec<Write>, PublishError> {
+    pub async fn plan(&self, mut messages: Vec<NewMessage>) -> Result<Vec<Write>, PublishError> {
         for message in &mut messages {
             let key = std::mem::replace(&mut message.key, IN_ORDER.to_owned());
             if !key.is_empty() {
                 message.metadata.insert(KEY.to_owned(), key);
             }
         }
-        self.broker.plan(&self.topic, messages)
+        self.broker.plan(&self.topic, messages).await
     }
 }
 

@@ -108,12 +108,15 @@ pub(crate) fn add(counter: &AtomicU64, by: usize) {
 /// Most keys deleted in one commit.
 const PIECE: usize = 1_000;
 
-/// Every topic of the broker, with its groups.
-pub(crate) async fn topics(shared: &Shared) -> Result<Vec<TopicStats>, StoreError> {
+/// The topics whose keys are in `range`, with their groups.
+pub(crate) async fn topics(
+    shared: &Shared,
+    range: KeyRange,
+) -> Result<Vec<TopicStats>, StoreError> {
     let snapshot = shared.space.snapshot(Level::Linearizable).await?;
     let broker = shared.name.to_string();
     let mut topics = Vec::new();
-    for key in keys(&*snapshot, TOPICS.range(&(broker.clone(),))).await? {
+    for key in keys(&*snapshot, range).await? {
         let (_, topic) = TOPICS.decode_key(&key)?;
         let of_topic = TopicKeys::new(&broker, &topic);
         let published = read::<Tally>(&*snapshot, &of_topic.tally).await?.unwrap_or_default().0;

@@ -13,7 +13,8 @@ use crate::{
     compaction,
     error::StoreError,
     tables::{
-        CURSORS, Cursor, GROUPS, Message, PARTITION, TOPICS, Tally, TopicKeys, Trim, stamp_of,
+        CURSORS, Cursor, GROUPS, Message, PARTITION, TOPICS, Tally, TopicKeys, Trim, full_size,
+        stamp_of,
     },
 };
 use bytes::Bytes;
@@ -352,7 +353,7 @@ async fn cut(
 }
 
 fn size(entry: &Entry) -> u64 {
-    u64::try_from(entry.value.bytes.len()).unwrap_or(u64::MAX)
+    u64::try_from(full_size(&entry.value.bytes)).unwrap_or(u64::MAX)
 }
 
 /// Whether a message was published after `cutoff`. One that cannot be read is as old as can be.

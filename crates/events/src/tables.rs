@@ -15,6 +15,8 @@
 //! | `0x020a` | broker, time in milliseconds since 1970, stamp | [`Later`]: a message that goes into its topic then |
 //! | `0x020b` | broker, topic, partition, key of a message | [`Place`]: where the newest one is that every group has handled; see `compaction.rs` |
 //! | `0x020c` | broker, topic, partition, stamp | [`Urgent`]: a message that overtakes others |
+//! | `0x020d` | broker, name of a blob | [`Upload`]: the blob may exist; see `claim_check` |
+//! | `0x020e` | name of a blob, stamp | [`Referrer`]: where a message with this blob was written |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: a dispatcher is to look at this failed message; see `notice.rs` |
 //!
 //! A message without a value was a dead letter that went back to its group, or was discarded: consumers skip it.
@@ -30,7 +32,7 @@ use bytes::Bytes;
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table};
 use prost::encoding;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 pub(crate) const TOPICS: Table<(String, String), Topic> = Table::new(0x0200);
 pub(crate) const MESSAGES: Table<(String, String, u32, Stamp), Message> = Table::new(0x0201);
@@ -46,6 +48,8 @@ pub(crate) const IDS: Table<(String, String, String), Published> = Table::new(0x
 pub(crate) const LATER: Table<(String, u64, Stamp), Later> = Table::new(0x020a);
 pub(crate) const URGENT: Table<(String, String, u32, Stamp), Urgent> = Table::new(0x020c);
 pub(crate) const NEWEST: Table<(String, String, u32, String), Place> = Table::new(0x020b);
+pub(crate) const BLOBS: Table<(String, String), Upload> = Table::new(0x020d);
+pub(crate) const REFERRERS: Table<(String, Stamp), Referrer> = Table::new(0x020e);
 
 const NOTICES: Table<(String, String, u32, String, Stamp), Notice> = Table::new(0x0220);
 
@@ -199,13 +203,74 @@ pub(crate) struct Message {
     /// Whether it overtakes others.
     #[prost(bool, tag = "9")]
     pub(crate) urgent: bool,
+    /// Where the payload is, if not in `data`.
+    #[prost(message, optional, tag = "10")]
+    pub(crate) blob: Option<Blob>,
+}
+
+/// A reference to a payload in the blob store.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Blob {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) bytes: u64,
+    /// XXH3, 64 bits.
+    #[prost(fixed64, tag = "3")]
+    pub(crate) checksum: u64,
+}
+
+/// A blob that may exist.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Upload {
+    /// Zero once the blob is to be deleted.
+    #[prost(uint64, tag = "1")]
+    pub(crate) started_at_ms: u64,
+}
+
+/// The row to which the same commit wrote a message with a blob.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Referrer {
+    /// Its key; of a stamped write, the prefix.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) key: Bytes,
+    /// Of a stamped write: how many stamped writes before this one it is.
+    #[prost(uint32, optional, tag = "2")]
+    pub(crate) before: Option<u32>,
+}
+
+/// The blob of a stored [`Message`].
+fn blob_of(stored: &[u8]) -> Option<Blob> {
+    prost::Message::decode(delimited(stored, 10)?).ok()
+}
+
+/// The blob that a row of any table refers to.
+pub(crate) fn blob_in_row(key: &[u8], value: &[u8]) -> Option<Blob> {
+    static PREFIXES: LazyLock<[Bytes; 3]> =
+        LazyLock::new(|| [MESSAGES.start_with(&()), PARKED.start_with(&()), LATER.start_with(&())]);
+    match PREFIXES.each_ref().map(|prefix| key.starts_with(prefix)) {
+        [true, ..] | [_, true, _] => blob_of(value),
+        [.., true] => blob_of(delimited(value, 2)?),
+        _ => None,
+    }
+}
+
+/// The bytes of a stored [`Message`] and of its blob.
+pub(crate) fn full_size(stored: &[u8]) -> usize {
+    let blob = blob_of(stored).and_then(|blob| u32::try_from(blob.bytes).ok());
+    stored.len() + blob.unwrap_or(0) as usize
 }
 
 /// The key of a stored [`Message`], found without taking the rest of it apart.
 pub(crate) fn key_of(stored: &[u8]) -> Option<&str> {
-    let mut stored = field(stored, 7)?;
+    std::str::from_utf8(delimited(stored, 7)?).ok()
+}
+
+/// The value of the length-delimited field `wanted`.
+fn delimited(stored: &[u8], wanted: u32) -> Option<&[u8]> {
+    let mut stored = field(stored, wanted)?;
     let length = usize::try_from(encoding::decode_varint(&mut stored).ok()?).ok()?;
-    std::str::from_utf8(stored.get(..length)?).ok()
+    stored.get(..length)
 }
 
 /// Whether a stored [`Message`] overtakes others.
@@ -240,6 +305,7 @@ impl Message {
             key: message.key,
             removes: message.removes,
             urgent: message.urgent,
+            blob: None,
         }
     }
 
@@ -435,6 +501,7 @@ mod tests {
             key: "k".to_owned(),
             removes: true,
             urgent: true,
+            blob: None,
         };
         assert_eq!(key_of(&message.encode_record()), Some("k"));
         assert!(is_urgent(&message.encode_record()));
@@ -456,6 +523,7 @@ mod tests {
             key: String::new(),
             removes: false,
             urgent: false,
+            blob: None,
         };
         assert_eq!(key_of(&message.encode_record()), None);
         assert!(!is_urgent(&message.encode_record()));

@@ -2,8 +2,9 @@
 
 use crate::{
     formats::Parsed,
-    registry::{Registry, SchemaError},
-    tables::{LEVELS, VERSIONS},
+    registry::{Registry, SchemaError, current, lineage},
+    tables::{LEVELS, VERSIONS, Version},
+    upcast::Step,
 };
 use futures_util::FutureExt;
 use outrigger_keyspace::{KeyRange, StoreFault, Watch};
@@ -31,14 +32,83 @@ struct Kept {
     subjects: HashMap<String, Option<Arc<Subject>>>,
 }
 
-struct Subject {
+/// The schemas of one topic, parsed.
+#[derive(Debug)]
+pub struct Subject {
     name: String,
-    newest: (u32, Parsed),
+    /// The newest version, and its schema.
+    version: u32,
+    schema: Parsed,
     /// The ids of the schemas of all its versions.
     ids: Vec<u32>,
+    /// The newest version and those that lead to it, newest first, each with its upcast step.
+    steps: Vec<(u32, Option<Step>)>,
 }
 
-/// Why a payload cannot be published.
+impl Subject {
+    /// The newest version.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Whether any version has an upcast step.
+    #[must_use]
+    pub fn upcasts(&self) -> bool {
+        self.steps.iter().any(|(_, step)| step.is_some())
+    }
+
+    /// Checks a payload that is to be published, as one of the `declared` version or else of the newest. Returns that version;
+    /// `None` for the output of a Confluent serializer, which names its schema itself.
+    ///
+    /// # Errors
+    /// See [`Mismatch`].
+    pub fn check(&self, payload: &[u8], declared: Option<&str>) -> Result<Option<u32>, Mismatch> {
+        if let Some((&[0, a, b, c, d], _)) = payload.split_first_chunk::<FRAME_BYTES>() {
+            let id = u32::from_be_bytes([a, b, c, d]);
+            let unknown = || Mismatch::Id { subject: self.name.clone(), id };
+            return self.ids.contains(&id).then_some(None).ok_or_else(unknown);
+        }
+        let version = declared.map_or(Some(self.version), |text| text.parse().ok());
+        let version = version.filter(|version| self.steps.iter().any(|(one, _)| one == version));
+        let version =
+            version.ok_or_else(|| self.mismatch("it declares an unknown version".to_owned()))?;
+        if self.upcast(payload, version)?.is_none() {
+            self.validate(payload).map_err(|why| self.mismatch(why))?;
+        }
+        Ok(Some(version))
+    }
+
+    /// Converts a payload of version `from` to the newest; `None` if no step lies between them.
+    ///
+    /// # Errors
+    /// When a step fails, or the result does not match the newest version.
+    pub fn upcast(&self, payload: &[u8], from: u32) -> Result<Option<Vec<u8>>, Mismatch> {
+        let newer = self.steps.iter().rev().skip_while(|(version, _)| *version != from).skip(1);
+        let mut result: Option<Vec<u8>> = None;
+        for (version, step) in newer {
+            let Some(step) = step else { continue };
+            let failed =
+                |why| self.mismatch(format!("the upcast to version {version} failed: {why}"));
+            result = Some(step.apply(result.as_deref().unwrap_or(payload)).map_err(failed)?);
+        }
+        if let Some(Err(why)) = result.as_deref().map(|payload| self.validate(payload)) {
+            return Err(self.mismatch(format!("after the upcast from version {from}: {why}")));
+        }
+        Ok(result)
+    }
+
+    fn validate(&self, payload: &[u8]) -> Result<(), String> {
+        let value = serde_json::from_slice(payload);
+        self.schema.check(&value.map_err(|error| format!("it is no JSON: {error}"))?)
+    }
+
+    fn mismatch(&self, why: String) -> Mismatch {
+        Mismatch::Payload { subject: self.name.clone(), version: self.version, why }
+    }
+}
+
+/// Why a payload cannot be published or upcast.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
     /// It is not what the schema describes.
@@ -80,37 +150,11 @@ impl Checker {
         &self.registry
     }
 
-    /// Whether there is a schema for `topic`.
+    /// The subject of `topic`, if it has one.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn knows(&self, topic: &str) -> Result<bool, Mismatch> {
-        Ok(self.subject(topic).await?.is_some())
-    }
-
-    /// Checks what is to be published to `topic`.
-    ///
-    /// # Errors
-    /// See [`Mismatch`].
-    pub async fn check(&self, topic: &str, payload: &[u8]) -> Result<(), Mismatch> {
-        let Some(subject) = self.subject(topic).await? else { return Ok(()) };
-        let (version, newest) = &subject.newest;
-        if let Some((&[0, a, b, c, d], _)) = payload.split_first_chunk::<FRAME_BYTES>() {
-            let id = u32::from_be_bytes([a, b, c, d]);
-            let is_known = subject.ids.contains(&id);
-            let subject = subject.name.clone();
-            return if is_known { Ok(()) } else { Err(Mismatch::Id { subject, id }) };
-        }
-        let value =
-            serde_json::from_slice(payload).map_err(|error| format!("it is no JSON: {error}"));
-        value.and_then(|value| newest.check(&value)).map_err(|why| Mismatch::Payload {
-            subject: subject.name.clone(),
-            version: *version,
-            why,
-        })
-    }
-
-    async fn subject(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
+    pub async fn subject(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
         let round = {
             let mut kept = self.kept();
             if kept.changes.changed().now_or_never().is_some() || kept.subjects.len() >= KEPT_MAX {
@@ -122,7 +166,7 @@ impl Checker {
             }
             kept.round
         };
-        let found = self.read(format!("{topic}-value")).await?;
+        let found = Box::pin(self.read(format!("{topic}-value"))).await?;
         let mut kept = self.kept();
         // What was read before a change is not kept over it.
         if kept.round == round {
@@ -133,14 +177,21 @@ impl Checker {
 
     async fn read(&self, name: String) -> Result<Option<Arc<Subject>>, Mismatch> {
         let read = async {
-            let latest = self.registry.version(&name, "latest").await?;
-            let parsed = self.registry.parse(&latest.schema).await?;
-            Ok((latest.version, parsed, self.registry.ids(&name).await?))
+            let all = self.registry.all(&name).await?;
+            let (version, newest) = current(&all).last().ok_or(SchemaError::NoVersion)?;
+            let schema = self.registry.parse(&self.registry.schema(newest.id).await?).await?;
+            let mut steps = Vec::new();
+            for (number, Version { upcast, .. }) in lineage(&all) {
+                let step = (!upcast.is_empty()).then(|| Step::compile(upcast)).transpose();
+                // It compiled when it was registered, so the failure is transient.
+                let step = step.map_err(|error| StoreFault::Unavailable(error.to_string()))?;
+                steps.push((*number, step));
+            }
+            let ids = current(&all).map(|(_, version)| version.id).collect();
+            Ok(Subject { name, version: *version, schema, ids, steps })
         };
         match read.await {
-            Ok((version, parsed, ids)) => {
-                Ok(Some(Arc::new(Subject { name, newest: (version, parsed), ids })))
-            }
+            Ok(subject) => Ok(Some(Arc::new(subject))),
             Err(SchemaError::Store(fault)) => Err(Mismatch::Store(fault)),
             // Taken back meanwhile, or not there at all.
             Err(_) => Ok(None),

@@ -3,6 +3,7 @@
 //! ```text
 //!   register --> is it a schema? --> can it be read with the earlier ones, as the subject demands? --> a version, an id
 //!   publish  --> Checker: does the payload match the newest version of the topic's subject?
+//!   deliver  --> Checker: a payload of an earlier version is upcast to the newest
 //! ```
 //!
 //! | file | what |
@@ -12,6 +13,7 @@
 //! | `compatibility.rs` | [`Compatibility`]: which earlier versions a new one is compared with, and in which direction |
 //! | `formats/` | Avro, JSON Schema and Protobuf, each on its library: parsing, comparing, checking payloads |
 //! | `checker.rs` | [`Checker`]: payloads, against schemas that are kept parsed |
+//! | `upcast.rs` | steps that convert a payload from one version to the next |
 //!
 //! Words and rules are those of Confluent's registry, whose clients use this one.
 #![forbid(unsafe_code)]
@@ -23,8 +25,9 @@ mod registry;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod upcast;
 
-pub use checker::{Checker, Mismatch};
+pub use checker::{Checker, Mismatch, Subject};
 pub use compatibility::Compatibility;
 pub use registry::{NewSchema, Registered, Registry, SchemaError};
 pub use tables::{Kind, Reference, Schema};

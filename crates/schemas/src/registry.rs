@@ -4,6 +4,7 @@ use crate::{
     compatibility::Compatibility,
     formats::{Parsed, comparable},
     tables::{DIGESTS, Id, Kind, LEVELS, Level, Reference, SCHEMAS, Schema, VERSIONS, Version},
+    upcast::{STEPS_MAX, Step},
 };
 use bytes::Bytes;
 use outrigger_kernel::Deadline;
@@ -36,6 +37,9 @@ pub struct NewSchema {
     pub text: String,
     /// The schemas that it refers to.
     pub references: Vec<Reference>,
+    /// The step that converts payloads of the previous version. It replaces that of a version which has this schema already; an
+    /// empty one removes it.
+    pub upcast: Option<String>,
 }
 
 /// A version of a subject.
@@ -49,6 +53,8 @@ pub struct Registered {
     pub id: u32,
     /// The schema.
     pub schema: Schema,
+    /// See [`NewSchema::upcast`]; empty for none.
+    pub upcast: String,
 }
 
 /// Why something could not be done with a schema.
@@ -97,7 +103,7 @@ impl Registry {
         Self { space }
     }
 
-    /// Gives `subject` a new version and answers the id of its schema. One that the subject has already stays as it is.
+    /// Gives `subject` a new version and answers the id of its schema. One that the subject has already keeps its version.
     ///
     /// # Errors
     /// See [`SchemaError`].
@@ -106,15 +112,31 @@ impl Registry {
             return Err(SchemaError::Subject(subject.len()));
         }
         let parsed = self.parse(&new.stored()).await?;
+        let upcast = new.upcast.as_deref().unwrap_or_default().trim();
+        if !upcast.is_empty() {
+            Step::compile(upcast)?;
+        }
         let digest = (new.digest(),);
         let refused = TransactError::Refused;
         let body = async |tx: Tx| {
             let known = tx.get(&DIGESTS, &digest).await?.map(|(Id { id }, _)| id);
             let all = versions(&tx.scan(&of(subject), usize::MAX, Direction::Forward).await?)?;
-            let current: Vec<u32> = current(&all).map(|(_, version)| version.id).collect();
-            if let Some(id) = known.filter(|id| current.contains(id)) {
-                return Ok(id);
+            let same = current(&all).find(|(_, version)| Some(version.id) == known);
+            let steps = lineage(&all).filter(|one| !one.1.upcast.is_empty() && Some(*one) != same);
+            if steps.count() >= STEPS_MAX && !upcast.is_empty() {
+                let why = format!("a subject has at most {STEPS_MAX} upcast steps");
+                return Err(refused(SchemaError::Invalid(why)));
             }
+            let upcast = upcast.to_owned();
+            if let Some((number, version)) = same {
+                if new.upcast.is_some() && upcast != version.upcast {
+                    let key = (subject.to_owned(), *number);
+                    tx.put(&VERSIONS, &key, &Version { upcast, ..*version }, None);
+                }
+                return Ok(version.id);
+            }
+            let previous = current(&all).last().map_or(0, |(number, _)| *number);
+            let current: Vec<u32> = current(&all).map(|(_, version)| version.id).collect();
             let level = self.level(subject).await.map_err(refused)?;
             let why = self.objections(&parsed, level, &current).await.map_err(refused)?;
             if !why.is_empty() {
@@ -130,7 +152,7 @@ impl Registry {
                 tx.put(&DIGESTS, &digest, &Id { id }, None);
             }
             let number = all.last().map_or(1, |(number, _)| number + 1);
-            let version = Version { id, is_deleted: false };
+            let version = Version { id, is_deleted: false, upcast, skipped: number - previous - 1 };
             tx.put(&VERSIONS, &(subject.to_owned(), number), &version, None);
             Ok(id)
         };
@@ -238,8 +260,14 @@ impl Registry {
             None => wanted == "latest" || wanted == "-1",
         };
         let found = current(&all).filter(is_it).last();
-        let (version, Version { id, .. }) = *found.ok_or(SchemaError::NoVersion)?;
-        Ok(Registered { subject: subject.to_owned(), version, id, schema: self.schema(id).await? })
+        let (version, Version { id, upcast, .. }) = found.ok_or(SchemaError::NoVersion)?.clone();
+        Ok(Registered {
+            subject: subject.to_owned(),
+            version,
+            id,
+            schema: self.schema(id).await?,
+            upcast,
+        })
     }
 
     /// The numbers of the versions of `subject`.
@@ -251,12 +279,12 @@ impl Registry {
     }
 
     /// The ids of the schemas of these versions.
-    pub(crate) async fn ids(&self, subject: &str) -> Result<Vec<u32>, SchemaError> {
+    async fn ids(&self, subject: &str) -> Result<Vec<u32>, SchemaError> {
         Ok(current(&self.all(subject).await?).map(|(_, version)| version.id).collect())
     }
 
     /// All versions of `subject`, of which at least one counts.
-    async fn all(&self, subject: &str) -> Result<Vec<(u32, Version)>, SchemaError> {
+    pub(crate) async fn all(&self, subject: &str) -> Result<Vec<(u32, Version)>, SchemaError> {
         let snapshot = self.space.snapshot(Read::Linearizable).await?;
         let all = versions(&snapshot.scan(&of(subject), usize::MAX, Direction::Forward).await?)?;
         let exists = current(&all).next().is_some();
@@ -305,7 +333,7 @@ impl Registry {
             let gone = current(&all).filter(|(number, _)| only.is_none_or(|only| only == *number));
             let mut numbers = Vec::new();
             for (number, version) in gone {
-                let version = Version { is_deleted: true, ..*version };
+                let version = Version { is_deleted: true, ..version.clone() };
                 tx.put(&VERSIONS, &(subject.to_owned(), *number), &version, None);
                 numbers.push(*number);
             }
@@ -375,7 +403,7 @@ impl fmt::Debug for Registry {
 
 impl NewSchema {
     fn stored(&self) -> Schema {
-        let Self { kind, text, references } = self.clone();
+        let Self { kind, text, references, .. } = self.clone();
         Schema { kind: kind.into(), text, references }
     }
 
@@ -402,6 +430,14 @@ fn versions(page: &Page) -> Result<Vec<(u32, Version)>, outrigger_keyspace::Corr
 }
 
 /// Those that were not taken back.
-fn current(all: &[(u32, Version)]) -> impl Iterator<Item = &(u32, Version)> {
+pub(crate) fn current(all: &[(u32, Version)]) -> impl Iterator<Item = &(u32, Version)> {
     all.iter().filter(|(_, version)| !version.is_deleted)
+}
+
+/// The newest version, its previous one, and so on, including those that were deleted later.
+pub(crate) fn lineage(all: &[(u32, Version)]) -> impl Iterator<Item = &(u32, Version)> {
+    std::iter::successors(current(all).last(), |(number, version)| {
+        let previous = number.checked_sub(version.skipped)?.checked_sub(1)?;
+        all.get(all.binary_search_by_key(&previous, |(number, _)| *number).ok()?)
+    })
 }

@@ -62,13 +62,19 @@ pub(crate) struct Id {
 }
 
 /// A version of a subject.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Version {
     #[prost(uint32, tag = "1")]
     pub(crate) id: u32,
     /// No longer listed nor compared with; its number is not given again.
     #[prost(bool, tag = "2")]
     pub(crate) is_deleted: bool,
+    /// The step that converts payloads of the previous version; empty for none.
+    #[prost(string, tag = "3")]
+    pub(crate) upcast: String,
+    /// How many versions directly before it were already deleted when it was registered. The one before these is its previous.
+    #[prost(uint32, tag = "4")]
+    pub(crate) skipped: u32,
 }
 
 /// How the versions of a subject may differ.

@@ -12,7 +12,7 @@ fn registry() -> Registry {
 }
 
 fn schema(kind: Kind, text: &str) -> NewSchema {
-    NewSchema { kind, text: text.to_owned(), references: Vec::new() }
+    NewSchema { kind, text: text.to_owned(), references: Vec::new(), upcast: None }
 }
 
 /// A record with an `id`, and `more` fields.
@@ -142,9 +142,9 @@ async fn schemas_refer_to_others() {
         new.references = vec![Reference { name, subject, version: 1 }];
         registry.register("t-value", &new).await.unwrap();
         let checker = Checker::new(registry);
-        assert_eq!(checker.check("t", good.as_bytes()).await, Ok(()), "{text}");
+        assert_eq!(check(&checker, "t", good.as_bytes()).await, Ok(()), "{text}");
         let bad = good.replace("{\"id\": 1}", "7");
-        assert!(checker.check("t", bad.as_bytes()).await.is_err(), "{text}");
+        assert!(check(&checker, "t", bad.as_bytes()).await.is_err(), "{text}");
     }
 }
 
@@ -153,19 +153,19 @@ async fn payloads_are_checked_against_the_newest_version() {
     for kind in [avro(""), json(""), protobuf("")] {
         let registry = registry();
         let checker = Checker::new(registry.clone());
-        assert_eq!(checker.check("orders", b"anything").await, Ok(()));
+        assert_eq!(check(&checker, "orders", b"anything").await, Ok(()));
         let id = registry.register("orders-value", &kind).await.unwrap();
-        assert_eq!(checker.check("orders", br#"{"id": 7}"#).await, Ok(()), "{kind:?}");
-        assert_eq!(checker.check("others", br#"{"id": "x"}"#).await, Ok(()));
-        let bad = checker.check("orders", br#"{"id": "x"}"#).await;
+        assert_eq!(check(&checker, "orders", br#"{"id": 7}"#).await, Ok(()), "{kind:?}");
+        assert_eq!(check(&checker, "others", br#"{"id": "x"}"#).await, Ok(()));
+        let bad = check(&checker, "orders", br#"{"id": "x"}"#).await;
         assert!(matches!(bad, Err(Mismatch::Payload { version: 1, .. })), "{kind:?} {bad:?}");
         // As the serializers of Confluent's clients write it.
         let framed = |id: u32| [&[0], &id.to_be_bytes()[..], b"data"].concat();
-        assert_eq!(checker.check("orders", &framed(id)).await, Ok(()));
-        let other = checker.check("orders", &framed(id + 1)).await;
+        assert_eq!(check(&checker, "orders", &framed(id)).await, Ok(()));
+        let other = check(&checker, "orders", &framed(id + 1)).await;
         assert!(matches!(other, Err(Mismatch::Id { .. })), "{other:?}");
         registry.delete("orders-value", None).await.unwrap();
-        assert_eq!(checker.check("orders", b"anything").await, Ok(()));
+        assert_eq!(check(&checker, "orders", b"anything").await, Ok(()));
     }
 }
 
@@ -188,4 +188,50 @@ async fn what_is_no_schema_is_refused() {
         assert!(matches!(refused, Err(SchemaError::Invalid(_))), "{refused:?}");
     }
     assert_eq!(registry().register("", &json("")).await, Err(SchemaError::Subject(0)));
+}
+
+async fn check(checker: &Checker, topic: &str, payload: &[u8]) -> Result<(), Mismatch> {
+    checker.subject(topic).await?.map_or(Ok(()), |subject| subject.check(payload, None).map(drop))
+}
+
+#[tokio::test(start_paused = true)]
+async fn payloads_are_upcast_along_the_versions() {
+    let registry = registry();
+    let checker = Checker::new(registry.clone());
+    registry.set_level("", Some(Compatibility::None)).await.unwrap();
+    let register = async |member: &str, upcast: Option<&str>| {
+        let new = schema(Kind::Json, &format!(r#"{{"required": ["{member}"]}}"#));
+        registry.register("t-value", &NewSchema { upcast: upcast.map(str::to_owned), ..new }).await
+    };
+    let upcast = async |payload: &str, from| {
+        let result = checker.subject("t").await?.unwrap().upcast(payload.as_bytes(), from)?;
+        Ok::<_, Mismatch>(
+            result.map(|json| serde_json::from_slice::<serde_json::Value>(&json).unwrap()),
+        )
+    };
+    register("a", None).await.unwrap();
+    assert!(matches!(register("b", Some("{'b': ")).await, Err(SchemaError::Invalid(_))));
+    register("b", Some("{'b': data.a * 100, 'a': null}")).await.unwrap();
+    // Version 3 is withdrawn before 4 is registered, and version 2 after it.
+    register("wrong", Some("{'b': 0}")).await.unwrap();
+    registry.delete("t-value", Some("3")).await.unwrap();
+    register("c", Some("{'typo': 1}")).await.unwrap();
+    registry.delete("t-value", Some("2")).await.unwrap();
+    let old = r#"{"a": 2, "n": {"kept": null}}"#;
+    assert!(upcast(old, 1).await.unwrap_err().to_string().contains("after the upcast"));
+
+    register("c", Some("{'c': [data.b], 'b': null, 'n': {'new': true}}")).await.unwrap();
+    // As a serializer registers it: the step stays.
+    register("c", None).await.unwrap();
+    let new = serde_json::json!({ "c": [200], "n": { "kept": null, "new": true } });
+    assert_eq!(upcast(old, 1).await, Ok(Some(new)));
+    assert!(upcast("{}", 1).await.unwrap_err().to_string().contains("to version 2 failed"));
+    for from in [3, 4, 5] {
+        assert_eq!(upcast(old, from).await, Ok(None));
+    }
+    let subject = checker.subject("t").await.unwrap().unwrap();
+    assert_eq!(subject.check(old.as_bytes(), Some("1")), Ok(Some(1)));
+    for declared in [None, Some("2"), Some("3"), Some("x")] {
+        assert!(subject.check(old.as_bytes(), declared).is_err(), "{declared:?}");
+    }
 }

@@ -104,7 +104,10 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let found = found.map_err(|error| fault(&error))?;
     if let [id] = &filter.ids[..] {
         let letter = found.letters.first().ok_or_else(|| none(id))?;
-        return json(&whole(letter));
+        let data = kept.broker.payload(letter).await.map_err(|error| fault(&error))?;
+        let mut shown = shown(letter);
+        show_message(&mut shown, &letter.content_type, &data, &letter.metadata);
+        return json(&shown);
     }
     let letters: Vec<Value> = found.letters.iter().map(shown).collect();
     json(&json!({ "deadLetters": letters, "next": found.next }))
@@ -160,8 +163,9 @@ async fn edited(
     let letter = found.letters.first().ok_or_else(|| none(id))?;
     // Who makes up an event publishes it.
     kept.may_publish(x.host, &letter.notes.topic)?;
+    let published = kept.broker.payload(letter).await.map_err(|error| fault(&error))?;
     if is_content_type(&letter.content_type, envelope::CONTENT_TYPE)
-        && let Ok(mut event) = Envelope::parse(&letter.data)
+        && let Ok(mut event) = Envelope::parse(&published)
     {
         event.set_data(data);
         return Ok(event.to_json());
@@ -177,6 +181,7 @@ fn none(id: &str) -> Fault {
 fn fault(error: &DeadLetterError) -> Fault {
     match error {
         DeadLetterError::Store(error) => unreadable(error),
+        DeadLetterError::Blob(error) => Fault::new(&catalogue::TOPIC, error.to_string()),
         DeadLetterError::Name(_) | DeadLetterError::NoId(_) => malformed(&error.to_string()),
     }
 }
@@ -195,16 +200,8 @@ fn shown(letter: &DeadLetter) -> Value {
         "reason": notes.reason,
         "firstReason": notes.first_reason,
         "firstTime": notes.first_at.map(rfc3339),
-        "bytes": letter.data.len(),
+        "bytes": letter.bytes,
     })
-}
-
-/// All of it.
-fn whole(letter: &DeadLetter) -> Value {
-    let DeadLetter { data, content_type, metadata, .. } = letter;
-    let mut shown = shown(letter);
-    show_message(&mut shown, content_type, data, metadata);
-    shown
 }
 
 /// Adds what was published: as JSON, text or Base64.

@@ -143,8 +143,7 @@ impl<'a> Topic<'a> {
         if envelope::is_content_type(&event.content_type, names::CLOUD_EVENTS_BATCH) {
             return self.publish_all(self.of_batch(event)?, trace, deadline).await;
         }
-        self.check(&event).await?;
-        let message = self.message(event, trace, Self::no_event)?;
+        let message = self.checked(event, trace, Self::no_event).await?;
         let (answer, took) = self.append(vec![message], deadline).await;
         self.host.metrics.published(&self.component.name, &self.name, answer.is_ok(), took);
         answer
@@ -183,13 +182,24 @@ impl<'a> Topic<'a> {
         answer
     }
 
-    /// Whether the event is what the topic's schema describes, if it has one.
-    async fn check(&self, event: &NewMessage) -> Result<(), Fault> {
-        let checked = schemas::check(self.host, &self.name, event).await;
-        checked.map_err(|error| match &error {
+    /// The event as it is stored, after the check against the topic's schema, if it has one.
+    async fn checked(
+        &self,
+        event: NewMessage,
+        trace: &Trace,
+        refused: fn(&Self, &EnvelopeError) -> Fault,
+    ) -> Result<NewMessage, Fault> {
+        let declared = find_entry(&event.metadata, names::SCHEMA_VERSION);
+        let checked = schemas::check(self.host, &self.name, &event, declared).await;
+        let version = checked.map_err(|error| match &error {
             Mismatch::Store(fault) => self.failed(&error).of_store(fault),
             _ => self.fault(&catalogue::PUBSUB_SCHEMA, error.to_string()).with("topic", &self.name),
-        })
+        })?;
+        let mut message = self.message(event, trace, refused)?;
+        if let Some(version) = version {
+            schemas::record_version(&mut message, version);
+        }
+        Ok(message)
     }
 
     /// Several events as they are stored, each with a span of its own.
@@ -206,8 +216,7 @@ impl<'a> Topic<'a> {
                 trace.parent = Some(trace.context.span_id);
                 trace.context = trace.context.child(&*self.host.world);
             }
-            self.check(&event).await?;
-            messages.push(self.message(event, &trace, Self::no_entry)?);
+            messages.push(self.checked(event, &trace, Self::no_entry).await?);
         }
         Ok(messages)
     }
@@ -224,9 +233,9 @@ impl<'a> Topic<'a> {
         let messages = self.messages(events, trace).await?;
         let planned = match (&self.component.broker, relay, space) {
             (AnyBroker::Embedded(broker), _, Some(space)) if broker.is_in(space) => {
-                broker.plan(&self.name, messages)
+                broker.plan(&self.name, messages).await
             }
-            (_, Some(relay), Some(space)) if relay.is_in(space) => relay.plan(messages),
+            (_, Some(relay), Some(space)) if relay.is_in(space) => relay.plan(messages).await,
             _ => {
                 let error = "its topics are not where the state is, and there is no way there yet";
                 return Err(self.failed(&error));

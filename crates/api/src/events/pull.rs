@@ -6,6 +6,7 @@ use super::{
 use crate::{
     clock::rfc3339,
     errors::{Fault, catalogue, malformed},
+    schemas::upcast,
     server::http::{
         Exchange, Reply,
         json::{json, object},
@@ -169,7 +170,14 @@ async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let wait = wait.max(WAIT_MIN);
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));
     let pulled = puller.receive(max, lease, until).await.map_err(|error| refused(&error))?;
-    json(&json!({ "events": pulled.iter().map(shown).collect::<Value>() }))
+    let mut events = Vec::with_capacity(pulled.len());
+    for mut pulled in pulled {
+        match upcast(x.host.schemas.get(), &mut pulled.delivery).await {
+            Ok(()) => events.push(shown(&pulled)),
+            Err(verdict) => drop(puller.settle(&pulled.receipt, verdict)),
+        }
+    }
+    json(&json!({ "events": events }))
 }
 
 fn refused(error: &SubscribeError) -> Fault {

@@ -81,7 +81,7 @@ fn forbidden(host: &Host, pubsub: &str, topic: &str) -> Fault {
     Fault::new(&catalogue::PUBSUB_FORBIDDEN, message).about("pubsub", pubsub, true)
 }
 
-pub(super) fn unreadable(error: &StoreError) -> Fault {
+pub(crate) fn unreadable(error: &StoreError) -> Fault {
     Fault::new(&catalogue::TOPIC, format!("the topic could not be read or written: {error}"))
 }
 
@@ -97,12 +97,11 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let kept = Kept::of_topic(x.host, &pubsub, &topic)?;
-    let stats = kept.broker.stats().await.map_err(|error| unreadable(&error))?;
-    let found = stats.iter().find(|one| one.topic == topic);
+    let found = kept.broker.topic_stats(&topic).await.map_err(|error| unreadable(&error))?;
     let found = found.ok_or_else(|| {
         Fault::new(&catalogue::TOPIC_NOT_FOUND, format!("{pubsub} has no topic {topic:?}"))
     })?;
-    let mut answer = shown(found);
+    let mut answer = shown(&found);
     answer["groups"] = found.groups.iter().map(group).collect();
     json(&answer)
 }

@@ -1,10 +1,13 @@
-//! The topics with a schema, and those that the app subscribes to, as an AsyncAPI document.
+//! Stored topics, those with a schema, and those that the app subscribes to, as an AsyncAPI document.
 
+use super::http::answer;
 use crate::{
     errors::Fault,
+    events::unreadable,
     server::http::{Exchange, Reply, json::json},
 };
-use outrigger_schemas::{Kind, Schema};
+use outrigger_events::AnyBroker;
+use outrigger_schemas::{Kind, Registry, Schema, SchemaError};
 use serde_json::{Map, Value, json};
 
 /// What a subject is called after its topic.
@@ -13,22 +16,25 @@ const OF_TOPIC: &str = "-value";
 pub(super) async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let (mut channels, mut operations) = (Map::new(), Map::new());
     for one in x.host.subscriptions.list() {
-        let channel = json!({ "$ref": format!("#/channels/{}", pointer(&one.topic)) });
-        let action = json!({ "action": "receive", "channel": channel });
+        let reference = json!({ "$ref": format!("#/channels/{}", pointer(&one.topic)) });
+        let action = json!({ "action": "receive", "channel": reference });
         operations.insert(format!("receive {} {}", one.pubsub_name, one.topic), action);
-        channels.insert(one.topic.clone(), json!({ "address": one.topic }));
+        channel(&mut channels, &one.topic);
     }
-    if let Some(registry) = x.host.schemas.get().map(|checker| checker.registry()) {
-        let mut subjects = registry.list().await.unwrap_or_default();
-        subjects.retain(|(subject, ..)| subject.ends_with(OF_TOPIC));
-        // In order of their versions: the newest stays.
-        for (subject, version, id) in subjects {
-            let Ok(schema) = registry.schema(id).await else { continue };
-            let topic = subject.trim_end_matches(OF_TOPIC);
-            let message = json!({ "name": subject, "payload": payload(&schema) });
-            let told = json!({ "address": topic, "messages": { format!("v{version}"): message } });
-            channels.insert(topic.to_owned(), told);
+    for (name, component) in &x.host.components.load_full().pubsub {
+        let AnyBroker::Embedded(broker) = &component.broker else { continue };
+        for stats in broker.stats().await.map_err(|error| unreadable(&error))? {
+            if component.scopes.can_subscribe(&x.host.app_id, &stats.topic) {
+                let groups: Vec<_> = stats.groups.iter().map(|group| &group.group).collect();
+                channel(&mut channels, &stats.topic)["x-traffic"][name] =
+                    json!({ "published": stats.published, "groups": groups });
+            }
         }
+    }
+    if let Some(checker) = x.host.schemas.get()
+        && let Err(error) = add_messages(checker.registry(), &mut channels).await
+    {
+        return answer(Err(error));
     }
     json(&json!({
         "asyncapi": "3.0.0",
@@ -36,6 +42,24 @@ pub(super) async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
         "channels": channels,
         "operations": operations,
     }))
+}
+
+fn channel<'a>(channels: &'a mut Map<String, Value>, topic: &str) -> &'a mut Value {
+    channels.entry(topic).or_insert_with(|| json!({ "address": topic }))
+}
+
+async fn add_messages(
+    registry: &Registry,
+    channels: &mut Map<String, Value>,
+) -> Result<(), SchemaError> {
+    // In order of their versions: the newest stays.
+    for (subject, version, id) in registry.list().await? {
+        let Some(topic) = subject.strip_suffix(OF_TOPIC) else { continue };
+        let schema = registry.schema(id).await?;
+        let message = json!({ "name": subject, "payload": payload(&schema) });
+        channel(channels, topic)["messages"] = json!({ format!("v{version}"): message });
+    }
+    Ok(())
 }
 
 fn payload(schema: &Schema) -> Value {

@@ -9,12 +9,15 @@ use outrigger_events::{
 use outrigger_schemas::Mismatch;
 use std::borrow::Cow;
 
-/// Checks what `event` carries against the newest schema of `topic`, if it has one.
-pub(crate) async fn check(host: &Host, topic: &str, event: &NewMessage) -> Result<(), Mismatch> {
-    let Some(schemas) = host.schemas.get() else { return Ok(()) };
-    if !schemas.knows(topic).await? {
-        return Ok(());
-    }
+/// Checks what `event` carries against the newest schema of `topic`, if it has one. See [`outrigger_schemas::Subject::check`].
+pub(crate) async fn check(
+    host: &Host,
+    topic: &str,
+    event: &NewMessage,
+    declared: Option<&str>,
+) -> Result<Option<u32>, Mismatch> {
+    let Some(schemas) = host.schemas.get() else { return Ok(None) };
+    let Some(subject) = schemas.subject(topic).await? else { return Ok(None) };
     let is_event = envelope::is_content_type(&event.content_type, envelope::CONTENT_TYPE);
     let envelope = if is_event { Envelope::parse(&event.data).ok() } else { None };
     let payload = match &envelope {
@@ -26,5 +29,5 @@ pub(crate) async fn check(host: &Host, topic: &str, event: &NewMessage) -> Resul
             (None, None) => Cow::Borrowed(&b"null"[..]),
         },
     };
-    schemas.check(topic, &payload).await
+    subject.check(&payload, declared)
 }

@@ -104,6 +104,7 @@ any_case! {
         text: String = "schema",
         kind: String = "schemaType",
         references: Value = "references",
+        upcast: String = "upcast",
     }
 }
 
@@ -120,7 +121,7 @@ fn find_registry(host: &Host) -> Result<&Registry, Fault> {
 }
 
 /// The answer, or the error as clients of the protocol expect it.
-fn answer(outcome: Result<Value, SchemaError>) -> Result<Reply, Fault> {
+pub(super) fn answer(outcome: Result<Value, SchemaError>) -> Result<Reply, Fault> {
     let error = match outcome {
         Ok(answer) => return json(&answer),
         Err(SchemaError::Store(fault)) => {
@@ -165,7 +166,7 @@ async fn asked(x: &Exchange<'_>, body: Body) -> Result<Result<NewSchema, SchemaE
     let references = references.as_array().into_iter().flatten().map(reference).collect();
     let text = asked.text.unwrap_or_default();
     Ok(match references {
-        Some(references) => Ok(NewSchema { kind, text, references }),
+        Some(references) => Ok(NewSchema { kind, text, references, upcast: asked.upcast }),
         None => Err(SchemaError::Invalid("a reference has name, subject and version".to_owned())),
     })
 }
@@ -196,6 +197,9 @@ fn registered(found: &Registered) -> Value {
     out["subject"] = found.subject.as_str().into();
     out["version"] = found.version.into();
     out["id"] = found.id.into();
+    if !found.upcast.is_empty() {
+        out["upcast"] = found.upcast.as_str().into();
+    }
     out
 }
 

@@ -5,13 +5,14 @@ use super::{
     consumers::{Order, Orders, Outcome, Subscriber},
 };
 use crate::{
+    claim_check::Downloader,
     dead_letter::{self, Cause, Story, clipped},
     error::SubscribeError,
     ledger::Pending,
-    message::{Delivery, Verdict, id},
+    message::{Consumer, Delivery, Verdict, id},
     publish,
     stats::add,
-    tables::{Attempts, Message},
+    tables::{Attempts, Blob, Message, full_size},
 };
 use futures_util::FutureExt;
 use outrigger_kernel::{Deadline, TaskHandle, World, logical, within};
@@ -68,6 +69,7 @@ impl Dispatcher {
             let settings = &self.start.shared.settings;
             let room = settings.in_flight_bytes.saturating_sub(self.in_flight_size.1).max(1);
             let (mut messages, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut blobs = Vec::new();
             while messages.len() < most
                 && bytes < room
                 && let Some(message) = self.ledger.take(messages.last())
@@ -81,9 +83,10 @@ impl Dispatcher {
                     self.suspects.put_aside(message);
                     continue;
                 }
-                bytes += message.value.len();
+                bytes += full_size(&message.value);
                 match self.open(&message, deadline) {
-                    Ok(delivery) => {
+                    Ok((delivery, blob)) => {
+                        blobs.extend(blob.map(|blob| (batch.len(), blob)));
                         let alone = self.suspects.goes(&message, self.deliveries + 1);
                         messages.push(message);
                         batch.push(delivery);
@@ -103,7 +106,13 @@ impl Dispatcher {
             add(&self.start.counters.delivered, messages.len());
             self.deliveries += 1;
             let (world, orders) = (self.start.shared.space.world(), self.start.orders.clone());
-            let task = deliver(world, orders, &subscriber, self.deliveries, deadline, batch);
+            let mut consumer = Arc::clone(&subscriber.consumer);
+            if !blobs.is_empty() {
+                let shared = Arc::clone(&self.start.shared);
+                consumer = Arc::new(Downloader { shared, consumer, blobs });
+            }
+            let timeout = subscriber.delivery_timeout;
+            let task = deliver(world, orders, consumer, timeout, self.deliveries, deadline, batch);
             let delivered = Delivered { subscriber, messages, task: Some(task) };
             self.in_flight.insert(self.deliveries, delivered);
             self.ledger.put_back(self.suspects.next());
@@ -115,7 +124,7 @@ impl Dispatcher {
         &self,
         message: &Pending,
         deadline: Deadline,
-    ) -> Result<Delivery, (Cause, &'static str)> {
+    ) -> Result<(Delivery, Option<Blob>), (Cause, &'static str)> {
         let Ok(mut stored) = Message::decode_record(message.value.clone()) else {
             return Err((Cause::Damaged, "its stored bytes are not a message"));
         };
@@ -130,7 +139,8 @@ impl Dispatcher {
         if attempt > 1 {
             stored.metadata.remove(dead_letter::FIRST_FAILURE);
         }
-        Ok(Delivery::of(stored, &self.start.topic, message.stamp, attempt, deadline))
+        let blob = stored.blob.take();
+        Ok((Delivery::of(stored, &self.start.topic, message.stamp, attempt, deadline), blob))
     }
 
     fn judge(&mut self, delivery: u64, outcome: Outcome) {
@@ -240,7 +250,7 @@ impl Dispatcher {
 }
 
 fn size(messages: &[Pending]) -> usize {
-    messages.iter().map(|message| message.value.len()).sum()
+    messages.iter().map(|message| full_size(&message.value)).sum()
 }
 
 /// Starts delivery number `delivery` of `batch` to a consumer. Exactly one end of it reaches the dispatcher, even when the
@@ -248,25 +258,24 @@ fn size(messages: &[Pending]) -> usize {
 pub(crate) fn deliver(
     world: &Arc<dyn World>,
     orders: Orders,
-    subscriber: &Arc<Subscriber>,
+    consumer: Arc<dyn Consumer>,
+    timeout: Duration,
     delivery: u64,
     deadline: Deadline,
     batch: Vec<Delivery>,
 ) -> TaskHandle {
     let mut end = End { orders, delivery, outcome: Outcome::Cut };
-    let (subscriber, clock) = (Arc::clone(subscriber), Arc::clone(world));
+    let clock = Arc::clone(world);
     let task = async move {
         // Inside the block, so that a consumer that panics before it returns a future is caught as well.
-        let work = async { subscriber.consumer.deliver(batch).await };
+        let work = async { consumer.deliver(batch).await };
         let judged = within(&*clock, deadline, AssertUnwindSafe(work).catch_unwind()).await;
         end.set(match judged {
             Ok(Ok(verdicts)) => Outcome::Judged(verdicts),
             Ok(Err(panic)) => {
                 Outcome::Failed(format!("the consumer panicked: {}", panic_message(&*panic)))
             }
-            Err(_) => {
-                Outcome::Failed(format!("no verdict within {:?}", subscriber.delivery_timeout))
-            }
+            Err(_) => Outcome::Failed(format!("no verdict within {timeout:?}")),
         });
     };
     world.spawn("events delivery", Box::pin(task))

@@ -6,6 +6,7 @@
 
 use crate::{
     ack_set::{Span, unpack},
+    claim_check::referrers,
     error::StoreError,
     ledger::Plan,
     member::Held,
@@ -243,8 +244,8 @@ async fn write_as_holder(
     }
     // What a power failure undoes is delivered again, and publishers need not wait for this on the disk.
     tx.relaxed();
-    for write in &plan.writes {
-        tx.write(write.clone());
+    for write in plan.writes.iter().cloned().chain(referrers(&plan.writes)) {
+        tx.write(write);
     }
     Ok(())
 }

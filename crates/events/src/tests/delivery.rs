@@ -97,7 +97,7 @@ async fn a_planned_publish_is_part_of_another_commit() {
     let broker = setup.broker();
     let recorder = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
-    let mut writes = broker.plan("t", vec![message("a"), message("b")]).unwrap();
+    let mut writes = broker.plan("t", vec![message("a"), message("b")]).await.unwrap();
     writes.push(outrigger_keyspace::Write::Put {
         key: "order".into(),
         value: "1".into(),

@@ -218,6 +218,7 @@ async fn a_message_that_kills_its_consumer_is_set_aside_and_no_other() {
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
     assert_eq!(*deaths.borrow(), 3);
     let letters = broker.dead_letters("dead", &Filter::default(), 10).await.unwrap().letters;
-    let letters: Vec<_> = letters.iter().map(|l| (&l.data[..], &*l.notes.cause)).collect();
+    let data = broker.payload(&letters[0]).await.unwrap();
+    let letters: Vec<_> = letters.iter().map(|l| (&data[..], &*l.notes.cause)).collect();
     assert_eq!(letters, [(&b"3"[..], "crashed")]);
 }

@@ -4,6 +4,7 @@
 
 mod batches;
 mod bounds;
+mod claim_check;
 mod compaction;
 mod dead_letters;
 mod delivery;

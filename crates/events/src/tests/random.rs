@@ -6,6 +6,7 @@
 
 use super::{
     LONG, Recorder, Setup,
+    claim_check::Blobs,
     faulty_engine::{Fault, FaultyEngine},
     message, options, subscribe,
 };
@@ -116,7 +117,10 @@ async fn play(steps: Vec<Step>, seed: u64) {
     let book = Arc::new(Mutex::new(Book::default()));
     let mut published = 0;
     let faulty = FaultyEngine::over(&setup);
-    let open = || Broker::open(faulty.space(&setup), "b", setup.settings.clone());
+    // With one seed in eight, messages of two digits and more travel by reference.
+    let (blobs, threshold) = (Arc::<Blobs>::default(), if seed.is_multiple_of(8) { 1 } else { 9 });
+    let open =
+        || blobs.serve(Broker::open(faulty.space(&setup), "b", setup.settings.clone()), threshold);
     let mut broker = open();
     let mut handles = std::collections::VecDeque::new();
     for group in 0..2 {
@@ -175,6 +179,7 @@ async fn play(steps: Vec<Step>, seed: u64) {
         assert!(handle.stop(LONG).await.settled);
     }
     settled(&setup, &broker, &book, published).await;
+    assert_eq!(blobs.count(), 0);
 }
 
 /// Checks the end of a play.

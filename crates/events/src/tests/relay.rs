@@ -63,7 +63,7 @@ async fn what_is_relayed_arrives_in_its_order_with_its_key() {
         let sent: Vec<_> = (0..100).map(|n| (key(n), n.to_string())).collect();
         for (n, (key, text)) in sent.iter().enumerate() {
             let one = NewMessage { key: key.clone(), ..message(text) };
-            setup.space().write(relays[n % 2].plan(vec![one]).unwrap()).await.unwrap();
+            setup.space().write(relays[n % 2].plan(vec![one]).await.unwrap()).await.unwrap();
             setup.pass(Duration::from_millis(setup.world.random() % 50)).await;
         }
         let mut waited = 0;

@@ -39,7 +39,7 @@ use outrigger_resilience::{Class, GaveUp, Matching, Open, Part, Policy, PolicySt
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
@@ -72,6 +72,8 @@ pub struct DeliveryTarget {
     pub sampling_rate: SamplingRate,
     /// Whether the app is asked for its subscriptions.
     pub ask_for_subscriptions: bool,
+    /// The schemas by which events are upcast.
+    pub schemas: Arc<OnceLock<outrigger_schemas::Checker>>,
 }
 
 impl fmt::Debug for DeliveryTarget {

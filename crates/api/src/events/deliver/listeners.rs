@@ -8,13 +8,14 @@
 //! them, and they get these from memory, up to a bound. One that is too far behind for a minute is ended.
 
 use super::{
-    delivery::{AppConsumer, Context},
+    delivery::{AppConsumer, Context, DeliveryTarget},
     seat::{Place, Queue, Seat},
     stream::Streams,
     subscription::{Key, Subscription},
 };
+use crate::schemas::upcast;
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_events::{Consumer, Delivery, Verdict};
+use outrigger_events::{Consumer, Delivery, Verdict, deliver_until};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -369,21 +370,34 @@ impl Listeners {
 pub(super) struct Everyone {
     pub(super) key: Key,
     pub(super) streams: Arc<Streams>,
-    pub(super) world: Arc<dyn World>,
+    pub(super) target: DeliveryTarget,
     pub(super) route: Option<Arc<dyn Consumer>>,
     pub(super) listeners: Option<Arc<Listeners>>,
 }
 
 impl Consumer for Everyone {
-    fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
-            let route = self.route.clone().or_else(|| self.streams.route(&self.key));
-            let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
-            match (route, listeners) {
-                (route, Some(listeners)) => listeners.judge(&self.world, route, batch).await,
-                (Some(route), None) => route.deliver(batch).await,
-                (None, None) => Vec::new(),
+            let mut failure = None;
+            for (index, delivery) in batch.iter_mut().enumerate() {
+                if let Err(verdict) = upcast(self.target.schemas.get(), delivery).await {
+                    failure = Some((index, verdict));
+                    break;
+                }
             }
+            deliver_until(batch, failure, |batch| self.fan_out(batch)).await
         })
+    }
+}
+
+impl Everyone {
+    async fn fan_out(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
+        let route = self.route.clone().or_else(|| self.streams.route(&self.key));
+        let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
+        match (route, listeners) {
+            (route, Some(listeners)) => listeners.judge(&self.target.world, route, batch).await,
+            (Some(route), None) => route.deliver(batch).await,
+            (None, None) => Vec::new(),
+        }
     }
 }

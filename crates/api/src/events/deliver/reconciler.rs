@@ -270,10 +270,11 @@ impl Reconciler {
         let streams = Arc::clone(&self.shared.streams);
         Box::pin(async move {
             let world = Arc::clone(&target.world);
-            let (component, context) = match check(&subscription, component, target, &channel) {
-                Ok(checked) => checked,
-                Err(problem) => return (key, Err(Refusal { problem, passing: false })),
-            };
+            let (component, context) =
+                match check(&subscription, component, target.clone(), &channel) {
+                    Ok(checked) => checked,
+                    Err(problem) => return (key, Err(Refusal { problem, passing: false })),
+                };
             let leaving = context.leaving.clone();
             let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
                 Arc::new(AppConsumer { context, transport: GrpcApp::new(channel) })
@@ -283,7 +284,7 @@ impl Reconciler {
             let consumer = Arc::new(Everyone {
                 key: key.clone(),
                 streams,
-                world: Arc::clone(&world),
+                target,
                 route: Some(Arc::clone(&route)),
                 listeners: None,
             });

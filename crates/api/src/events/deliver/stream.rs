@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{components::Components, events::PubsubComponent};
 use outrigger_events::{Consumer, SubscribeError};
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{Deadline, within};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -176,7 +176,7 @@ impl Streams {
         open.topics.insert(number, Arc::clone(&topic));
         let seat = topic.listeners.join(subscription, context);
         let place = Place { streams: Arc::clone(self), number, _tracked: self.tasks.token() };
-        let serving = serve(place, Arc::clone(&topic), Arc::clone(&target.world));
+        let serving = serve(place, Arc::clone(&topic), target.clone());
         let _task = target.world.spawn("topic stream", Box::pin(serving));
         Ok((topic, seat))
     }
@@ -276,7 +276,7 @@ impl Drop for Place {
 }
 
 /// Sees to it that the streams of `topic` get its events, until they have ended.
-async fn serve(place: Place, topic: Arc<Topic>, world: Arc<dyn World>) {
+async fn serve(place: Place, topic: Arc<Topic>, target: DeliveryTarget) {
     let (key, streams) = (topic.subscription.key(), Arc::clone(&place.streams));
     let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
     loop {
@@ -287,8 +287,8 @@ async fn serve(place: Place, topic: Arc<Topic>, world: Arc<dyn World>) {
                 grace = until_ended(&place, &topic) => {
                     listeners.hand_out_no_more();
                     // What is not settled by then is given up with the streams.
-                    let deadline = Deadline::after(&*world, grace);
-                    let _ = within(&*world, deadline, listeners.settled()).await;
+                    let deadline = Deadline::after(&*target.world, grace);
+                    let _ = within(&*target.world, deadline, listeners.settled()).await;
                     break;
                 }
             }
@@ -297,7 +297,7 @@ async fn serve(place: Place, topic: Arc<Topic>, world: Arc<dyn World>) {
         let consumer = Arc::new(Everyone {
             key: key.clone(),
             streams: Arc::clone(&streams),
-            world: Arc::clone(&world),
+            target: target.clone(),
             route: None,
             listeners: Some(Arc::clone(listeners)),
         });

@@ -47,7 +47,9 @@ impl Driver {
             self.in_flight_count += items.len();
             self.deliveries += 1;
             let (number, orders) = (self.deliveries, self.orders.clone());
-            let task = deliver(&self.world, orders, &subscriber, number, deadline, batch);
+            let (consumer, timeout) =
+                (Arc::clone(&subscriber.consumer), subscriber.delivery_timeout);
+            let task = deliver(&self.world, orders, consumer, timeout, number, deadline, batch);
             self.in_flight.insert(number, Delivered { items, task: Some(task) });
         }
     }

@@ -36,7 +36,7 @@ use outrigger_configuration::{
     AnyStore as AnyConfiguration, Store as ConfigurationStore, flags::Flags,
 };
 use outrigger_connectors::{
-    Means, configuration, locks,
+    Means, claim_check, configuration, locks,
     pluggable::{Link, Offer},
     pubsub, secrets, state,
 };
@@ -428,6 +428,10 @@ impl Builder<'_> {
             spellings::duration(text).map_err(|_| settings.malformed(DEDUPLICATION_WINDOW, wanted))
         });
         let policy = |direction| self.policies.component(name, ComponentBlock::Pubsub, direction);
+        if backend != Backend::Engine && settings.text(claim_check::STORE).is_some() {
+            let why = "only topics in the durable embedded store have a claim check";
+            return Err(settings.unusable(claim_check::STORE, why).into());
+        }
         let (broker, usual) = match backend {
             Backend::Outside => {
                 let opened = pubsub::open(&component.type_name, settings, &self.means(component))?;
@@ -444,6 +448,8 @@ impl Builder<'_> {
             _ => {
                 let broker = self.node.engines.broker(backend, name)?;
                 broker.keep_handled(retention::kept_handled(settings)?);
+                let base = component.origin.file.parent().unwrap_or(Path::new(""));
+                broker.set_claim_check(claim_check::open(settings, base, &self.means(component))?);
                 (broker.into(), None)
             }
         };

@@ -120,6 +120,7 @@ impl Stage {
 
     fn target(&self, app: Option<Arc<AppChannel>>) -> DeliveryTarget {
         DeliveryTarget {
+            schemas: Arc::default(),
             app_id: "app".into(),
             world: self.world.clone(),
             app,

@@ -1,0 +1,103 @@
+//! Garbage collection of blobs that no stored message refers to.
+//!
+//! A message is only copied while it is stored, so a blob without references in one snapshot never gets another. Every step can
+//! be repeated, by any process.
+
+use super::{CONCURRENCY, store};
+use crate::{
+    broker::Shared,
+    error::StoreError,
+    tables::{BLOBS, REFERRERS, Referrer, Upload, blob_in_row, stamp_of, stamped},
+};
+use futures_util::future::try_join_all;
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{Corrupt, Direction, KeyRange, Level, Record, Snapshot, Write};
+use std::{error::Error, sync::Arc, time::Duration};
+
+/// How long a blob is kept whose message was never committed; far longer than uploads may take.
+const ORPHAN_AGE: Duration = Duration::from_secs(60 * 60);
+/// The pause between two passes over all blobs.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Blobs that are examined at once. The pause after them is `REST` times as long as that took.
+const PAGE: usize = 200;
+const REST: u32 = 20;
+
+/// Collects until it is stopped. While there are no blobs, nothing runs.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let all = BLOBS.range(&(shared.name.to_string(),));
+    let mut changes = shared.space.watch(all.clone());
+    loop {
+        shared.space.world().sleep(INTERVAL).await;
+        match pass(&shared, all.clone()).await {
+            Ok(true) => {}
+            Ok(false) => drop(changes.changed().await),
+            Err(error) => {
+                tracing::warn!(broker = %shared.name, %error, "claim check payloads could not be deleted");
+            }
+        }
+    }
+}
+
+/// Deletes the unreferenced blobs of `range`. Returns whether there were any blobs.
+async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Error + Send + Sync>> {
+    let (space, world) = (&shared.space, shared.space.world());
+    let mut any = false;
+    loop {
+        let (begun, now) = (world.mono(), space.now());
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        let page = snapshot.scan(&range, PAGE, Direction::Forward).await?;
+        let Some(last) = page.entries.last() else { return Ok(any) };
+        // Left to a process that has the store.
+        let Ok(store) = store(shared) else { return Ok(true) };
+        (range, any) = (range.after(&last.key), true);
+        let (mut names, mut marks, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
+        for entry in page.entries {
+            let (_, name) = BLOBS.decode_key(&entry.key)?;
+            let started = Wall(Upload::decode_record(entry.value.bytes)?.started_at_ms);
+            if is_referenced(&*snapshot, &name).await?.unwrap_or(now.since(started) < ORPHAN_AGE) {
+                continue;
+            }
+            let (key, value) = (entry.key, Upload::default().encode_record());
+            marks.push(Write::Put { key: key.clone(), value, expires_at: None });
+            marks.push(Write::DeleteRange { range: REFERRERS.range(&(name.clone(),)) });
+            deletes.push(Write::Delete { key });
+            names.push(name);
+        }
+        drop(snapshot);
+        if names.is_empty() {
+            world.sleep(world.mono().since(begun) * REST).await;
+            continue;
+        }
+        // Verdicts are committed without a flush. This flushes them, so no power failure restores a message without its blob.
+        space.write_making_room(marks).await?;
+        for chunk in names.chunks(CONCURRENCY) {
+            try_join_all(chunk.iter().map(|name| store.delete(name))).await?;
+        }
+        space.write_making_room(deletes).await?;
+    }
+}
+
+/// Whether a stored message refers to the blob; `None` if it has no referrers.
+async fn is_referenced(snapshot: &dyn Snapshot, name: &str) -> Result<Option<bool>, StoreError> {
+    let (mut range, mut referenced) = (REFERRERS.range(&(name.to_owned(),)), None);
+    loop {
+        let page = snapshot.scan(&range, PAGE, Direction::Forward).await?;
+        for entry in page.entries {
+            let Referrer { mut key, before } = Referrer::decode_record(entry.value.bytes)?;
+            if let Some(before) = before {
+                let mut stamp = stamp_of(&entry.key)?;
+                let index = u16::try_from(before).ok().and_then(|by| stamp.index.checked_sub(by));
+                stamp.index = index.ok_or(Corrupt("a referrer points outside its commit"))?;
+                key = stamped(&key, stamp);
+            }
+            if snapshot.get(&key).await?.is_some_and(|row| blob_in_row(&key, &row.bytes).is_some())
+            {
+                return Ok(Some(true));
+            }
+            (range, referenced) = (range.after(&entry.key), Some(false));
+        }
+        if !page.more {
+            return Ok(referenced);
+        }
+    }
+}
