@@ -45,7 +45,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 27] = [
+const MEASURES: [(&str, Measure); 28] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
@@ -70,6 +70,7 @@ const MEASURES: [(&str, Measure); 27] = [
     ("neighbour", measure::neighbour::run),
     ("herd", measure::herd::run),
     ("events", measure::events::run),
+    ("redrive", measure::redrive::run),
     ("many", measure::many::run),
     ("connectors", measure::connectors::run),
     ("workflows", measure::workflows::run),

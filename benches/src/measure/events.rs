@@ -108,7 +108,7 @@ fn payload() -> Vec<u8> {
     format!("\"{}\"", "x".repeat(98)).into_bytes()
 }
 
-fn publish_event(topic: &str) -> Grpc {
+pub(super) fn publish_event(topic: &str) -> Grpc {
     let message = PublishEventRequest {
         pubsub_name: "pubsub".to_owned(),
         topic: topic.to_owned(),
@@ -131,7 +131,8 @@ impl Field {
     }
 
     fn published(&self) -> Result<Vec<Figure>> {
-        let [mut few, mut many, mut http, mut durable, mut usual] = <[Side; 5]>::default();
+        let [mut few, mut many, mut http, mut durable, mut usual, mut state] =
+            <[Side; 6]>::default();
         let script: Script = vec![request(
             "POST",
             "/v1.0/publish/pubsub/http",
@@ -139,6 +140,12 @@ impl Field {
             &payload(),
         )];
         let scripts = vec![script; 64];
+        let save = |client| {
+            let item = format!(r#"[{{"key":"{client}","value":"{}"}}]"#, "x".repeat(98));
+            vec![request("POST", "/v1.0/state/statestore", &[], item.as_bytes())]
+        };
+        let saves: Vec<Script> = (0..64).map(save).collect();
+        let mut tails = Vec::new();
         for _ in 0..ROUNDS {
             let piped = |port, dialect: &mut dyn Dialect, at_once| {
                 self.turn(|| pipe::closed(port, dialect, at_once, ROUND))
@@ -147,8 +154,14 @@ impl Field {
             durable.0.push(piped(self.durable.port, &mut jet_stream("few"), 64)?);
             many.0.push(piped(self.grpc, &mut publish_event("many"), 256)?);
             usual.0.push(piped(self.usual.port, &mut jet_stream("few"), 64)?);
-            http.0.push(self.turn(|| swarm::closed(self.ours.port, &scripts, &[204], ROUND))?);
+            http.0.push(self.turn(|| {
+                let sample = swarm::closed(self.ours.port, &scripts, &[204], ROUND)?;
+                tails.push(sample.quantile(0.99) / sample.quantile(0.5));
+                Ok(sample)
+            })?);
+            state.0.push(self.turn(|| swarm::closed(self.ours.port, &saves, &[204], ROUND))?);
         }
+        let tail = median(tails);
         let against = |how: &str, ours: &Side, what: &str, theirs: &Side, goal: f64| {
             let ratio = ours.times(theirs).unwrap_or(f64::NAN);
             let rival = theirs.tell_plainly();
@@ -162,6 +175,9 @@ impl Field {
             against("gRPC, 64 in flight", &few, seldom, &usual, 0.8),
             against("gRPC, 256 in flight on one connection", &many, always, &durable, 20.0),
             against("HTTP, 64 connections", &http, always, &durable, 8.0),
+            Figure::new("p99 to p50 of a publish, HTTP, 64 connections", format!("{tail:.1}"))
+                .beside(format!("state writes in the same rounds: {}", state.tell()))
+                .goal("at most 4", tail <= 4.0),
         ])
     }
 
@@ -218,7 +234,7 @@ impl Field {
 }
 
 /// Messages per second, from the first to the last.
-async fn drain(mut consumer: Consumer, count: usize) -> Result<f64> {
+pub(super) async fn drain(mut consumer: Consumer, count: usize) -> Result<f64> {
     consumer.next(|_| ()).await?;
     let begun = Instant::now();
     for _ in 1..count {

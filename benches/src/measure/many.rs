@@ -1,6 +1,6 @@
 //! What do very many topics cost that nobody publishes to?
 //!
-//! A store with 100,000 topics, a million events and 10,000 groups is started again, and publishes beside an empty one.
+//! A store with 100,000 topics, ten million events and 10,000 groups is started again, and publishes beside an empty one.
 
 use crate::{
     measure::http::{Side, over_http_for},
@@ -14,7 +14,7 @@ use std::{thread, time::Duration};
 
 const TOPICS: u64 = 100_000;
 /// In each topic.
-const EVENTS: usize = 10;
+const EVENTS: usize = 100;
 /// One topic out of so many has a group.
 const GROUPS: u64 = 10;
 const CONNECTIONS: u64 = 32;

@@ -20,6 +20,7 @@ pub(crate) mod neighbour;
 pub(crate) mod overload;
 pub(crate) mod queue;
 pub(crate) mod reads;
+pub(crate) mod redrive;
 pub(crate) mod replicas;
 pub(crate) mod share;
 pub(crate) mod size;
