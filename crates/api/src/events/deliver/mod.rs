@@ -23,6 +23,7 @@
 //! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and what its answer means |
 //! | `stream.rs`, `seat.rs` | apps that call us |
 //! | `listeners.rs` | one event for a route and streams |
+//! | `slow_start.rs` | a growing limit for many subscriptions that open together |
 //!
 //! The invariants: an event is acknowledged only because the app said so; whatever is no event is given up with a reason
 //! and never reaches the app; an app that cannot be reached costs a message no attempt; leaving a group comes before
@@ -39,6 +40,7 @@ mod http_app;
 mod listeners;
 mod reconciler;
 mod seat;
+mod slow_start;
 mod stream;
 mod subscription;
 mod subscriptions;

@@ -16,6 +16,7 @@ use super::{
     grpc_app::GrpcApp,
     http_app::HttpApp,
     listeners::Everyone,
+    slow_start::{self, SlowStart},
     subscription::{Key, Subscription, is_same, merge},
     subscriptions::{Desired, Progress, Shared, Stage},
 };
@@ -30,7 +31,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 /// How long a subscription that is replaced or removed may finish what it is at.
@@ -227,9 +228,14 @@ impl Reconciler {
                     && component.is_some_and(|now| is_same(&served.component, now))
             });
             if !same {
-                opening.push(self.open(key, subscription, component, channel));
+                opening.push((key, subscription, component));
             }
         }
+        let limit = slow_start::limit(&self.shared.target.world, opening.len());
+        let open = |(key, subscription, component)| {
+            self.open(key, subscription, component, channel, limit.clone())
+        };
+        let opening: Vec<_> = opening.into_iter().map(open).collect();
         let opened = join_all(opening).await;
         let mut failed = false;
         for (key, opened) in opened {
@@ -264,6 +270,7 @@ impl Reconciler {
         subscription: &Arc<Subscription>,
         component: Option<&Arc<PubsubComponent>>,
         channel: &Arc<AppChannel>,
+        limit: Option<Arc<Semaphore>>,
     ) -> BoxFuture<'static, (Key, Result<Served, Refusal>)> {
         let (subscription, component) = (Arc::clone(subscription), component.cloned());
         let (channel, target) = (Arc::clone(channel), self.shared.target.clone());
@@ -281,13 +288,17 @@ impl Reconciler {
             } else {
                 Arc::new(AppConsumer { context, transport: HttpApp(channel) })
             };
-            let consumer = Arc::new(Everyone {
+            let mut consumer: Arc<dyn Consumer> = Arc::new(Everyone {
                 key: key.clone(),
                 streams,
                 target,
                 route: Some(Arc::clone(&route)),
                 listeners: None,
             });
+            // The wait would count against a policy's timeout.
+            if let Some(limit) = limit.filter(|_| component.inbound.timeout.is_none()) {
+                consumer = Arc::new(SlowStart { limit, leaving: leaving.clone(), consumer });
+            }
             let options = subscription.options(&component);
             let deadline = Deadline::after(&*world, OPEN_WAIT);
             let opened =
