@@ -15,12 +15,12 @@ use crate::{
     stats::{self, Counters, TopicStats},
     subscription::{SubscribeOptions, SubscriptionHandle},
     sweep::{self, Sweep},
-    tables::{Blob, GroupKeys, TOPICS},
+    tables::{Blob, GroupKeys, TOPICS, TopicKeys},
 };
 use outrigger_kernel::{Deadline, Mono, TaskHandle, logical, within};
 use outrigger_keyspace::{Space, Stamp, Write};
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{BTreeSet, HashMap},
     fmt,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -105,7 +105,7 @@ pub(crate) struct Shared {
     pub(crate) sweep: Sweep,
     peers: Option<Arc<dyn Peers>>,
     groups: Mutex<HashMap<GroupName, Running>>,
-    announced: Mutex<HashSet<Box<str>>>,
+    announced: Mutex<HashMap<Box<str>, Arc<TopicKeys>>>,
     kept_handled: Mutex<Arc<KeepHandled>>,
     claim_check: Mutex<Option<ClaimCheck>>,
     /// Changed under the lock of `groups`.
@@ -206,18 +206,21 @@ impl Broker {
         if prepared.writes.is_empty() || prepared.is_for_now() && !self.shared.keeps(topic) {
             return Ok(Vec::new());
         }
-        if prepared.ids.iter().any(Option::is_some) {
-            let places = once::publish(&self.shared, topic, &prepared, announce, deadline).await?;
-            self.shared.announced(topic);
-            return Ok(places);
+        let places = if prepared.ids.iter().any(Option::is_some) {
+            // Boxed, like the other rare paths: the future of a publish is copied several times.
+            Box::pin(once::publish(&self.shared, topic, &prepared, announce, deadline)).await?
+        } else {
+            let writes = std::mem::take(&mut prepared.writes);
+            let writes = prepared.conclude(writes, announce);
+            let world = &**self.shared.space.world();
+            let commit = within(world, deadline, self.shared.space.write(writes)).await;
+            let commit = commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??;
+            (0..count).map(|index| commit.stamp(index)).collect()
+        };
+        if announce {
+            self.shared.announced(topic, prepared.keys);
         }
-        let writes = std::mem::take(&mut prepared.writes);
-        let writes = prepared.conclude(writes, announce);
-        let world = &**self.shared.space.world();
-        let commit = within(world, deadline, self.shared.space.write(writes)).await;
-        let commit = commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??;
-        self.shared.announced(topic);
-        Ok((0..count).map(|index| commit.stamp(index)).collect())
+        Ok(places)
     }
 
     /// The writes of a publish, for a block that wants them in a commit of its own: the order and its event become
@@ -249,12 +252,13 @@ impl Broker {
         deadline: Deadline,
     ) -> Result<(Prepared, bool), PublishError> {
         check_name("broker", &self.shared.name)?;
-        let announce = !self.shared.announced_topics().contains(topic);
+        let keys = self.shared.announced_topics().get(topic).cloned();
+        let announce = keys.is_none();
         let world = &**self.shared.space.world();
         let now = logical::stamp(world, world.wall());
         let threshold = self.shared.claim_check().as_ref().map(|settings| settings.threshold_bytes);
         let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
-        let prepared = Prepared::new(&self.shared.name, topic, messages, now, offload)?;
+        let prepared = Prepared::new(&self.shared.name, topic, keys, messages, now, offload)?;
         if !prepared.uploads.is_empty() {
             Box::pin(claim_check::upload(&self.shared, &prepared.uploads, deadline)).await?;
         }
@@ -543,20 +547,17 @@ impl Shared {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn announced_topics(&self) -> MutexGuard<'_, HashSet<Box<str>>> {
+    fn announced_topics(&self) -> MutexGuard<'_, HashMap<Box<str>, Arc<TopicKeys>>> {
         self.announced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The record that says that `topic` exists is committed.
-    fn announced(&self, topic: &str) {
+    fn announced(&self, topic: &str, keys: Arc<TopicKeys>) {
         let mut topics = self.announced_topics();
-        if topics.contains(topic) {
-            return;
-        }
         if topics.len() >= ANNOUNCED_MAX {
             topics.clear();
         }
-        topics.insert(topic.into());
+        topics.insert(topic.into(), keys);
     }
 }
 

@@ -22,7 +22,10 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, Entry, Level, Record, Stamp, TransactError, Tx, Write};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry::Vacant},
+    time::Duration,
+};
 
 /// Most dead letters of one answer or one call.
 pub const LETTERS_MAX: usize = 1_000;
@@ -259,6 +262,15 @@ impl Broker {
             let trim = trim.map(|value| Trim::decode_record(value.bytes)).transpose()?;
             let mut trim = trim.unwrap_or_default();
             let weight = trim.weight;
+            let redriven = if *fate == Fate::Discard { 0 } else { batch.len() };
+            let mut groups = BTreeMap::new();
+            for DeadLetter { notes: Notes { topic, group, .. }, .. } in batch.iter().take(redriven)
+            {
+                if let Vacant(slot) = groups.entry((topic, group)) {
+                    let keys = GroupKeys::new(&self.shared.name, topic, group);
+                    slot.insert(tx.get_raw(&keys.group).await?.map(|_| keys));
+                }
+            }
             for letter in batch {
                 let key = stamped(&keys.messages, letter.stamp);
                 // Another operator may have been faster.
@@ -268,17 +280,15 @@ impl Broker {
                 }
                 if let Fate::Redrive { delay, pause, data } = fate {
                     let Notes { topic, group, event, .. } = &letter.notes;
-                    let group = GroupKeys::new(&self.shared.name, topic, group);
                     let event = parse_id(event).filter(|event| *event != Stamp::default());
-                    let registered = tx.get_raw(&group.group).await?.is_some();
-                    let Some(event) = event.filter(|_| registered) else {
+                    let (Some(event), Some(group)) = (event, &groups[&(topic, group)]) else {
                         stayed += 1;
                         continue;
                     };
                     let turn = u32::try_from(before + moved).unwrap_or(u32::MAX);
                     let wait = delay.saturating_add(pause.saturating_mul(turn));
                     letter
-                        .put_back(&group, event, data.as_ref(), now, wait)
+                        .put_back(group, event, data.as_ref(), now, wait)
                         .for_each(|w| tx.write(w));
                 }
                 tx.write(Write::Put { key, value: Bytes::new(), expires_at: None });

@@ -14,13 +14,14 @@ use crate::{
 use bytes::Bytes;
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{Record, Stamp, Write};
+use std::sync::Arc;
 
 /// What the key space counts for a key besides its bytes.
 const KEY_OVERHEAD: usize = 32;
 
 /// Messages as they will be written.
 pub(crate) struct Prepared {
-    keys: TopicKeys,
+    pub(crate) keys: Arc<TopicKeys>,
     /// One for each message.
     pub(crate) writes: Vec<Write>,
     /// The id of each message that has one.
@@ -32,10 +33,12 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// Prepares `messages` for `topic`. `offload` returns a reference for each payload that goes to the blob store.
+    /// Prepares `messages` for `topic`, whose keys may be `known`. `offload` returns a reference for each payload that goes to
+    /// the blob store.
     pub(crate) fn new(
         broker: &str,
         topic: &str,
+        known: Option<Arc<TopicKeys>>,
         messages: Vec<NewMessage>,
         now: HybridStamp,
         offload: impl Fn(&[u8]) -> Option<Blob>,
@@ -44,7 +47,7 @@ impl Prepared {
         if messages.len() > BULK_MESSAGES_MAX {
             return Err(PublishError::BulkTooMany { count: messages.len() });
         }
-        let keys = TopicKeys::new(broker, topic);
+        let keys = known.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
         let (mut writes, mut ids) = (Vec::with_capacity(messages.len() + 2), Vec::new());
         let (mut bytes, mut any_urgent, mut uploads) = (0, false, Vec::new());
         for (index, mut message) in messages.into_iter().enumerate() {
@@ -204,7 +207,7 @@ mod tests {
     }
 
     fn refusal(topic: &str, messages: Vec<NewMessage>) -> PublishError {
-        Prepared::new("b", topic, messages, now(), |_| None).err().unwrap()
+        Prepared::new("b", topic, None, messages, now(), |_| None).err().unwrap()
     }
 
     #[test]
@@ -237,7 +240,7 @@ mod tests {
     #[test]
     fn a_bulk_is_one_list_of_writes() {
         let plan = |messages, announce| {
-            let mut prepared = Prepared::new("b", "t", messages, now(), |_| None).unwrap();
+            let mut prepared = Prepared::new("b", "t", None, messages, now(), |_| None).unwrap();
             let writes = std::mem::take(&mut prepared.writes);
             prepared.conclude(writes, announce)
         };

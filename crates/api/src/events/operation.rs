@@ -141,7 +141,7 @@ impl<'a> Topic<'a> {
         deadline: Deadline,
     ) -> Result<(), Fault> {
         if envelope::is_content_type(&event.content_type, names::CLOUD_EVENTS_BATCH) {
-            return self.publish_all(self.of_batch(event)?, trace, deadline).await;
+            return Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline)).await;
         }
         let message = self.checked(event, trace, Self::no_event).await?;
         let (answer, took) = self.append(vec![message], deadline).await;
@@ -196,9 +196,7 @@ impl<'a> Topic<'a> {
             _ => self.fault(&catalogue::PUBSUB_SCHEMA, error.to_string()).with("topic", &self.name),
         })?;
         let mut message = self.message(event, trace, refused)?;
-        if let Some(version) = version {
-            schemas::record_version(&mut message, version);
-        }
+        schemas::record_version(&mut message, version);
         Ok(message)
     }
 
@@ -449,7 +447,7 @@ fn delivery_time(metadata: &BTreeMap<String, String>, now: Wall) -> Result<Optio
 
 /// The key of an event: what its publisher says beside it, or it says itself.
 fn key(metadata: &BTreeMap<String, String>, event: Option<&Envelope>) -> String {
-    let attribute = format!("{}{}", names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE);
+    let attribute = [names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE].concat();
     let beside = names::PARTITION_KEYS.iter().find_map(|name| find_entry(metadata, name));
     let inside = || event.and_then(|event| event.text(names::PARTITION_KEY_ATTRIBUTE));
     let beside = beside.or_else(|| find_entry(metadata, &attribute).filter(|_| event.is_none()));

@@ -4,14 +4,15 @@
 
 use crate::names::SCHEMA_VERSION;
 use outrigger_events::{
-    Delivery, NewMessage, Verdict,
+    Delivery, NewMessage, Verdict, dead_letter,
     envelope::{self, Envelope},
 };
 use outrigger_schemas::{Checker, Mismatch};
 
-/// Records that the payload of `message` is of `version`.
-pub(crate) fn record_version(message: &mut NewMessage, version: u32) {
+/// Records that the payload of `message` is of `version`, instead of what its publisher declared.
+pub(crate) fn record_version(message: &mut NewMessage, version: Option<u32>) {
     message.metadata.retain(|name, _| !name.eq_ignore_ascii_case(SCHEMA_VERSION));
+    let Some(version) = version else { return };
     if envelope::is_content_type(&message.content_type, envelope::CONTENT_TYPE)
         && let Ok(mut event) = Envelope::parse(&message.data)
     {
@@ -27,6 +28,8 @@ pub(crate) async fn upcast(
     schemas: Option<&Checker>,
     delivery: &mut Delivery,
 ) -> Result<(), Verdict> {
+    // The version of a dead letter is one of another topic.
+    let schemas = schemas.filter(|_| !delivery.metadata.contains_key(dead_letter::TOPIC));
     let Some(schemas) = schemas else { return Ok(()) };
     convert(schemas, delivery).await.map_err(|error| {
         tracing::warn!(topic = %delivery.topic, id = delivery.id, %error, "an event cannot be upcast");

@@ -218,7 +218,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, task: F) {
-        let task = unless_unread(Arc::clone(&self.world), self.unread, task);
+        let task = unless_unread(Arc::clone(&self.world), self.unread, Box::pin(task));
         drop(self.world.spawn("http2 stream", Box::pin(task)));
     }
 }

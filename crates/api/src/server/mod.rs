@@ -125,7 +125,8 @@ pub async fn serve_grpc(host: Arc<Host>, listener: Listener, stop: CancellationT
     let front = Front::new(host, stop.clone());
     let answer = move |request: Request<Incoming>| {
         let front = front.clone();
-        async move { front.answer(request).await }
+        // Boxed: every future around it would otherwise hold it twice, and copy it.
+        Box::pin(async move { front.answer(request).await })
     };
     let connect = |socket| connection(&builder, &world, socket, answer.clone());
     server.serve(listener, stop, "grpc connection", connect).await;

@@ -64,7 +64,7 @@ impl AnyBroker {
     ) -> Result<(), PublishError> {
         match self {
             Self::Embedded(broker) => broker.publish(topic, messages, due).await.map(drop),
-            Self::Outside(outside) => outside.publish(topic, messages, due).await,
+            Self::Outside(outside) => Box::pin(outside.publish(topic, messages, due)).await,
         }
     }
 

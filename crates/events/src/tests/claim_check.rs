@@ -201,3 +201,21 @@ async fn blobs_count_towards_limits_in_bytes() {
     setup.pass(MINUTE).await;
     assert_eq!(blobs.count(), 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_redrive_keeps_the_blob_of_a_message_that_was_never_retried() {
+    let setup = Setup::new();
+    let (broker, blobs) = start(&setup);
+    setup.publish(&broker, "t", &["large"]).await;
+    let recorder = Recorder::new(&setup, |_| Verdict::drop("no"));
+    let asked = SubscribeOptions { dead_letter_topic: Some("dead".into()), ..options("t", "g") };
+    let _handle = subscribe(&broker, asked, &recorder).await;
+    for data in [None, Some("edited".into())] {
+        setup.pass(MINUTE * 2).await;
+        let fate = Fate::Redrive { delay: MINUTE, pause: Duration::ZERO, data };
+        broker.settle_dead_letters("dead", &Filter::default(), 9, &fate).await.unwrap();
+    }
+    assert_collected(&setup, &blobs).await;
+    recorder.count(3).await;
+    assert_eq!(recorder.texts(), ["large", "large", "edited"]);
+}

@@ -200,7 +200,7 @@ impl Listeners {
         }
         loop {
             let next = self.present.borrow().keys().next_back().map_or(0, |last| last + 1);
-            let said = self.ask(world, route.clone(), &batch).await;
+            let said = Box::pin(self.ask(world, route.clone(), &batch)).await;
             let judged = batch.iter().zip(said).map(|(event, said)| self.decide(&event.id, said));
             let judged: Vec<Option<Verdict>> = judged.collect();
             if judged.iter().any(Option::is_some) || self.quiet.is_cancelled() {

@@ -264,7 +264,7 @@ where
     }
 
     fn call(&mut self, request: tonic::Request<Q>) -> Self::Future {
-        let acting = (self.act)(self.call.clone(), request);
+        let acting = Box::pin((self.act)(self.call.clone(), request));
         Box::pin(self.call.clone().answer(acting, self.bytes))
     }
 }
