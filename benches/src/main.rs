@@ -71,6 +71,7 @@ const MEASURES: [(&str, Measure); 28] = [
     ("neighbour", measure::neighbour::run),
     ("herd", measure::herd::run),
     ("events", measure::events::run),
+    ("redrive", measure::redrive::run),
     ("many", measure::many::run),
     ("connectors", measure::connectors::run),
     ("workflows", measure::workflows::run),
