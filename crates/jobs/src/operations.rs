@@ -205,10 +205,15 @@ impl Jobs {
     /// When the store cannot be read or written.
     pub async fn delete_all(&self, prefix: &str) -> Result<usize, JobError> {
         let mut count = 0;
-        for (name, _) in self.list(prefix).await? {
-            count += usize::from(self.delete(&name).await?);
+        loop {
+            let jobs = self.list(prefix).await?;
+            for (name, _) in &jobs {
+                count += usize::from(self.delete(name).await?);
+            }
+            if jobs.len() < LIST_MAX {
+                return Ok(count);
+            }
         }
-        Ok(count)
     }
 }
 

@@ -4,7 +4,7 @@
 //! apps without jobs cost nothing.
 
 use crate::{
-    operations::Jobs,
+    operations::{JobError, Jobs},
     tables::{DUE, JOBS, Job, Missed},
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -179,10 +179,15 @@ impl Jobs {
             // Removed meanwhile, or the store cannot be read: it is looked at again.
             return world.sleep(PAUSE).await;
         };
+        if job.next_ms != at.0 {
+            // Replaced meanwhile by one with another time.
+            return;
+        }
+        let is_expired = job.ends_ms > 0 && job.next_ms > job.ends_ms;
         let is_late = world.wall().since(at) > LATE;
         let failing = job.failing.unwrap_or_default();
         let mut left = failing.retries;
-        while !(is_late && job.missed() == Missed::None) {
+        while !(is_expired || is_late && job.missed() == Missed::None) {
             let Err(Refusal { is_final, why }) = handler.call(name, &job).await else { break };
             if is_final || left == Some(0) {
                 tracing::warn!(job = name, why, "the app did not do a job");
@@ -190,6 +195,11 @@ impl Jobs {
             }
             left = left.map(|left| left - 1);
             world.sleep(Duration::from_millis(failing.pause_ms)).await;
+            match self.get(name).await {
+                Ok(current) if current != job => return,
+                Err(JobError::NotFound(_)) => return,
+                _ => {}
+            }
         }
         while let Err(fault) = self.move_on(name, &job).await {
             tracing::warn!(job = name, %fault, "a job waits for its store");

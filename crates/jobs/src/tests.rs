@@ -140,3 +140,23 @@ async fn jobs_are_kept_by_name() {
     let wrong = jobs.add("c", every("now and then"), false).await;
     assert!(matches!(wrong, Err(JobError::Schedule { .. })), "{wrong:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_is_deleted_replaced_or_expired_is_not_called() {
+    let setup = Setup::new();
+    let _process = setup.process();
+    *setup.app.fails.lock().unwrap() = (usize::MAX, false);
+    let failing = Some(Failing { retries: None, pause_ms: 1_000 });
+    for name in ["deleted", "replaced"] {
+        setup.jobs.add(name, NewJob { failing, ..every("@every 1s") }, false).await.unwrap();
+    }
+    let ends = Some(Wall((setup.start + 20) * 1_000));
+    setup.jobs.add("expired", NewJob { ends, ..every("@every 30s") }, false).await.unwrap();
+    setup.pass(10).await;
+    setup.jobs.delete("deleted").await.unwrap();
+    setup.jobs.add("replaced", every("@every 1h"), true).await.unwrap();
+    assert!(setup.calls().len() > 10);
+    setup.pass(60).await;
+    assert_eq!(setup.calls(), [0; 0]);
+    assert_eq!(setup.jobs.list("").await.unwrap().len(), 1);
+}
