@@ -7,8 +7,11 @@ use futures_util::future::BoxFuture;
 use outrigger_configuration::{Action, AnyFollower, AnyStore, Change, Signature, Store, Version};
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Space, memory::Memory};
-use outrigger_tests::{servers::Redis, table::Table};
-use std::{collections::BTreeMap, time::Duration};
+use outrigger_tests::{
+    servers::{Postgres, Redis},
+    table::Table,
+};
+use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
 /// A store, and how its values are changed: with the tools of its system.
 struct Tried {
@@ -36,9 +39,17 @@ async fn the_table() {
         outrigger_connectors::configuration::open("configuration.redis", settings, means)
     });
     let redis = AnyStore::Outside { store: opened.unwrap().unwrap(), world: world() };
+    let entries =
+        [("connectionString", &*DATABASE.1), ("table", "settings"), ("notifyChannel", "changes")];
+    let opened = component("configuration.postgresql", &entries, |settings, means| {
+        outrigger_connectors::configuration::open("configuration.postgresql", settings, means)
+    });
+    let postgres = AnyStore::Outside { store: opened.unwrap().unwrap(), world: world() };
+    Postgres::shared().unwrap().sql(&DATABASE.0, TABLE).unwrap();
     let systems = [
         ("embedded", Tried { store: embedded.into(), change: by_itself }),
         ("Redis", Tried { store: redis, change: by_redis }),
+        ("PostgreSQL", Tried { store: postgres, change: by_postgres }),
     ];
     let mut table = Table::of("Configuration");
     for (system, tried) in &systems {
@@ -68,6 +79,26 @@ fn by_redis(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, 
         None => server.cli(&["-n", "5", "DEL", key]),
     };
     Box::pin(std::future::ready(done.map(drop)))
+}
+
+/// Its name and its URL.
+static DATABASE: LazyLock<(String, String)> =
+    LazyLock::new(|| Postgres::shared().unwrap().database().unwrap());
+const TABLE: &str = "
+    create table settings (key text primary key, value text, version text, metadata json);
+    create function changed() returns trigger language plpgsql as $$ begin
+        perform pg_notify('changes', json_build_object('data', coalesce(new, old))::text); return null;
+    end $$;
+    create trigger changed after insert or update or delete on settings for each row execute function changed()";
+
+fn by_postgres(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
+    let sql = match value {
+        Some(value) => format!(
+            "insert into settings values ('{key}', '{value}', '1') on conflict (key) do update set value = '{value}'"
+        ),
+        None => format!("delete from settings where key = '{key}'"),
+    };
+    Box::pin(std::future::ready(Postgres::shared().unwrap().sql(&DATABASE.0, &sql).map(drop)))
 }
 
 async fn reading(tried: &Tried) -> Result<()> {

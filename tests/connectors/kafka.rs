@@ -8,12 +8,14 @@ use outrigger_connectors::{bindings, kafka::KafkaBroker};
 use outrigger_events::{NewMessage, OutsideBroker, PublishError, Reader, Received};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_tests::{
+    App as HttpApp, Start, eventually,
     patience::{SOON, Stopwatch},
     servers::{
         Kafka,
         kafka::{Door, USER},
     },
 };
+use serde_json::json;
 use std::{
     collections::BTreeSet,
     sync::{
@@ -364,4 +366,61 @@ async fn a_binding_writes_and_reads() {
     }
     let events = app.0.lock().unwrap();
     assert_eq!((&*events[1].data, &*events[1].metadata["__key"]), (&b"hello"[..], "a"));
+}
+
+#[tokio::test]
+async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()> {
+    let server = server();
+    server.topic("avro", 1).await?;
+    server.topic("avro-dead", 1).await?;
+    let registry = Start::sidecar("registry").ready()?;
+    // The example of the Avro specification.
+    let fields = json!([{"name": "a", "type": "long"}, {"name": "b", "type": "string"}]);
+    let schema = json!({"type": "record", "name": "test", "fields": fields}).to_string();
+    registry.post(
+        "/v1.0-alpha1/schema-registry/subjects/avro-value/versions",
+        &json!({"schema": schema}),
+    )?;
+    let url = format!("http://127.0.0.1:{}/v1.0-alpha1/schema-registry", registry.ports.http);
+    let brokers = server.addresses(Door::Open);
+    let entries =
+        [("brokers", &*brokers), ("schemaRegistryURL", &url), ("initialOffset", "oldest")];
+    // The route does not exist, so every event becomes a dead letter.
+    let subscription = json!({
+        "apiVersion": "dapr.io/v2alpha1", "kind": "Subscription", "metadata": {"name": "avro"},
+        "spec": {
+            "pubsubname": "bus", "topic": "avro", "routes": {"default": "/in"}, "deadLetterTopic": "avro-dead",
+            "metadata": {"valueSchemaType": "Avro", "rawPayload": "true"},
+        },
+    });
+    let app = HttpApp::subscriber("bus", &[])?;
+    let node = Start::sidecar("avro")
+        .app_port(app.port)
+        .resource("bus.yaml", &crate::postgres_node::component("bus", "pubsub.kafka", &entries))
+        .resource("subscription.yaml", &subscription.to_string())
+        .ready()?;
+    let raw = "/v1.0/publish/bus/avro?metadata.rawPayload=true";
+    let avro = format!("{raw}&metadata.valueSchemaType=Avro");
+    for path in [&avro, &format!("{avro}&metadata.deliverAfter=1h")] {
+        let refused = node.post(path, &json!({"a": 27}))?;
+        assert!(refused.status == 400 && refused.text().contains("b: missing"), "{refused:?}");
+    }
+    assert_eq!(node.post(raw, &json!("no Avro"))?.status, 204);
+    assert_eq!(node.post(&avro, &json!({"a": 27, "b": "foo"}))?.status, 204);
+    let dead = "/v1.0-alpha1/dead-letters/bus/avro-dead";
+    let letters = eventually("two dead letters", || {
+        Some(node.get(dead).ok()?.json()["deadLetters"].take()).filter(|all| all[1].is_object())
+    });
+    assert_eq!([&letters[0]["cause"], &letters[1]["cause"]], ["damaged", "dropped"]);
+    let redrive = |body| node.post(&format!("{dead}/redrive"), &body);
+    assert_eq!(redrive(json!({"ids": [letters[1]["id"]], "data": {}}))?.status, 400);
+    assert_eq!(redrive(json!({"ids": [letters[1]["id"]]}))?.json()["redriven"], 1);
+    for event in app.wait_for("/in", 2) {
+        // {"a":27,"b":"foo"}
+        assert_eq!(event["data_base64"], "eyJhIjoyNywiYiI6ImZvbyJ9");
+    }
+    for record in &seen(server, "avro", 3).await[1..] {
+        assert_eq!(record.value.as_deref(), Some(&b"\0\0\0\0\x01\x36\x06foo"[..]));
+    }
+    Ok(())
 }

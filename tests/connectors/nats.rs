@@ -32,7 +32,7 @@ async fn logins_are_served_and_wrong_ones_told() {
         (url("shop:abracadabra@", &by_name), "", REFUSED),
     ] {
         let told = told(&[("natsURL", &url), ("token", token)]).await;
-        assert!(told.contains(expected), "{url} {token}: {told}");
+        assert!(told.contains(expected) && told.contains("tried.yaml:1"), "{url} {token}: {told}");
         assert!(!told.contains("sesame") && !told.contains("abracadabra"), "{told}");
     }
 }

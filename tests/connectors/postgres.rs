@@ -170,3 +170,28 @@ fn settings_that_cannot_be_used_are_refused_at_once() {
         assert!(refused.contains(words), "{refused}");
     }
 }
+
+#[tokio::test]
+async fn data_is_shared_with_the_reference() {
+    for (version, we_create_tables) in [("v1", true), ("v1", false), ("v2", true), ("v2", false)] {
+        let (_, url) = server().database().unwrap();
+        let store = opened(version, &[("connectionString", &url)]).unwrap();
+        let theirs = |words: &[&str]| crate::state::dapr(&format!("{version}={url}"), words);
+        if we_create_tables {
+            assert_eq!(get(&store, "a").await, None);
+        }
+        theirs(&["set", "a", "[1]", "", "600"]).unwrap();
+        let first = get(&store, "a").await.unwrap();
+        assert_eq!((&*first.data, first.expires_at.is_some()), (&b"[1]"[..], true));
+        for (ours, text) in [(json("a", "[2]"), "[2]"), (Set::new("a", "no JSON"), "no JSON")] {
+            set(&store, ours).await.unwrap();
+            let etag = get(&store, "a").await.unwrap().etag;
+            assert_eq!(theirs(&["get", "a"]).unwrap(), format!("{etag}\n{text}\n"));
+            theirs(&["set", "a", "[3]", &etag]).unwrap();
+            set(&store, json("a", "[4]").if_match(&etag)).await.unwrap_err();
+        }
+        assert!(theirs(&["delete", "a", &first.etag]).unwrap_err().contains("etag"));
+        theirs(&["delete", "a"]).unwrap();
+        assert_eq!(get(&store, "a").await, None);
+    }
+}

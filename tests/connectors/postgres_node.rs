@@ -10,7 +10,7 @@ use outrigger_tests::{
 use serde_json::{Value, json};
 use std::{process::Command, time::Duration};
 
-fn component(name: &str, kind: &str, entries: &[(&str, &str)]) -> String {
+pub(crate) fn component(name: &str, kind: &str, entries: &[(&str, &str)]) -> String {
     let entry = |(name, value): &(&str, &str)| json!({ "name": name, "value": value });
     let entries: Vec<Value> = entries.iter().map(entry).collect();
     let spec = json!({ "type": kind, "version": "v2", "metadata": entries });

@@ -5,14 +5,14 @@ use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{BoxFuture, join_all};
 use outrigger_events::{
-    AnyBroker, Broker, BrokerSettings, Consumer, Delivery, NewMessage, Outside, SubscribeOptions,
-    SubscriptionHandle, Verdict, dead_letter,
+    AnyBroker, Broker, BrokerSettings, Consumer, Delivery, Fate, Filter, NewMessage, Once, Outside,
+    SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
 };
 use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_tests::{
-    servers::{Nats, Redis, redis::Sentinel},
+    servers::{Kafka, Nats, Redis, kafka::Door, redis::Sentinel},
     table::Table,
 };
 use std::{
@@ -40,6 +40,9 @@ const TRIES: &[(&str, Try)] = &[
     ("no more in flight than asked for", |stage| Box::pin(in_flight(stage))),
     ("expired events are left out", |stage| Box::pin(expiry(stage))),
     ("a subscription goes on where it stopped", |stage| Box::pin(going_on(stage))),
+    ("delayed events", |stage| Box::pin(delays(stage))),
+    ("deduplication by message id", |stage| Box::pin(deduplication(stage))),
+    ("redrive, to the group that gave up", |stage| Box::pin(redrive(stage))),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,6 +55,7 @@ async fn the_table() {
         ("embedded", embedded.into()),
         ("Redis", redis(Redis::shared().unwrap())),
         ("NATS JetStream", jetstream(nats)),
+        ("Kafka", kafka().await),
     ];
     let mut table = Table::of("Publish and subscribe");
     for (system, broker) in &systems {
@@ -64,6 +68,21 @@ async fn the_table() {
         }
     }
     table.check();
+}
+
+/// With the topics of [`TRIES`]. Kafka keeps order within a partition, and shares out whole partitions.
+async fn kafka() -> AnyBroker {
+    let server = Kafka::shared().unwrap();
+    for (number, (what, _)) in TRIES.iter().enumerate() {
+        let partitions = if what.contains("share") || what.contains("in flight") { 4 } else { 1 };
+        server.topic(&format!("tried.t{number}"), partitions).await.unwrap();
+        server.topic(&format!("tried.t{number}.dead"), 1).await.unwrap();
+    }
+    let brokers = server.addresses(Door::Open);
+    open(
+        "pubsub.kafka",
+        &[("brokers", &brokers), ("initialOffset", "oldest"), ("heartbeatInterval", "200ms")],
+    )
 }
 
 fn redis(server: &Redis) -> AnyBroker {
@@ -79,7 +98,8 @@ pub(crate) fn open(kind: &str, entries: &[(&str, &str)]) -> AnyBroker {
     let opened = component(kind, entries, |settings, means| {
         outrigger_connectors::pubsub::open(kind, settings, means)
     });
-    AnyBroker::Outside(Outside::new(opened.unwrap().unwrap(), world(), ""))
+    let space = Space::new(Memory::new(world()), world());
+    AnyBroker::Outside(Outside::new(opened.unwrap().unwrap(), world(), "").keeping(space, "tried"))
 }
 
 /// A broker with a topic that nothing else uses.
@@ -98,7 +118,7 @@ impl Stage {
     fn options(&self, group: &str, max_in_flight: u32) -> SubscribeOptions {
         let backoff = Backoff::Constant { delay: Duration::from_millis(50) };
         let retry = Retry { backoff, max_retries: Some(2), ..Retry::default() };
-        let options = SubscribeOptions::new(&self.topic, group);
+        let options = SubscribeOptions::new(&self.topic, format!("{}-{group}", self.topic));
         SubscribeOptions { retry, max_in_flight, ..options }
     }
 
@@ -213,13 +233,22 @@ async fn sharing(stage: &Stage) -> Result<()> {
     let recorder = |name: usize| {
         let all = Arc::clone(&all);
         Recorder::new(5, move |delivery| {
-            all.lock().unwrap().push((name, text(delivery)));
+            if text(delivery) != "probe" {
+                all.lock().unwrap().push((name, text(delivery)));
+            }
             Verdict::Ack
         })
     };
     let (one, two) = (recorder(0), recorder(1));
     let _one = stage.subscribe(stage.options("g", 4), &one).await?;
     let _two = stage.subscribe(stage.options("g", 4), &two).await?;
+    // Kafka moves partitions to a new member some time after it has joined.
+    until("both consumers", || async {
+        stage.publish(["probe".to_owned()]).await.is_ok()
+            && !one.texts().is_empty()
+            && !two.texts().is_empty()
+    })
+    .await?;
     for start in (0..200).step_by(20) {
         stage.publish(numbers(start..start + 20)).await?;
     }
@@ -250,7 +279,7 @@ async fn dead_letters(stage: &Stage) -> Result<()> {
     let texts = recorder.heard(6).await?;
     ensure!(texts.iter().filter(|text| *text == "bad").count() == 3, "{texts:?}");
     let letters = Recorder::acks(0);
-    let options = SubscribeOptions { topic: dead, ..stage.options("g", 4) };
+    let options = SubscribeOptions { topic: dead, ..stage.options("letters", 4) };
     let _letters = stage.subscribe(options, &letters).await?;
     ensure!(letters.heard(1).await? == ["bad"], "another letter");
     let notes = letters.seen.borrow()[0].metadata.clone();
@@ -263,9 +292,16 @@ async fn dead_letters(stage: &Stage) -> Result<()> {
 async fn in_flight(stage: &Stage) -> Result<()> {
     let recorder = Recorder::acks(20);
     let _handle = stage.subscribe(stage.options("g", 3), &recorder).await?;
-    stage.publish(numbers(0..30)).await?;
-    recorder.heard(30).await?;
-    let most = recorder.busy.1.load(Ordering::Relaxed);
+    let most = || recorder.busy.1.load(Ordering::Relaxed);
+    // How many of one round overlap depends on how they are spread over partitions.
+    for round in 1..=20 {
+        stage.publish(numbers(0..30)).await?;
+        recorder.heard(30 * round).await?;
+        if most() >= 3 {
+            break;
+        }
+    }
+    let most = most();
     ensure!(most == 3, "{most} at once");
     Ok(())
 }
@@ -285,17 +321,70 @@ async fn going_on(stage: &Stage) -> Result<()> {
     for _ in 0..4 {
         let recorder = Recorder::acks(5);
         let handle = stage.subscribe(stage.options("g", 5), &recorder).await?;
-        world().sleep(Duration::from_millis(60)).await;
+        until("a delivery", || async { !recorder.texts().is_empty() || all.len() == 100 }).await?;
         let left = handle.stop(PATIENCE).await;
         ensure!(left.settled && left.abandoned == 0, "{left:?}");
         all.extend(recorder.texts());
     }
-    ensure!(!all.is_empty(), "nothing was handled before a stop");
     let recorder = Recorder::acks(0);
     let _handle = stage.subscribe(stage.options("g", 5), &recorder).await?;
     all.extend(recorder.heard(100 - all.len()).await?);
     let all = sorted(all);
     ensure!(all == (0..100).collect::<Vec<_>>(), "{all:?}");
+    Ok(())
+}
+
+async fn delays(stage: &Stage) -> Result<()> {
+    let recorder = Recorder::acks(0);
+    let _handle = stage.subscribe(stage.options("g", 1), &recorder).await?;
+    let at = world().wall().plus(Duration::from_secs(1));
+    let later = NewMessage { not_before: Some(at), ..message("later") };
+    stage.broker.publish(&stage.topic, vec![later], due()).await?;
+    recorder.heard(1).await?;
+    ensure!(world().wall() >= at, "it came early");
+    Ok(())
+}
+
+async fn deduplication(stage: &Stage) -> Result<()> {
+    for id in ["1", "1", "2"] {
+        let once = Some(Once { id: id.to_owned(), within: PATIENCE });
+        stage.broker.publish(&stage.topic, vec![NewMessage { once, ..message(id) }], due()).await?;
+    }
+    let recorder = Recorder::acks(0);
+    let _handle = stage.subscribe(stage.options("g", 1), &recorder).await?;
+    ensure!(recorder.heard(2).await? == ["1", "2"], "{:?}", recorder.texts());
+    Ok(())
+}
+
+async fn redrive(stage: &Stage) -> Result<()> {
+    let (failing, other) = (Recorder::new(0, |_| Verdict::drop("no")), Recorder::acks(0));
+    let dead = format!("{}.dead", stage.topic);
+    let options =
+        SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..stage.options("g", 1) };
+    let _failing = stage.subscribe(options, &failing).await?;
+    let _other = stage.subscribe(stage.options("other", 1), &other).await?;
+    // With an id, by which JetStream would take the redrive for a duplicate.
+    stage.publish([r#"{"id":"1"}"#.to_owned()]).await?;
+    let again = Fate::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
+    for fate in [again, Fate::Discard] {
+        let (all, fate, dead) = (&Filter::default(), &fate, &dead);
+        until("a dead letter", || async move {
+            stage.broker.settle_dead_letters(dead, all, 10, fate).await.unwrap().moved == 1
+        })
+        .await?;
+    }
+    failing.heard(2).await?;
+    stage.publish(["last".to_owned()]).await?;
+    ensure!(other.heard(2).await?[1] == "last", "{:?}", other.texts());
+    Ok(())
+}
+
+async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) -> Result<()> {
+    let deadline = Deadline::after(&*world(), PATIENCE);
+    while !holds().await {
+        ensure!(!deadline.expired(world().mono()), "timed out waiting for {what}");
+        world().sleep(Duration::from_millis(10)).await;
+    }
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     component::{component, due, world},
-    state::{open, set, there},
+    state::{dapr, open, set, there},
 };
 use futures_util::future::{join, join_all};
 use outrigger_bindings::{BindingError, Request};
@@ -15,7 +15,7 @@ use outrigger_tests::{
     ports,
     servers::{Redis, make_certificate, redis::Sentinel},
 };
-use std::{process::Command, time::Duration};
+use std::time::Duration;
 
 fn shared() -> (&'static Redis, AnyStore) {
     let server = Redis::shared().unwrap();
@@ -68,13 +68,7 @@ async fn events_on_their_way_to_a_consumer_that_leaves_go_to_others() {
 #[tokio::test]
 async fn data_is_shared_with_the_reference() {
     let (server, store) = shared();
-    let theirs = |words: &[&str]| {
-        let program = outrigger_tests::tools::dapr_state().unwrap();
-        let run = Command::new(program).arg(server.address()).args(words).output();
-        let run = run.unwrap();
-        let text = String::from_utf8(run.stdout).unwrap();
-        if run.status.success() { Ok(text) } else { Err(String::from_utf8(run.stderr).unwrap()) }
-    };
+    let theirs = |words: &[&str]| dapr(&server.address(), words);
     // Ours, read and changed there.
     set(&store, Set::new("app||a", r#"{"n":1}"#).expiring(Ttl::from_seconds(60))).await.unwrap();
     assert_eq!(theirs(&["get", "app||a"]).unwrap(), "1\n{\"n\":1}\n");
@@ -105,6 +99,7 @@ async fn told(store: &AnyStore) -> String {
         Err(error) => error.to_string(),
     };
     assert!(started.elapsed() < patience::SOON, "{error}");
+    assert!(error.contains("tried.yaml:1"), "{error}");
     error
 }
 

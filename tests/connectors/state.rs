@@ -76,6 +76,14 @@ pub(crate) async fn there(store: &AnyStore, key: &str) -> Result<Item> {
     store.get(key).await?.with_context(|| format!("{key} is not there"))
 }
 
+/// Runs an operation with Dapr's own component: see `tests/apps/go/state`.
+pub(crate) fn dapr(host: &str, words: &[&str]) -> Result<String, String> {
+    let program = outrigger_tests::tools::dapr_state().unwrap();
+    let run = std::process::Command::new(program).arg(host).args(words).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if run.status.success() { Ok(text(run.stdout)) } else { Err(text(run.stderr)) }
+}
+
 fn refused(outcome: Result<(), ApplyError>) -> Result<()> {
     match outcome {
         Err(ApplyError::EtagMismatch { .. }) => Ok(()),

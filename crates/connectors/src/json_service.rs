@@ -1,4 +1,4 @@
-//! A service that answers questions in JSON, as far as the secret stores need one.
+//! A service that answers questions in JSON, as far as secret stores and schema registries need one.
 
 use crate::CONNECT_WITHIN;
 use bytes::Bytes;
@@ -44,7 +44,7 @@ impl JsonService {
         self.base.as_str()
     }
 
-    /// What it answers to `GET target`. The header says who asks.
+    /// What it answers to `GET target`. The header has the credentials, unless they are empty.
     ///
     /// # Errors
     /// Why there is no answer.
@@ -59,7 +59,9 @@ impl JsonService {
         let mut request = Request::new(body::empty());
         *request.uri_mut() =
             target.parse::<Uri>().map_err(|_| format!("{target} cannot be asked for"))?;
-        request.headers_mut().insert(name, token);
+        if !token.is_empty() {
+            request.headers_mut().insert(name, token);
+        }
         let due = Deadline::after(&*self.world, ANSWER_WITHIN);
         let timeouts = Timeouts::until(due).end_by(due);
         let answer = self.client.send(&self.base, self.tls.as_ref(), request, timeouts).await;

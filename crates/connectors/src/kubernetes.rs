@@ -20,6 +20,7 @@ const SECRETS_MAX: usize = 10_000;
 /// The store.
 pub(crate) struct KubernetesSecrets {
     access: Access,
+    origin: String,
     namespace: Option<String>,
 }
 
@@ -67,7 +68,7 @@ impl KubernetesSecrets {
         let namespace =
             namespace.or_else(|| settings.text("defaultNamespace").map(ToOwned::to_owned));
         let namespace = namespace.or_else(|| access.namespace.clone());
-        Ok(Self { access, namespace })
+        Ok(Self { origin: means.origin(), access, namespace })
     }
 
     /// The path of the secrets that `metadata` asks for.
@@ -82,6 +83,10 @@ impl KubernetesSecrets {
     }
 
     async fn read<T: DeserializeOwned>(&self, target: &str) -> Result<Option<T>, String> {
+        self.request(target).await.map_err(|why| format!("{why} {}", self.origin))
+    }
+
+    async fn request<T: DeserializeOwned>(&self, target: &str) -> Result<Option<T>, String> {
         let token = format!("Bearer {}", self.access.token()?);
         let (status, content) = self.access.service.get(target, (AUTHORIZATION, &token)).await?;
         let url = self.access.service.url();

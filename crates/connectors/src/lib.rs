@@ -11,7 +11,7 @@
 pub mod bindings;
 pub mod configuration;
 mod http_service;
-#[cfg(any(feature = "vault", feature = "kubernetes"))]
+#[cfg(any(feature = "vault", feature = "kubernetes", feature = "kafka"))]
 mod json_service;
 #[cfg(feature = "kafka")]
 pub mod kafka;
@@ -52,6 +52,14 @@ pub struct Means {
     pub app_id: Arc<str>,
     /// The pluggable component that serves it, where one does.
     pub plugged: Option<Arc<pluggable::Link>>,
+}
+
+impl Means {
+    /// The component with its file and line, for error messages.
+    #[must_use]
+    pub fn origin(&self) -> String {
+        format!("(component {}, {})", self.component, self.declared)
+    }
 }
 
 impl std::fmt::Debug for Means {

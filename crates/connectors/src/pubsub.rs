@@ -25,7 +25,10 @@ pub fn open(
     means: &Means,
 ) -> Result<Option<Arc<dyn OutsideBroker>>, Issue> {
     if let Some(link) = &means.plugged {
-        return Ok(Some(Arc::new(PluggableBroker(Arc::clone(link)))));
+        return Ok(Some(Arc::new(PluggableBroker {
+            link: Arc::clone(link),
+            metadata: Default::default(),
+        })));
     }
     Ok(Some(match type_name.to_ascii_lowercase().as_str() {
         #[cfg(feature = "redis")]

@@ -25,6 +25,7 @@ const FOLDERS_MAX: usize = 1_000;
 /// The store.
 pub(crate) struct Vault {
     service: JsonService,
+    origin: String,
     token: Token,
     engine: String,
     /// Empty, or ends with a slash.
@@ -114,11 +115,15 @@ impl Vault {
         let service = JsonService::new(url, tls(settings)?, &means.world).map_err(|error| {
             settings.malformed("vaultAddr", &format!("a URL such as https://vault:8200 ({error})"))
         })?;
-        Ok(Self { service, token, engine, prefix, as_text })
+        Ok(Self { service, origin: means.origin(), token, engine, prefix, as_text })
     }
 
     /// What stands at `path`; `None` where there is nothing.
     async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
+        self.request(path).await.map_err(|why| format!("{why} {}", self.origin))
+    }
+
+    async fn request<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
         let token = self.token.read()?;
         let target = format!("/v1/{}/{path}", self.engine);
         let (status, content) = self.service.get(&target, (TOKEN, &token)).await?;

@@ -113,6 +113,9 @@ pub enum DeadLetterError {
     /// No id of a message.
     #[error("{0:?} is no id of a dead letter: expected 20 hexadecimal digits")]
     NoId(String),
+    /// Another system's broker would not take the message back.
+    #[error("a dead letter cannot be redriven: {0}")]
+    Refused(crate::PublishError),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),

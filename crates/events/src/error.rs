@@ -39,6 +39,9 @@ pub enum PublishError {
         /// What they would take.
         bytes: usize,
     },
+    /// The connector of another system cannot make a message of it.
+    #[error("{0}")]
+    Invalid(String),
     /// The store has no room for more.
     #[error("the store is full: {0}")]
     Full(String),

@@ -10,6 +10,8 @@
 //! ```
 
 mod any;
+mod dead_letters;
+mod deduplication;
 mod driver;
 mod later;
 mod messages;
@@ -35,6 +37,18 @@ pub trait OutsideBroker: Send + Sync + 'static {
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>>;
 
+    /// Checks a message that is to be published later, when its publisher can no longer be told.
+    ///
+    /// # Errors
+    /// Why [`OutsideBroker::publish`] would refuse it.
+    fn check<'a>(
+        &'a self,
+        _topic: &'a str,
+        _message: &'a NewMessage,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Reads `topic` as one of `group`. When this returns, the group gets every message published from now on.
     ///
     /// `member` names this subscription within the group: no other one has the name, and it has the same one again when its
@@ -48,6 +62,22 @@ pub trait OutsideBroker: Send + Sync + 'static {
         group: &'a str,
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>>;
+
+    /// The broker as configured by the metadata of one subscription; `None` if the metadata change nothing.
+    ///
+    /// # Errors
+    /// What is wrong with the metadata.
+    fn for_subscription(
+        &self,
+        _metadata: &BTreeMap<String, String>,
+    ) -> Result<Option<Arc<dyn OutsideBroker>>, String> {
+        Ok(None)
+    }
+
+    /// The name of `group` in the system, where the component's settings override it.
+    fn group<'a>(&'a self, group: &'a str) -> &'a str {
+        group
+    }
 
     /// How many messages of one subscription the app works on at once, where the component's settings say so.
     fn in_flight(&self) -> Option<u32> {
@@ -137,4 +167,6 @@ pub struct Received {
     /// Messages of one lane are handled one after the other, in the order in which they were read. `None` for one that
     /// waits for no other.
     pub lane: Option<u64>,
+    /// Why `data` could not be decoded. Such a message is dead-lettered without a delivery.
+    pub damage: Option<String>,
 }

@@ -3,7 +3,7 @@
 use crate::dispatch::consumers::{Order, Orders, Subscriber};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_resilience::{Backoff, Matching, Retry};
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 /// What a consumer asks for.
@@ -24,6 +24,8 @@ pub struct SubscribeOptions {
     pub dead_letter_topic: Option<String>,
     /// How long a consumer may stay silent; [`crate::BrokerSettings::delivery_timeout`] where absent.
     pub delivery_timeout: Option<Duration>,
+    /// Settings for the connector of another system's broker.
+    pub metadata: BTreeMap<String, String>,
 }
 
 impl SubscribeOptions {
@@ -39,6 +41,7 @@ impl SubscribeOptions {
             retry: Retry { backoff, max_retries: None, matching: Matching::default() },
             dead_letter_topic: None,
             delivery_timeout: None,
+            metadata: BTreeMap::new(),
         }
     }
 }

@@ -85,7 +85,7 @@ impl Asked {
 
 async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = Kept::of_topic(x.host, &pubsub, &topic)?;
+    let kept = Kept::of_dead_letters(x.host, &pubsub, &topic)?;
     let given = |name: &str| x.query.get(name).map(std::borrow::Cow::into_owned);
     let limit = given("limit").map(|text| text.parse());
     let limit = limit.transpose().map_err(|_| malformed("limit is a whole number"))?;
@@ -112,7 +112,7 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 async fn settle(x: &Exchange<'_>, body: Body, redrive: bool) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = Kept::of_topic(x.host, &pubsub, &topic)?;
+    let kept = Kept::of_dead_letters(x.host, &pubsub, &topic)?;
     let mut asked: Asked = object(x, body, "a choice of dead letters").await?;
     let filter = asked.filter(&*x.host.world)?;
     if filter.is_any() && !asked.all {
@@ -135,7 +135,7 @@ async fn settle(x: &Exchange<'_>, body: Body, redrive: bool) -> Result<Reply, Fa
         Fate::Discard
     };
     let limit = asked.limit.unwrap_or(LETTERS_MAX);
-    let done = kept.broker.settle_dead_letters(&topic, &filter, limit, &fate).await;
+    let done = kept.component.broker.settle_dead_letters(&topic, &filter, limit, &fate).await;
     let done = done.map_err(|error| fault(&error))?;
     if let ([id], 0, 0) = (&filter.ids[..], done.moved, done.stayed) {
         return Err(none(id));
@@ -177,7 +177,9 @@ fn none(id: &str) -> Fault {
 fn fault(error: &DeadLetterError) -> Fault {
     match error {
         DeadLetterError::Store(error) => unreadable(error),
-        DeadLetterError::Name(_) | DeadLetterError::NoId(_) => malformed(&error.to_string()),
+        DeadLetterError::Name(_) | DeadLetterError::NoId(_) | DeadLetterError::Refused(_) => {
+            malformed(&error.to_string())
+        }
     }
 }
 

@@ -16,4 +16,4 @@ pub(crate) use http::ROUTES;
 pub use operation::{CAPABILITIES as PUBSUB_CAPABILITIES, PubsubComponent};
 pub(crate) use operation::{Topic, publish};
 pub(crate) use pull::{PULL_ROUTES, Pullers};
-pub(crate) use topics::TOPIC_ROUTES;
+pub(crate) use topics::{TOPIC_ROUTES, past};

@@ -351,7 +351,7 @@ impl<'a> Topic<'a> {
     fn not_published(&self, error: &PublishError) -> Fault {
         let fault = self.failed(error);
         match error {
-            PublishError::Topic(_) | PublishError::TooLong { .. } => {
+            PublishError::Topic(_) | PublishError::TooLong { .. } | PublishError::Invalid(_) => {
                 fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
             }
             PublishError::MessageTooLarge { .. }

@@ -35,7 +35,7 @@ pub(crate) static TOPIC_ROUTES: &[Route] = &[
 
 /// A broker of our own.
 pub(super) struct Kept {
-    component: Arc<PubsubComponent>,
+    pub(super) component: Arc<PubsubComponent>,
     pub(super) broker: Arc<Broker>,
 }
 
@@ -56,6 +56,15 @@ impl Kept {
         let kept = Self::find(host, name)?;
         subscribable(host, name, topic)?;
         Ok(kept)
+    }
+
+    /// The same for a dead-letter topic, which may be another system's.
+    pub(super) fn of_dead_letters(host: &Host, name: &str, topic: &str) -> Result<Self, Fault> {
+        let component = subscribable(host, name, topic)?;
+        match component.broker.dead_letter_store() {
+            Some(broker) => Ok(Self { broker: Arc::clone(broker), component }),
+            None => Self::find(host, name),
+        }
     }
 
     /// Whether the app may publish to `topic`.
@@ -201,7 +210,7 @@ fn fault(error: &GroupError) -> Fault {
 }
 
 /// A time, or how long ago it was.
-pub(super) fn past(world: &dyn World, text: &str) -> Result<Wall, Fault> {
+pub(crate) fn past(world: &dyn World, text: &str) -> Result<Wall, Fault> {
     if let Some(moment) = instant(text) {
         return Ok(moment);
     }

@@ -1,10 +1,15 @@
 //! A binding that writes to a topic (`create`) and hands the app what is written to others.
 
-use super::{cluster::Cluster, options::Options, options::time, reader, record};
+use super::{
+    cluster::Cluster,
+    options::time,
+    reader, record,
+    registry::{Registry, SCHEMA_TYPE},
+};
 use crate::Means;
 use futures_util::future::join_all;
 use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, Request, Response};
-use outrigger_events::{PublishError, Reader, Received};
+use outrigger_events::{NewMessage, PublishError, Reader, Received};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -20,12 +25,13 @@ const READ_MAX: usize = 100;
 
 /// The binding that a component describes.
 pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Binding, Issue> {
-    let options = Options::read(settings)?;
-    let group = options.group.as_deref().or(settings.text("consumerID"));
+    let cluster = Cluster::open(settings, means)?;
+    let registry = cluster.registry(settings.text(SCHEMA_TYPE));
+    let registry = registry.map_err(|why| settings.unusable(SCHEMA_TYPE, &why))?;
+    let group = cluster.options.group.as_deref().or(settings.text("consumerID"));
     let group = group.unwrap_or(&means.app_id).to_owned();
     let retries = settings.switch("consumeRetryEnabled")?.unwrap_or(true);
     let pause = time(settings, "consumeRetryInterval", Duration::from_millis(1))?;
-    let cluster = Arc::new(Cluster::new(options, means.clone()));
     let names = settings.text("topics").unwrap_or_default().split(',').map(str::trim);
     let topics: Vec<String> = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
     let output = settings.text("publishTopic").map(|topic| {
@@ -34,7 +40,7 @@ pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Binding, Is
     });
     let input = (!topics.is_empty()).then(|| {
         let pause = retries.then_some(pause.unwrap_or(RETRY_PAUSE));
-        Arc::new(Topics { cluster, topics, group, pause }) as Arc<dyn Input>
+        Arc::new(Topics { cluster, registry, topics, group, pause }) as Arc<dyn Input>
     });
     Ok(Binding { output, input })
 }
@@ -57,11 +63,15 @@ impl Output for Writer {
     ) -> BoxFuture<'_, Result<Response, BindingError>> {
         Box::pin(async move {
             let Request { data, metadata, .. } = request;
-            let record = record::plain(&self.topic, data, metadata, &self.cluster.options);
-            let sending = self.cluster.send(vec![record.map_err(BindingError::Invalid)?]);
+            let message = NewMessage { data, metadata, ..NewMessage::default() };
+            let sending = async {
+                let record = record::outgoing(&self.cluster, &self.topic, message).await?;
+                Ok(self.cluster.send(vec![record]).await?)
+            };
             match within(&*self.cluster.means.world, due, sending).await {
                 Ok(Ok(())) => Ok(Response::default()),
-                Ok(Err(fault)) => Err(match PublishError::from(fault) {
+                Ok(Err(error)) => Err(match error {
+                    PublishError::Invalid(why) => BindingError::Invalid(why),
                     PublishError::Unavailable(why) => BindingError::Unavailable(why),
                     other => BindingError::Failed(other.to_string()),
                 }),
@@ -74,6 +84,7 @@ impl Output for Writer {
 /// Reads topics.
 struct Topics {
     cluster: Arc<Cluster>,
+    registry: Option<Arc<Registry>>,
     topics: Vec<String>,
     group: String,
     /// Before a message comes again; `None` if it does not.
@@ -93,7 +104,9 @@ impl Topics {
     /// Reads for ever, with another reader whenever one fails.
     async fn read(&self, topic: &str, handler: &dyn Handler) {
         loop {
-            let why = match reader::open(&self.cluster, topic, &self.group).await {
+            let why = match reader::open(&self.cluster, topic, &self.group, self.registry.clone())
+                .await
+            {
                 Ok(reader) => self.hand_over(&reader, handler).await,
                 Err(fault) => fault.to_string(),
             };
@@ -129,10 +142,13 @@ impl Topics {
     }
 
     async fn handle(&self, message: Received, handler: &dyn Handler) {
+        let component = &*self.cluster.means.component;
+        if let Some(why) = message.damage {
+            return tracing::warn!(component, id = message.id, why, "a message is skipped");
+        }
         let event = Event { data: message.data, metadata: message.metadata };
         let mut pause = self.pause;
         while let Err(why) = handler.handle(event.clone()).await {
-            let component = &*self.cluster.means.component;
             let Some(wait) = &mut pause else {
                 tracing::warn!(
                     component,

@@ -1,15 +1,21 @@
 //! Topics for events.
 
-use super::{cluster::Cluster, options::Options, reader, record};
+use super::{
+    cluster::Cluster,
+    reader, record,
+    registry::{Registry, SCHEMA_TYPE},
+};
 use crate::Means;
 use outrigger_events::{NewMessage, OutsideBroker, PublishError, Reader, SubscribeError};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The topics of a Kafka cluster.
 pub struct KafkaBroker {
     cluster: Arc<Cluster>,
+    /// Decodes what a subscription reads.
+    registry: Option<Arc<Registry>>,
 }
 
 impl KafkaBroker {
@@ -18,8 +24,7 @@ impl KafkaBroker {
     /// # Errors
     /// What is wrong with its settings.
     pub fn new(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
-        let options = Options::read(settings)?;
-        Ok(Self { cluster: Arc::new(Cluster::new(options, means.clone())) })
+        Ok(Self { cluster: Cluster::open(settings, means)?, registry: None })
     }
 }
 
@@ -37,14 +42,35 @@ impl OutsideBroker for KafkaBroker {
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
-            let options = &self.cluster.options;
-            let records = messages.into_iter().map(|one| record::outgoing(topic, one, options));
-            let records = records.collect::<Result<_, _>>().map_err(PublishError::Unavailable)?;
+            let mut records = Vec::with_capacity(messages.len());
+            for message in messages {
+                records.push(record::outgoing(&self.cluster, topic, message).await?);
+            }
             match within(&*self.cluster.means.world, due, self.cluster.send(records)).await {
                 Ok(sent) => sent.map_err(PublishError::from),
                 Err(elapsed) => Err(PublishError::Unknown(elapsed.to_string())),
             }
         })
+    }
+
+    fn check<'a>(
+        &'a self,
+        topic: &'a str,
+        message: &'a NewMessage,
+    ) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(async { record::outgoing(&self.cluster, topic, message.clone()).await.map(drop) })
+    }
+
+    fn for_subscription(
+        &self,
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<Option<Arc<dyn OutsideBroker>>, String> {
+        let registry = self.cluster.registry(record::entry(metadata, SCHEMA_TYPE))?;
+        Ok(Some(Arc::new(Self { cluster: Arc::clone(&self.cluster), registry })))
+    }
+
+    fn group<'a>(&'a self, group: &'a str) -> &'a str {
+        self.cluster.options.group.as_deref().unwrap_or(group)
     }
 
     fn read<'a>(
@@ -54,8 +80,8 @@ impl OutsideBroker for KafkaBroker {
         _member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let group = self.cluster.options.group.as_deref().unwrap_or(group);
-            let reader = reader::open(&self.cluster, topic, group).await;
+            let reader =
+                reader::open(&self.cluster, topic, self.group(group), self.registry.clone()).await;
             let reader = reader.map_err(|fault| SubscribeError::Outside(fault.to_string()))?;
             Ok(Arc::new(reader) as Arc<dyn Reader>)
         })

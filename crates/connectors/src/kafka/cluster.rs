@@ -1,12 +1,19 @@
 //! The connection to the brokers, made when it is needed, and the producer that all publishers share.
 
-use super::{fault::Fault, options::Options, partitioner::ByKey};
+use super::{
+    fault::Fault,
+    options::Options,
+    partitioner::ByKey,
+    registry::{Registry, SCHEMA_TYPE},
+};
 use crate::{CONNECT_WITHIN, Means};
+use arc_swap::ArcSwapOption;
 use krafka::{
     Kafka, KrafkaError, Record,
     producer::{Acks, Producer},
 };
 use outrigger_kernel::{Deadline, Mono, within};
+use outrigger_resources::{Issue, Settings};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
@@ -21,19 +28,32 @@ const DELIVER_WITHIN: Duration = Duration::from_secs(30);
 pub(super) struct Cluster {
     pub(super) options: Options,
     pub(super) means: Means,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    producer: Option<Arc<Producer>>,
-    /// Why there is none, and since when.
-    failed: Option<(Mono, Fault)>,
+    registry: Option<Arc<Registry>>,
+    producer: ArcSwapOption<Producer>,
+    /// Held while a producer is made: why the last attempt failed, and when.
+    failed: Mutex<Option<(Mono, Fault)>>,
 }
 
 impl Cluster {
-    pub(super) fn new(options: Options, means: Means) -> Self {
-        Self { options, means, state: Mutex::default() }
+    pub(super) fn open(settings: &Settings<'_>, means: &Means) -> Result<Arc<Self>, Issue> {
+        Ok(Arc::new(Self {
+            options: Options::read(settings)?,
+            means: means.clone(),
+            registry: Registry::open(settings, means)?.map(Arc::new),
+            producer: ArcSwapOption::empty(),
+            failed: Mutex::default(),
+        }))
+    }
+
+    /// The schema registry, if this `valueSchemaType` asks for one.
+    pub(super) fn registry(&self, kind: Option<&str>) -> Result<Option<Arc<Registry>>, String> {
+        match kind.map(str::to_ascii_lowercase).as_deref() {
+            None | Some("none") => Ok(None),
+            Some("avro") => self.registry.clone().map(Some).ok_or_else(|| {
+                format!("{SCHEMA_TYPE} needs the setting schemaRegistryURL {}", self.means.origin())
+            }),
+            Some(other) => Err(format!("{SCHEMA_TYPE} is Avro or None, not {other:?}")),
+        }
     }
 
     /// A connection of its own.
@@ -50,13 +70,17 @@ impl Cluster {
         let world = &*self.means.world;
         match within(world, Deadline::after(world, CONNECT_WITHIN), connecting).await {
             Ok(connected) => connected.map_err(|error| self.fault(&error)),
-            Err(_) => Err(Fault::late(brokers)),
+            Err(_) => Err(Fault::late(brokers, &self.means.origin())),
         }
     }
 
     /// Sends records in their order, and waits until the brokers have them.
     pub(super) async fn send(&self, records: Vec<Record>) -> Result<(), Fault> {
-        let producer = self.producer().await?;
+        let producer = match self.producer.load_full() {
+            Some(producer) => producer,
+            // Boxed: the future is large, and would be part of every publish.
+            None => Box::pin(self.first_producer()).await?,
+        };
         let sending = async {
             let mut sent = Vec::with_capacity(records.len());
             for record in records {
@@ -69,32 +93,29 @@ impl Cluster {
         };
         let sent = sending.await.map_err(|error| self.fault(&error));
         if sent.as_ref().is_err_and(|fault| fault.is_fatal) {
-            let mut state = self.state.lock().await;
-            state.producer.take_if(|known| Arc::ptr_eq(known, &producer));
+            self.producer.compare_and_swap(&Some(producer), None);
         }
         sent
     }
 
     pub(super) fn fault(&self, error: &KrafkaError) -> Fault {
-        Fault::of(&self.options.brokers, error)
+        Fault::of(&self.options.brokers, &self.means.origin(), error)
     }
 
-    async fn producer(&self) -> Result<Arc<Producer>, Fault> {
+    async fn first_producer(&self) -> Result<Arc<Producer>, Fault> {
         let came = self.means.world.mono();
-        let mut state = self.state.lock().await;
-        if let Some(producer) = &state.producer {
-            return Ok(Arc::clone(producer));
+        let mut failed = self.failed.lock().await;
+        if let Some(producer) = self.producer.load_full() {
+            return Ok(producer);
         }
-        // What another one was told meanwhile holds for all who waited: they do not try one after the other.
-        if let Some((_, fault)) = state.failed.take_if(|(at, _)| *at < came) {
-            drop(fault);
-        } else if let Some((_, fault)) = &state.failed {
+        // A failure holds for all callers that waited for it: they do not try one after the other.
+        if let Some((_, fault)) = failed.as_ref().filter(|(at, _)| *at >= came) {
             return Err(fault.clone());
         }
         let made = self.new_producer().await.map(Arc::new);
         match &made {
-            Ok(producer) => state.producer = Some(Arc::clone(producer)),
-            Err(fault) => state.failed = Some((self.means.world.mono(), fault.clone())),
+            Ok(producer) => self.producer.store(Some(Arc::clone(producer))),
+            Err(fault) => *failed = Some((self.means.world.mono(), fault.clone())),
         }
         made
     }

@@ -16,7 +16,7 @@ pub(super) struct Fault {
 
 impl Fault {
     /// What `error` means at `brokers`.
-    pub(super) fn of(brokers: &str, error: &KrafkaError) -> Self {
+    pub(super) fn of(brokers: &str, origin: &str, error: &KrafkaError) -> Self {
         let is_uncertain = matches!(
             error,
             KrafkaError::DeliveryTimeout { possibly_written: true, .. }
@@ -24,15 +24,15 @@ impl Fault {
                 | KrafkaError::Closed { .. }
         );
         Self {
-            words: format!("Kafka at {brokers} {}", why(error)),
+            words: format!("Kafka at {brokers} {} {origin}", why(error)),
             is_fatal: error.is_fatal(),
             is_uncertain,
         }
     }
 
     /// The brokers did not answer in time.
-    pub(super) fn late(brokers: &str) -> Self {
-        let words = format!("Kafka at {brokers} did not answer in time");
+    pub(super) fn late(brokers: &str, origin: &str) -> Self {
+        let words = format!("Kafka at {brokers} did not answer in time {origin}");
         Self { words, is_fatal: false, is_uncertain: false }
     }
 }
@@ -57,6 +57,9 @@ fn why(error: &KrafkaError) -> String {
                 "does not let this user read as this group: grant it with kafka-acls --group"
             }
             ErrorCode::UnknownTopicOrPartition => TOPIC,
+            ErrorCode::KafkaStorageException => {
+                "cannot write to its disk: free space in its log.dirs"
+            }
             ErrorCode::MessageTooLarge => {
                 "takes no message of that size: see max.message.bytes of the topic"
             }
@@ -76,7 +79,7 @@ fn why(error: &KrafkaError) -> String {
         }
         KrafkaError::Auth { .. } if has("SASL") || has("uthentication failed") => LOGIN,
         _ if has("failed to lookup") || has("resolve") => {
-            "is not found: there is no host of that name"
+            "is not found: there is no host of that name; check brokers"
         }
         _ if has("refused") => "is not there: nothing listens at that address",
         KrafkaError::Timeout { .. } => "did not answer in time",

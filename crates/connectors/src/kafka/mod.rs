@@ -9,6 +9,7 @@
 //! Keys, headers and partitions are as the reference's components have them, so that both runtimes can share topics and
 //! consumer groups.
 
+mod avro;
 mod binding;
 mod broker;
 mod cluster;
@@ -19,6 +20,7 @@ mod options;
 mod partitioner;
 mod reader;
 mod record;
+mod registry;
 
 pub(crate) use binding::open as open_binding;
 pub use broker::KafkaBroker;

@@ -3,7 +3,7 @@
 //! Kafka shares the partitions out among the members, and takes them from one that does not ask for messages in time. So a
 //! task of its own asks, whether the app keeps up or not; when it does not, the partitions are paused meanwhile.
 
-use super::{cluster::Cluster, fault::Fault, ledger::Ledger, record};
+use super::{cluster::Cluster, fault::Fault, ledger::Ledger, record, registry::Registry};
 use krafka::{
     CloseOptions, Kafka, KrafkaError, Offset, PartitionId,
     admin::DescribeClusterOptions,
@@ -48,11 +48,12 @@ const FETCH_WAITS: Duration = Duration::from_millis(500);
 /// The same where there are several: the client goes on only once all of them have answered.
 const FETCH_WAITS_OF_SEVERAL: Duration = Duration::from_millis(50);
 
-/// Joins `group` and reads `topic`.
+/// Joins `group` and reads `topic`; with a `registry`, values are decoded.
 pub(super) async fn open(
     cluster: &Arc<Cluster>,
     topic: &str,
     group: &str,
+    registry: Option<Arc<Registry>>,
 ) -> Result<KafkaReader, Fault> {
     // A connection of its own: a broker answers one request at a time on each, and one that waits for messages would hold up
     // all others.
@@ -112,6 +113,7 @@ pub(super) async fn open(
         cluster: Arc::clone(cluster),
         consumer,
         share,
+        registry,
         incoming: Slot::new(Incoming { receiver, waiting: VecDeque::new() }),
         task: Mutex::new(Some(task)),
     })
@@ -354,6 +356,7 @@ pub(super) struct KafkaReader {
     cluster: Arc<Cluster>,
     consumer: Arc<Consumer>,
     share: Arc<Share>,
+    registry: Option<Arc<Registry>>,
     incoming: Slot<Incoming>,
     task: Mutex<Option<TaskHandle>>,
 }
@@ -382,11 +385,16 @@ impl Reader for KafkaReader {
             }
             let count = max.min(incoming.waiting.len());
             let mut next: Vec<_> = incoming.waiting.drain(..count).collect();
-            let ledger = self.share.ledger();
             // Others have those whose partition went to them.
-            next.retain(|record| ledger.has(record.partition, record.offset));
-            drop(ledger);
-            Ok(next.into_iter().map(|one| record::incoming(one, &self.cluster.options)).collect())
+            next.retain(|record| self.share.ledger().has(record.partition, record.offset));
+            let next = next.into_iter().map(|one| record::incoming(one, &self.cluster.options));
+            let mut next: Vec<Received> = next.collect();
+            if let Some(registry) = &self.registry {
+                for message in &mut next {
+                    Box::pin(registry.decode(message)).await?;
+                }
+            }
+            Ok(next)
         })
     }
 

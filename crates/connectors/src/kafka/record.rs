@@ -1,10 +1,10 @@
 //! Messages as Kafka has them: value, key and headers.
 
-use super::options::Options;
+use super::{cluster::Cluster, options::Options, registry::SCHEMA_TYPE};
 use bytes::Bytes;
 use krafka::{Record, consumer::ConsumerRecord};
 use outrigger_events::{
-    NewMessage, Receipt, Received,
+    NewMessage, PublishError, Receipt, Received, dead_letter,
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Wall;
@@ -22,54 +22,46 @@ const LIFETIME: &str = "ttlInSeconds";
 const EVENT_KEY: &str = "partitionkey";
 
 /// The record for a message.
-///
-/// # Errors
-/// What is wrong with its metadata.
-pub(super) fn outgoing(
+pub(super) async fn outgoing(
+    cluster: &Cluster,
     topic: &str,
     message: NewMessage,
-    options: &Options,
-) -> Result<Record, String> {
+) -> Result<Record, PublishError> {
     let NewMessage { data, content_type, mut metadata, expires_at, .. } = message;
     metadata.extend(expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string())));
     let is_event = envelope::is_content_type(&content_type, envelope::CONTENT_TYPE);
     let of_event = || Envelope::parse(&data).ok()?.text(EVENT_KEY);
     let key = KEYS.iter().find_map(|name| entry(&metadata, name).map(str::to_owned));
     let key = key.or_else(|| if is_event { of_event() } else { None });
-    new(topic, data, key, metadata, options)
-}
-
-/// The record for bytes and what is said beside them.
-///
-/// # Errors
-/// What is wrong with the metadata.
-pub(super) fn plain(
-    topic: &str,
-    data: Bytes,
-    metadata: BTreeMap<String, String>,
-    options: &Options,
-) -> Result<Record, String> {
-    let key = KEYS.iter().find_map(|name| entry(&metadata, name).map(str::to_owned));
-    new(topic, data, key, metadata, options)
+    if metadata.contains_key(dead_letter::CAUSE) {
+        // These were meant for the original topic.
+        metadata.retain(|name, _| {
+            ![SCHEMA_TYPE, PARTITION].iter().any(|own| name.eq_ignore_ascii_case(own))
+        });
+    }
+    let value =
+        match cluster.registry(entry(&metadata, SCHEMA_TYPE)).map_err(PublishError::Invalid)? {
+            Some(registry) => Box::pin(registry.encode(topic, &data)).await?,
+            None => Some(data),
+        };
+    new(topic, value, key, metadata, &cluster.options).map_err(PublishError::Invalid)
 }
 
 fn new(
     topic: &str,
-    data: Bytes,
+    value: Option<Bytes>,
     key: Option<String>,
     metadata: BTreeMap<String, String>,
     options: &Options,
 ) -> Result<Record, String> {
-    if entry(&metadata, "valueSchemaType").is_some_and(|kind| !kind.eq_ignore_ascii_case("none")) {
-        return Err("this build does not encode by schemas: leave out valueSchemaType".to_owned());
-    }
-    let size =
-        data.len() + metadata.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
+    let size = value.as_ref().map_or(0, Bytes::len)
+        + metadata.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>();
     if size > options.message_bytes_max {
         let max = options.message_bytes_max;
         return Err(format!("a message of {size} bytes is larger than maxMessageBytes ({max})"));
     }
-    let mut record = Record::new(topic, data);
+    let mut record = Record::new(topic, Bytes::new());
+    record.value = value;
     if let Some(partition) = entry(&metadata, PARTITION) {
         let number = partition.parse().ok().filter(|number| *number >= 0);
         let wanted = || format!("{PARTITION} is a number from 0, not {partition:?}");
@@ -105,6 +97,8 @@ pub(super) fn incoming(record: ConsumerRecord, options: &Options) -> Received {
             metadata.insert(name, value.as_ref().map(text).unwrap_or_default());
         }
     }
+    // It describes the value as it was published; `Registry::decode` sets it again.
+    metadata.retain(|name, _| !name.eq_ignore_ascii_case(SCHEMA_TYPE));
     let lane = u64::from(partition.unsigned_abs());
     let published_at = u64::try_from(timestamp).ok().map(Wall);
     let said = metadata.remove(EXPIRES).and_then(|at| at.parse().ok()).map(Wall);
@@ -120,6 +114,7 @@ pub(super) fn incoming(record: ConsumerRecord, options: &Options) -> Received {
         published_at,
         expires_at,
         lane: Some(lane),
+        damage: None,
     }
 }
 
@@ -129,7 +124,7 @@ impl Options {
     }
 }
 
-fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+pub(super) fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
     let found = metadata.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
     found.map(|(_, text)| text.as_str()).filter(|text| !text.is_empty())
 }

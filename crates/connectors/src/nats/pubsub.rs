@@ -20,7 +20,6 @@ use async_nats::{
         stream::ConsumerErrorKind,
     },
 };
-use futures_util::future::join_all;
 use outrigger_events::{
     NewMessage, OutsideBroker, PublishError, Reader, SubscribeError, envelope::Envelope,
 };
@@ -178,11 +177,18 @@ impl OutsideBroker for JetStream {
         Box::pin(async move {
             let link = self.server.link().await.map_err(PublishError::Unavailable)?;
             let refused = |error: jetstream::context::PublishError| match error.kind() {
-                PublishErrorKind::StreamNotFound => PublishError::Outside(no_stream(topic)),
-                PublishErrorKind::TimedOut | PublishErrorKind::BrokenPipe => {
-                    PublishError::Unknown(said(&error))
+                PublishErrorKind::StreamNotFound => {
+                    PublishError::Outside(self.server.located(&no_stream(topic)))
                 }
-                _ => PublishError::Outside(said(&error)),
+                // The server does not answer a publish that the user has no permission for.
+                PublishErrorKind::TimedOut => PublishError::Unknown(self.server.located(&format!(
+                    "{}; check that the user may publish to {topic} and subscribe to _INBOX.>",
+                    said(&error)
+                ))),
+                PublishErrorKind::BrokenPipe => {
+                    PublishError::Unknown(self.server.located(&said(&error)))
+                }
+                _ => PublishError::Outside(self.server.located(&said(&error))),
             };
             let mut messages = messages.into_iter().peekable();
             while messages.peek().is_some() {
@@ -192,10 +198,10 @@ impl OutsideBroker for JetStream {
                         .jetstream
                         .send_publish(topic.to_owned(), outbound(topic, message))
                         .await;
-                    answers.push(sent.map_err(refused)?.into_future());
+                    answers.push(sent.map_err(refused)?);
                 }
-                for answer in join_all(answers).await {
-                    answer.map_err(refused)?;
+                for answer in answers {
+                    answer.await.map_err(refused)?;
                 }
             }
             Ok(())
@@ -212,8 +218,9 @@ impl OutsideBroker for JetStream {
             let link = self.server.link().await.map_err(SubscribeError::Outside)?;
             let mut losses = link.losses.clone();
             losses.mark_unchanged();
-            let source = self.source(&link, topic, group).await;
-            let (source, wait) = source.map_err(SubscribeError::Outside)?;
+            let source = self.source(link, topic, group).await;
+            let (source, wait) =
+                source.map_err(|why| SubscribeError::Outside(self.server.located(&why)))?;
             Ok(Arc::new(Member::new(source, losses, wait)) as Arc<dyn Reader>)
         })
     }
@@ -225,7 +232,7 @@ impl OutsideBroker for JetStream {
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let link = self.server.link().await?;
-            let stream = self.stream(&link, topic).await?;
+            let stream = self.stream(link, topic).await?;
             let stream =
                 link.jetstream.get_stream_no_info(stream).await.map_err(|error| said(&error))?;
             let deleted = stream.delete_consumer(&self.name(topic, group)).await;
@@ -261,9 +268,13 @@ fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
 }
 
 /// A message as it is published. Its id, by which the server leaves out what comes twice, is that of the event; and the topic's
-/// name, since an event may be passed on to another topic of the same stream.
+/// name, since an event may be passed on to another topic of the same stream. A dead letter and its redrive repeat an event on
+/// purpose, and get no id.
 fn outbound(topic: &str, message: NewMessage) -> PublishMessage {
-    let id = Envelope::parse(&message.data).map(|envelope| envelope.id()).unwrap_or_default();
+    let repeats = message.metadata.keys().any(|name| name.starts_with("dead-letter."));
+    let may_have_id = !repeats && message.data.trim_ascii_start().starts_with(b"{");
+    let envelope = may_have_id.then(|| Envelope::parse(&message.data).ok()).flatten();
+    let id = envelope.map(|envelope| envelope.id()).unwrap_or_default();
     let mut headers = HeaderMap::new();
     let expires = message.expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string()));
     for (name, value) in message.metadata.into_iter().chain(expires) {

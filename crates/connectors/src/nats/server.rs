@@ -27,6 +27,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// A server, or several of a cluster, and who we are there.
 pub(super) struct Server {
     world: Arc<dyn World>,
+    origin: String,
     addresses: Vec<ServerAddr>,
     options: ConnectOptions,
     prefix: Option<String>,
@@ -37,7 +38,6 @@ pub(super) struct Server {
 }
 
 /// A connection.
-#[derive(Clone)]
 pub(super) struct Link {
     client: Client,
     pub(super) jetstream: Context,
@@ -101,6 +101,7 @@ impl Server {
             });
         Ok(Self {
             world: Arc::clone(&means.world),
+            origin: means.origin(),
             addresses,
             options,
             prefix: settings.text("apiPrefix").map(str::to_owned),
@@ -110,33 +111,41 @@ impl Server {
         })
     }
 
+    /// An error message with the component that it is about.
+    pub(super) fn located(&self, error: &str) -> String {
+        format!("{error} {}", self.origin)
+    }
+
     /// The connection; waits a moment for one that was lost.
-    pub(super) async fn link(&self) -> Result<Link, String> {
+    pub(super) async fn link(&self) -> Result<&Link, String> {
         if let Some(link) = self.link.get() {
             let until = Deadline::after(&*self.world, BACK_WITHIN);
             while link.client.connection_state() != State::Connected {
                 if until.expired(self.world.mono()) {
-                    return Err(format!("NATS at {} is not there", self.place()));
+                    return Err(self.located(&format!("NATS at {} is not there", self.place())));
                 }
                 self.world.sleep(Duration::from_millis(20)).await;
             }
-            return Ok(link.clone());
+            return Ok(link);
         }
         let mut found = self.connecting.lock().await;
         if let Some(link) = self.link.get() {
-            return Ok(link.clone());
+            return Ok(link);
         }
         if let Some((until, error)) = &*found
             && self.world.mono() < *until
         {
             return Err(error.clone());
         }
-        let connected = self.connect().await;
-        match &connected {
-            Ok(link) => drop(self.link.set(link.clone())),
-            Err(error) => *found = Some((self.world.mono().plus(FAILED_FOR), error.clone())),
+        // Boxed: the future is large, and would be part of every publish.
+        match Box::pin(self.connect()).await {
+            Ok(link) => Ok(self.link.get_or_init(|| link)),
+            Err(error) => {
+                let error = self.located(&error);
+                *found = Some((self.world.mono().plus(FAILED_FOR), error.clone()));
+                Err(error)
+            }
         }
-        connected
     }
 
     async fn connect(&self) -> Result<Link, String> {
@@ -180,7 +189,7 @@ fn why(error: &ConnectError) -> String {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
             "refuses the login: check the user and password in natsURL, jwt and seedKey, or token".into()
         }
-        ConnectErrorKind::Dns => "is not found: there is no host of that name".to_owned(),
+        ConnectErrorKind::Dns => "is not found: there is no host of that name; check natsURL".to_owned(),
         ConnectErrorKind::TimedOut => "did not answer in time".to_owned(),
         _ if cause.contains("refused") => "is not there: nothing listens at that address".to_owned(),
         // The second where another authority has the same name.

@@ -26,7 +26,11 @@ const REFUSES_WITHIN: Duration = Duration::from_millis(300);
 const ANSWERS_MAX: usize = 1024;
 
 /// A broker behind a socket.
-pub(crate) struct PluggableBroker(pub(crate) Arc<Link>);
+pub(crate) struct PluggableBroker {
+    pub(crate) link: Arc<Link>,
+    /// The metadata of the subscription that reads from it.
+    pub(crate) metadata: BTreeMap<String, String>,
+}
 
 fn client(channel: Channel) -> PubSubClient<Channel> {
     PubSubClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -36,13 +40,13 @@ impl PluggableBroker {
     async fn one(&self, topic: &str, message: NewMessage, due: Deadline) -> Result<(), Failed> {
         let asked = pb::PublishRequest {
             data: message.data,
-            pubsub_name: self.0.component().to_owned(),
+            pubsub_name: self.link.component().to_owned(),
             topic: topic.to_owned(),
             metadata: message.metadata,
             content_type: message.content_type,
         };
         let work = |channel| async move { client(channel).publish(asked).await };
-        self.0.call(due, work).await.map(drop)
+        self.link.call(due, work).await.map(drop)
     }
 
     async fn several(
@@ -59,12 +63,12 @@ impl PluggableBroker {
         };
         let asked = pb::BulkPublishRequest {
             entries: messages.into_iter().enumerate().map(entry).collect(),
-            pubsub_name: self.0.component().to_owned(),
+            pubsub_name: self.link.component().to_owned(),
             topic: topic.to_owned(),
             metadata: BTreeMap::new(),
         };
         let work = |channel| async move { client(channel).bulk_publish(asked).await };
-        let answer = self.0.call(due, work).await?;
+        let answer = self.link.call(due, work).await?;
         match answer.failed_entries.first() {
             // Others may have been published.
             Some(failed) => Err(Failed::Silent(failed.error.clone())),
@@ -102,6 +106,13 @@ impl OutsideBroker for PluggableBroker {
         })
     }
 
+    fn for_subscription(
+        &self,
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<Option<Arc<dyn OutsideBroker>>, String> {
+        Ok(Some(Arc::new(Self { link: Arc::clone(&self.link), metadata: metadata.clone() })))
+    }
+
     fn read<'a>(
         &'a self,
         topic: &'a str,
@@ -109,10 +120,10 @@ impl OutsideBroker for PluggableBroker {
         _member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let link = Arc::clone(&self.0);
+            let link = Arc::clone(&self.link);
             let channel = link.ready().await.map_err(SubscribeError::Outside)?;
             let (answers, waiting) = mpsc::channel(ANSWERS_MAX);
-            let topic = pb::Topic { name: topic.to_owned(), metadata: BTreeMap::new() };
+            let topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
             let first = pb::PullMessagesRequest { topic: Some(topic), ..Default::default() };
             let answering = stream::unfold(waiting, |mut waiting| async move {
                 Some((waiting.recv().await?, waiting))

@@ -71,7 +71,7 @@ impl Client {
     /// # Errors
     /// What is wrong with the settings.
     pub fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
-        let target = Target::read(settings)?;
+        let target = Target::read(settings, means.origin())?;
         let tls = MakeRustlsConnect::new(target.tls.clone());
         let config = ManagerConfig { recycling_method: RecyclingMethod::Fast };
         let manager = deadpool_postgres::Manager::from_config(target.config.clone(), tls, config);
@@ -178,7 +178,7 @@ impl Client {
                 let (object, due) = (Some(object), due.earliest(self.due()));
                 return Ok(Lease { client: self.clone(), object, due, busy: false });
             }
-            Err(PoolError::Backend(error)) => Fault::connecting(target, &error, means),
+            Err(PoolError::Backend(error)) => Fault::of(target, &error).of_reading(),
             Err(PoolError::Closed) => {
                 return Err(Fault::late(target, "was closed by the operation close", false));
             }
@@ -231,7 +231,7 @@ impl Client {
         let due = Deadline::after(&*means.world, CONNECT_WITHIN);
         let opened = within(&*means.world, due, opening).await;
         let opened = opened.map_err(|_| Fault::late(target, "did not answer in time", false))?;
-        opened.map_err(|error: Error| Fault::connecting(target, &error, means))
+        opened.map_err(|error: Error| Fault::of(target, &error).of_reading())
     }
 }
 

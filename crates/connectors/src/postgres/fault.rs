@@ -1,7 +1,6 @@
 //! What went wrong at a PostgreSQL server, in words: the cause, and what to do about it.
 
 use super::target::Target;
-use crate::Means;
 use outrigger_keyspace::StoreFault;
 use std::{error::Error as _, io};
 use tokio_postgres::{Error, error::SqlState};
@@ -55,17 +54,14 @@ impl Fault {
         self
     }
 
-    /// Of a connection that could not be made: says which component asks for it, since that is to be mended.
-    pub(super) fn connecting(target: &Target, error: &Error, means: &Means) -> Self {
-        let mut fault = Self::of(target, error).of_reading();
-        fault.words.push_str(&format!(" (component {}, {})", means.component, means.declared));
-        fault
-    }
-
     /// Of waiting in vain for a connection, or for an answer on one.
     pub(super) fn late(target: &Target, what: &str, sent: bool) -> Self {
         let effect = if sent { Effect::Unknown } else { Effect::Nothing };
-        Self { words: format!("PostgreSQL at {} {what}", target.place), code: None, effect }
+        Self {
+            words: format!("PostgreSQL at {} {what} {}", target.place, target.origin),
+            code: None,
+            effect,
+        }
     }
 
     /// Of a statement that was sent.
@@ -79,7 +75,8 @@ impl Fault {
             Some(_) => Effect::Nothing,
             None => Effect::Unknown,
         };
-        let words = format!("PostgreSQL at {} {}", target.place, why(target, error));
+        let words =
+            format!("PostgreSQL at {} {} {}", target.place, why(target, error), target.origin);
         Self { words, code, effect }
     }
 }
@@ -120,7 +117,7 @@ fn why(target: &Target, error: &Error) -> String {
         code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => {
             "is a read-only replica: name the primary, or all servers with target_session_attrs=read-write".to_owned()
         }
-        code if *code == SqlState::DISK_FULL => format!("has no room left on its disk: {told}"),
+        code if *code == SqlState::DISK_FULL => format!("has no room left on its disk: {told}; free space there"),
         code if *code == SqlState::TOO_MANY_CONNECTIONS => {
             format!("has too many connections: {told}; lower maxConns, or raise its max_connections")
         }
@@ -153,7 +150,7 @@ fn unanswered(error: &Error) -> String {
     }
     let has = |part: &str| told.contains(part);
     match () {
-        () if has("failed to lookup") => "is not found: there is no host of that name".to_owned(),
+        () if has("failed to lookup") => "is not found: there is no host of that name; check the host in the component".to_owned(),
         () if has("not valid for name") || has("NotValidForName") => {
             format!("shows a certificate for another name: {told}; connect by a name that it has")
         }

@@ -64,6 +64,8 @@ pub(super) struct Target {
     pub(super) tls: ClientConfig,
     /// The addresses as people write them.
     pub(super) place: String,
+    /// See [`Means::origin`](crate::Means::origin).
+    pub(super) origin: String,
     pub(super) user: String,
     pub(super) database: String,
     pub(super) connections: usize,
@@ -76,7 +78,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Reads the settings that all components of this system have in common.
-    pub(super) fn read(settings: &Settings<'_>) -> Result<Self, Issue> {
+    pub(super) fn read(settings: &Settings<'_>, origin: String) -> Result<Self, Issue> {
         let named = settings.text("connectionString").map(|text| ("connectionString", text));
         let named = named.or_else(|| settings.text("url").map(|text| ("url", text)));
         let (name, text) = named.unwrap_or(("connectionString", ""));
@@ -120,6 +122,7 @@ impl Target {
         let (config, tls) = driver(&mut said).map_err(|why| settings.unusable(name, &why))?;
         Ok(Self {
             place: place(&said),
+            origin,
             user: config.get_user().unwrap_or_default().to_owned(),
             database: config.get_dbname().or(config.get_user()).unwrap_or_default().to_owned(),
             config,

@@ -74,7 +74,7 @@ impl Client {
     /// What is wrong with the settings.
     pub fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
         Ok(Self(Arc::new(Inner {
-            target: Target::read(settings)?,
+            target: Target::read(settings, means.origin())?,
             means: means.clone(),
             shared: ArcSwapOption::empty(),
             connecting: Mutex::default(),

@@ -93,7 +93,7 @@ impl Fault {
                 worth.contains(&error.kind()) && !lasting.iter().any(|part| told.contains(part))
             }
         };
-        Self { words: format!("Redis at {place} {why}"), code, effect, passing }
+        Self { words: format!("Redis at {place} {why} {}", target.origin), code, effect, passing }
     }
 }
 
@@ -136,7 +136,7 @@ fn why(target: &Target, error: &RedisError, code: Option<&str>, told: &str) -> S
             "has no memory left (see its maxmemory); deletes still work"
         }
         _ if code == Some("MISCONF") || has("MISCONF") => {
-            "cannot write to its disk, and takes no changes until it can"
+            "cannot write to its disk, and takes no changes until it can: free space there"
         }
         _ if has("CertNotValidForName") || has("not valid for name") => {
             return format!(
@@ -151,7 +151,9 @@ fn why(target: &Target, error: &RedisError, code: Option<&str>, told: &str) -> S
             "shows the certificate of an authority as its own: give the server one that is made for servers (CA:FALSE)"
         }
         _ if has("InvalidContentType") => "speaks no TLS: remove enableTLS, or use its TLS port",
-        _ if has("failed to lookup") => "is not found: there is no host of that name",
+        _ if has("failed to lookup") => {
+            "is not found: there is no host of that name; check redisHost"
+        }
         _ if error.is_connection_refusal() => "is not there: nothing listens at that address",
         _ if error.is_timeout() && target.tls.is_some() => {
             "did not answer in time: is that its TLS port?"

@@ -18,7 +18,7 @@ use outrigger_state::{
     ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, GetError, Item, KEYS_PER_READ_MAX, Listed,
     Listing, OPERATIONS_MAX, OutsideStore, Ttl,
 };
-use redis::{Script, cmd, pipe};
+use redis::{Script, ScriptInvocation, cmd, pipe};
 use std::{
     sync::{Arc, LazyLock},
     time::Duration,
@@ -69,6 +69,24 @@ for i, key in ipairs(KEYS) do
     end
   end
 end
+return 0
+"#,
+    )
+});
+
+/// [`APPLY`] for the most common request, at less cost to the server: one value without a condition or a lifetime.
+static SET: LazyLock<Script> = LazyLock::new(|| {
+    Script::new(
+        r#"
+local key, call = KEYS[1], redis.call
+local protected = redis.pcall("HEXISTS", key, "first-write")
+if protected == 1 then return 1 end
+if protected ~= 0 then
+  if not string.find(protected.err, "WRONGTYPE") then return protected end
+  call("DEL", key)
+end
+call("HSET", key, "data", ARGV[1])
+if call("HINCRBY", key, "version", "1") > 1 then call("PERSIST", key) end
 return 0
 "#,
     )
@@ -126,24 +144,7 @@ impl RedisState {
 
     /// Makes all changes, or none.
     async fn apply_together(&self, changes: &[Change]) -> Result<(), ApplyError> {
-        let mut run = APPLY.prepare_invoke();
-        for change in changes {
-            let wanted = match (change.etag(), change.concurrency()) {
-                (Some(etag), _) => etag,
-                (None, Concurrency::FirstWrite) => "absent",
-                (None, Concurrency::LastWrite) => "any",
-            };
-            let first = change.concurrency() == Concurrency::FirstWrite;
-            run.key(change.key());
-            match change {
-                Change::Delete(_) => run.arg("del").arg(wanted).arg("").arg(0).arg(0),
-                Change::Set(set) => {
-                    let ttl = milliseconds(set.ttl);
-                    run.arg("set").arg(wanted).arg(&set.data[..]).arg(ttl).arg(i32::from(first))
-                }
-            };
-        }
-        let failed: usize = self.client.run(&run).await?;
+        let failed: usize = self.client.run(&script(changes)).await?;
         match failed.checked_sub(1).and_then(|index| changes.get(index)) {
             Some(change) => Err(ApplyError::EtagMismatch { key: change.key().to_owned() }),
             None => Ok(()),
@@ -256,6 +257,36 @@ impl OutsideStore for RedisState {
     fn capabilities(&self) -> &'static [&'static str] {
         if self.client.is_cluster() { &["ETAG", "TTL"] } else { &["ETAG", "TRANSACTIONAL", "TTL"] }
     }
+}
+
+/// The script that makes `changes`, with its arguments.
+fn script(changes: &[Change]) -> ScriptInvocation<'static> {
+    if let [change @ Change::Set(set)] = changes
+        && (change.etag(), change.concurrency()) == (None, Concurrency::LastWrite)
+        && milliseconds(set.ttl) == 0
+    {
+        let mut run = SET.key(change.key());
+        run.arg(&set.data[..]);
+        return run;
+    }
+    let mut run = APPLY.prepare_invoke();
+    for change in changes {
+        let wanted = match (change.etag(), change.concurrency()) {
+            (Some(etag), _) => etag,
+            (None, Concurrency::FirstWrite) => "absent",
+            (None, Concurrency::LastWrite) => "any",
+        };
+        let first = change.concurrency() == Concurrency::FirstWrite;
+        run.key(change.key());
+        match change {
+            Change::Delete(_) => run.arg("del").arg(wanted).arg("").arg(0).arg(0),
+            Change::Set(set) => {
+                let ttl = milliseconds(set.ttl);
+                run.arg("set").arg(wanted).arg(&set.data[..]).arg(ttl).arg(i32::from(first))
+            }
+        };
+    }
+    run
 }
 
 /// 0 for ever.

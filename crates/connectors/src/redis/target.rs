@@ -34,6 +34,8 @@ pub(super) enum Kind {
 /// A server, or several, and who we are there.
 #[derive(Clone)]
 pub(super) struct Target {
+    /// See [`Means::origin`](crate::Means::origin).
+    pub(super) origin: String,
     pub(super) kind: Kind,
     addresses: Vec<(String, u16)>,
     pub(super) user: Option<String>,
@@ -52,7 +54,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Reads the settings that all components of this system have in common.
-    pub(super) fn read(settings: &Settings<'_>) -> Result<Self, Issue> {
+    pub(super) fn read(settings: &Settings<'_>, origin: String) -> Result<Self, Issue> {
         let cluster = match settings.text("redisType").map(str::to_ascii_lowercase).as_deref() {
             None | Some("node") => false,
             Some("cluster") => true,
@@ -80,6 +82,7 @@ impl Target {
         let pause =
             |name, otherwise| Ok::<_, Issue>(time(settings, name)?.flatten().unwrap_or(otherwise));
         let target = Self {
+            origin,
             kind,
             addresses: addresses(settings)?,
             user: own("redisUsername"),

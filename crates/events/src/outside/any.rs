@@ -2,12 +2,13 @@
 
 use super::{
     OutsideBroker,
+    deduplication::{LEASE, Reservation},
     driver::{Driver, Start},
     later::Waiting,
 };
 use crate::{
-    Broker, Consumer, NewMessage, PublishError, StoreError, SubscribeError, SubscribeOptions,
-    SubscriptionHandle,
+    Broker, BrokerSettings, Consumer, NewMessage, PublishError, StoreError, SubscribeError,
+    SubscribeOptions, SubscriptionHandle,
     dispatch::consumers::{Subscriber, orders},
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX},
     publish::check_name,
@@ -15,6 +16,7 @@ use crate::{
 use outrigger_kernel::{Deadline, TaskHandle, World, within};
 use outrigger_keyspace::Space;
 use std::{fmt, sync::Arc, time::Duration};
+use tokio::sync::oneshot;
 
 /// A broker. Cheap to clone; clones are the same broker.
 #[derive(Clone, Debug)]
@@ -28,18 +30,20 @@ pub enum AnyBroker {
 /// A broker of another system, with what it takes to subscribe to it.
 #[derive(Clone)]
 pub struct Outside {
-    broker: Arc<dyn OutsideBroker>,
+    pub(super) broker: Arc<dyn OutsideBroker>,
     world: Arc<dyn World>,
     /// What it was made of.
     settings: Arc<str>,
-    later: Option<Later>,
+    pub(super) stored: Option<Arc<Stored>>,
 }
 
-/// Messages for later, and what publishes them; it stops with the last of the clones.
-#[derive(Clone)]
-struct Later {
-    waiting: Waiting,
-    _task: Arc<Stopped>,
+/// What our store adds to the other system.
+pub(super) struct Stored {
+    pub(super) waiting: Waiting,
+    /// Copies of dead letters.
+    pub(super) dead_letters: Arc<Broker>,
+    /// Publishes delayed messages.
+    _task: Stopped,
 }
 
 /// A task that is stopped when this is dropped.
@@ -129,16 +133,18 @@ impl Outside {
     /// What `broker` offers, driven under `world`. `settings` is all that it was made of.
     #[must_use]
     pub fn new(broker: Arc<dyn OutsideBroker>, world: Arc<dyn World>, settings: &str) -> Self {
-        Self { broker, world, settings: settings.into(), later: None }
+        Self { broker, world, settings: settings.into(), stored: None }
     }
 
-    /// The same broker, which takes messages for later: they wait in `space`, under a `name` that no other broker has there.
+    /// The same broker, with delayed messages, message ids and copies of dead letters in `space`, under a `name` that no other broker has there.
     #[must_use]
     pub fn keeping(self, space: Space, name: &str) -> Self {
+        let copies = format!("{name}/dead-letters");
+        let dead_letters = Broker::open(space.clone(), &copies, BrokerSettings::default());
         let waiting = Waiting { space, name: name.into() };
         let publishing = Box::pin(waiting.clone().run(Arc::clone(&self.broker)));
         let task = Stopped(Some(self.world.spawn("events for later", publishing)));
-        Self { later: Some(Later { waiting, _task: Arc::new(task) }), ..self }
+        Self { stored: Some(Arc::new(Stored { waiting, dead_letters, _task: task })), ..self }
     }
 
     /// `old` if it was made of the same settings, so that its subscriptions and connections go on; this one otherwise.
@@ -168,17 +174,56 @@ impl Outside {
         {
             return Err(PublishError::MessageTooLarge { index, bytes });
         }
+        match &self.stored {
+            Some(stored) if messages.iter().any(|message| message.once.is_some()) => {
+                self.send_once(stored.waiting.clone(), topic.to_owned(), messages, due).await
+            }
+            _ => self.send(topic, messages, due).await,
+        }
+    }
+
+    /// Sends the messages whose ids are new. In a task of its own: a caller that hangs up is the one that will send a duplicate.
+    async fn send_once(
+        &self,
+        Waiting { space, name }: Waiting,
+        topic: String,
+        mut messages: Vec<NewMessage>,
+        due: Deadline,
+    ) -> Result<(), PublishError> {
+        let (this, (answer, answered)) = (self.clone(), oneshot::channel());
+        let sending = async move {
+            let ids = Reservation::take(&space, (&name, &topic), &mut messages, due).await?;
+            let sent = this.send(&topic, messages, Deadline::after(&*this.world, LEASE)).await;
+            ids.finish(&space, sent.is_ok()).await;
+            sent
+        };
+        let task = async move { drop(answer.send(sending.await)) };
+        drop(self.world.spawn("events deduplication", Box::pin(task)));
+        match within(&*self.world, due, answered).await {
+            Ok(Ok(sent)) => sent,
+            _ => Err(PublishError::Unknown("the broker did not answer in time".to_owned())),
+        }
+    }
+
+    async fn send(
+        &self,
+        topic: &str,
+        mut messages: Vec<NewMessage>,
+        due: Deadline,
+    ) -> Result<(), PublishError> {
         let now = self.world.wall();
         let is_later = |message: &mut NewMessage| message.not_before.is_some_and(|at| at > now);
-        let mut messages = messages;
-        let later: Vec<NewMessage> = messages.extract_if(.., is_later).collect();
+        let later: Vec<_> = messages.extract_if(.., is_later).map(|one| (topic, one)).collect();
         let publishing = async {
+            for (_, message) in &later {
+                self.broker.check(topic, message).await?;
+            }
             if !messages.is_empty() {
                 self.broker.publish(topic, messages, due).await?;
             }
-            match &self.later {
+            match &self.stored {
                 _ if later.is_empty() => Ok(()),
-                Some(Later { waiting, .. }) => waiting.keep(topic, later).await,
+                Some(stored) => Ok(stored.waiting.keep(later).await?),
                 None => Err(PublishError::Outside("it takes no messages for later".to_owned())),
             }
         };
@@ -199,7 +244,9 @@ impl Outside {
                 return Err(SubscribeError::DeadLetterLoop(dead_letters.clone()));
             }
         }
-        let Self { broker, world, .. } = self;
+        let own = self.broker.for_subscription(&options.metadata);
+        let own = own.map_err(SubscribeError::Outside)?;
+        let (broker, world) = (own.as_ref().unwrap_or(&self.broker), &self.world);
         let member = format!("{:016x}", world.random());
         let reader = broker.read(&options.topic, &options.group, &member).await?;
         let subscriber = Subscriber::new("", options, consumer, Duration::MAX);
@@ -208,6 +255,7 @@ impl Outside {
             broker: Arc::clone(broker),
             world: Arc::clone(world),
             subscriber: Arc::clone(&subscriber),
+            copies: self.stored.as_ref().map(|stored| Arc::clone(&stored.dead_letters)),
             member,
             reader,
             orders: orders.clone(),

@@ -6,14 +6,16 @@
 
 use super::OutsideBroker;
 use crate::{
-    NewMessage, PublishError,
+    NewMessage,
     later::{PAUSE, due, read, wait_for_first},
     publish::put_off,
     tables::{LATER, Message},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Wall, logical, within};
-use outrigger_keyspace::{Direction, Record, Space, StoreFault, TransactError, Tx, Write};
+use outrigger_keyspace::{
+    CommitError, Direction, Record, Space, StoreFault, TransactError, Tx, Write,
+};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Most messages published at once.
@@ -36,15 +38,11 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// Keeps `messages` for `topic` until they are due.
-    pub(super) async fn keep(
-        &self,
-        topic: &str,
-        messages: Vec<NewMessage>,
-    ) -> Result<(), PublishError> {
+    /// Keeps `messages`, each with its topic, until they are due.
+    pub(super) async fn keep(&self, messages: Vec<(&str, NewMessage)>) -> Result<(), CommitError> {
         let world = &**self.space.world();
         let now = logical::stamp(world, world.wall());
-        let keep = |message: NewMessage| {
+        let keep = |(topic, message): (&str, NewMessage)| {
             let due = message.not_before.unwrap_or(now.wall());
             put_off(&self.name, topic, Message::new(message, now).encode_record(), due)
         };

@@ -2,8 +2,8 @@
 
 use super::{LONG, Recorder, Setup, message, numbers, options};
 use crate::{
-    AnyBroker, Batch, Left, NewMessage, Outside, OutsideBroker, PublishError, Reader, Receipt,
-    Received, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
+    AnyBroker, Batch, Left, NewMessage, Once, Outside, OutsideBroker, PublishError, Reader,
+    Receipt, Received, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
 use outrigger_sim::SimWorld;
@@ -91,6 +91,7 @@ impl OutsideBroker for Shared {
             if !self.0.is_up() {
                 return Err(PublishError::Unavailable("it is down".to_owned()));
             }
+            tokio::task::yield_now().await;
             let mut topics = self.0.topics.lock().unwrap();
             topics.entry(topic.to_owned()).or_default().log.extend(messages);
             drop(topics);
@@ -147,6 +148,7 @@ impl Hand {
                 published_at: None,
                 expires_at,
                 lane: (lanes > 0).then(|| number % lanes),
+                damage: None,
             }
         });
         read.collect()
@@ -444,4 +446,31 @@ async fn messages_for_later_wait_in_our_store() {
     let all = vec![later("4", LONG.as_secs() * 2)];
     let refused = outside(&log).publish("t", all, setup.soon()).await;
     assert!(matches!(refused, Err(PublishError::Outside(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_id_is_published_once_within_its_window() {
+    let setup = Setup::new();
+    let log = Log::new(&setup, 0);
+    // Each call is another runtime of the app.
+    let send = async |ids: &[&str]| {
+        let AnyBroker::Outside(broker) = outside(&log) else { unreachable!() };
+        let broker = AnyBroker::Outside(broker.keeping(setup.space(), "app/b"));
+        let once = |id: &str| Some(Once { id: id.to_owned(), within: Duration::from_secs(600) });
+        let messages = ids.iter().map(|id| NewMessage { once: once(id), ..message(id) });
+        broker.publish("t", messages.collect(), setup.soon()).await
+    };
+    log.set_up(false);
+    send(&["a"]).await.unwrap_err();
+    log.set_up(true);
+    tokio::try_join!(send(&["a"]), send(&["a", "b", "b"])).unwrap();
+    // A caller that hangs up, and one that retries.
+    assert!(futures_util::FutureExt::now_or_never(send(&["c"])).is_none());
+    setup.pass(Duration::from_secs(500)).await;
+    send(&["a", "c"]).await.unwrap();
+    assert_eq!(log.texts("t"), ["a", "b", "c"]);
+    setup.pass(Duration::from_secs(200)).await;
+    send(&["a"]).await.unwrap();
+    assert_eq!(log.texts("t"), ["a", "b", "c", "a"]);
+    assert!(matches!(send(&[&"x".repeat(10_000)]).await, Err(PublishError::TooLong { .. })));
 }

@@ -1,4 +1,5 @@
-// Reads and writes state with Dapr's own component for Redis, so that a test can share data with it.
+// Reads and writes state with Dapr's own components for Redis and PostgreSQL, so that a test can share data with them.
+// HOST is the address of a Redis, or v1= or v2= followed by the connection string of a PostgreSQL.
 //
 //	state HOST get KEY                     prints the etag, and the value on the next line
 //	state HOST set KEY VALUE [ETAG [TTL]]  an empty ETAG is none; TTL is in seconds
@@ -9,10 +10,13 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/dapr/components-contrib/metadata"
 	"github.com/dapr/components-contrib/state"
+	postgres1 "github.com/dapr/components-contrib/state/postgresql/v1"
+	postgres2 "github.com/dapr/components-contrib/state/postgresql/v2"
 	"github.com/dapr/components-contrib/state/redis"
 	"github.com/dapr/kit/logger"
 )
@@ -24,14 +28,26 @@ func main() {
 	}
 }
 
+func open(host string) (state.Store, map[string]string) {
+	log := logger.NewLogger("state")
+	log.SetOutput(os.Stderr)
+	switch version, url, _ := strings.Cut(host, "="); version {
+	case "v1":
+		return postgres1.NewPostgreSQLStateStore(log), map[string]string{"connectionString": url}
+	case "v2":
+		return postgres2.NewPostgreSQLStateStore(log), map[string]string{"connectionString": url}
+	default:
+		return redis.NewRedisStateStore(log), map[string]string{"redisHost": host}
+	}
+}
+
 func run(words []string) error {
 	if len(words) < 3 {
 		return fmt.Errorf("usage: state HOST get|set|delete KEY ...")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	store := redis.NewRedisStateStore(logger.NewLogger("state"))
-	settings := map[string]string{"redisHost": words[0]}
+	store, settings := open(words[0])
 	if err := store.Init(ctx, state.Metadata{Base: metadata.Base{Properties: settings}}); err != nil {
 		return err
 	}

@@ -166,6 +166,7 @@ impl Subscription {
             retry: retry(component, self.dead_letter_topic.is_some()),
             dead_letter_topic: self.dead_letter_topic.clone(),
             delivery_timeout: component.inbound.timeout,
+            metadata: self.metadata.clone(),
             ..SubscribeOptions::new(self.topic.to_string(), group)
         }
     }

@@ -9,7 +9,11 @@ use crate::{
     },
     envelope::Envelope,
     message::{Delivery, NewMessage, Verdict},
-    outside::{Received, messages::Item},
+    outside::{
+        Received,
+        dead_letters::{REDRIVE_GROUP, keep_copy},
+        messages::Item,
+    },
 };
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::Stamp;
@@ -31,9 +35,14 @@ impl Driver {
             let deadline = Deadline(now.plus(subscriber.delivery_timeout));
             let mut items: Vec<Item> = Vec::with_capacity(most);
             while items.len() < most
-                && let Some(item) = self.messages.take(items.last())
+                && let Some(mut item) = self.messages.take(items.last())
             {
-                if item.message.expires_at.is_some_and(|at| at <= self.world.wall()) {
+                let only_for = item.message.metadata.remove(REDRIVE_GROUP);
+                if only_for.is_some_and(|group| group != self.broker.group(self.group())) {
+                    self.messages.done(&item);
+                } else if let Some(damage) = item.message.damage.clone() {
+                    self.give_up(item, Cause::Damaged, &damage);
+                } else if item.message.expires_at.is_some_and(|at| at <= self.world.wall()) {
                     self.give_up(item, Cause::Expired, "its time to live ran out");
                 } else {
                     items.push(item);
@@ -135,13 +144,17 @@ impl Driver {
         };
         Story { cause, reason, topic, group, id, attempts }.note(&mut letter.metadata, now);
         let (broker, world) = (Arc::clone(&self.broker), Arc::clone(&self.world));
+        let copies = self.copies.clone();
         self.burying.push(Box::pin(async move {
             let due = Deadline::after(&*world, LETTER_WITHIN);
-            let publishing = broker.publish(&dead_letters, vec![letter], due);
+            let publishing = broker.publish(&dead_letters, vec![letter.clone()], due);
             let answer = match within(&*world, due, publishing).await {
                 Ok(answer) => answer.map_err(|error| error.to_string()),
                 Err(elapsed) => Err(elapsed.to_string()),
             };
+            if let (Ok(()), Some(copies)) = (&answer, copies) {
+                keep_copy(&copies, &dead_letters, letter, due).await;
+            }
             (item, answer)
         }));
     }

@@ -11,6 +11,7 @@ use super::{
     messages::{Item, Messages},
 };
 use crate::{
+    Broker,
     dispatch::consumers::{Consumers, Order, Orders, Subscriber},
     error::SubscribeError,
 };
@@ -50,6 +51,8 @@ pub(super) struct Start {
     pub(super) broker: Arc<dyn OutsideBroker>,
     pub(super) world: Arc<dyn World>,
     pub(super) subscriber: Arc<Subscriber>,
+    /// Where copies of dead letters are kept.
+    pub(super) copies: Option<Arc<Broker>>,
     pub(super) member: String,
     pub(super) reader: Arc<dyn Reader>,
     /// For the ends of deliveries.
@@ -60,6 +63,7 @@ pub(super) struct Driver {
     broker: Arc<dyn OutsideBroker>,
     world: Arc<dyn World>,
     subscriber: Arc<Subscriber>,
+    copies: Option<Arc<Broker>>,
     member: String,
     topic: Arc<str>,
     orders: Orders,
@@ -88,7 +92,7 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn new(start: Start, inbox: mpsc::UnboundedReceiver<Order>) -> Self {
-        let Start { broker, world, subscriber, member, reader, orders } = start;
+        let Start { broker, world, subscriber, copies, member, reader, orders } = start;
         let mut consumers = Consumers::default();
         consumers.join(Arc::clone(&subscriber));
         let keep_at = reader.lease().map(|lease| world.mono().plus(lease));
@@ -98,6 +102,7 @@ impl Driver {
             broker,
             world,
             subscriber,
+            copies,
             member,
             orders,
             inbox,

@@ -1,0 +1,240 @@
+//! Between JSON and Avro's binary encoding.
+//!
+//! The JSON is that of the Avro specification: bytes are a string with one character for each, and a logical type is its
+//! underlying type. The value of a union is bare, or in "Avro JSON" wrapped in an object that names its branch. The library's
+//! own conversion does none of this.
+
+use apache_avro::{
+    Schema,
+    reader::datum::GenericDatumReader,
+    schema::{Names, ResolvedSchema, SchemaKind},
+    types::Value as Avro,
+    writer::datum::GenericDatumWriter,
+};
+use serde_json::{Value as Json, json};
+
+/// Most memory of one decoded datum.
+const DECODED_BYTES_MAX: usize = 64 << 20;
+/// Deepest nesting: what the library decodes.
+const DEPTH_MAX: usize = apache_avro::util::DEFAULT_MAX_DECODE_RECURSION_DEPTH;
+/// Most values tried for one datum: finding the branches of nested unions can take exponential time.
+const STEPS_MAX: usize = 2_000_000;
+
+/// A schema, ready for use.
+pub(super) struct Codec {
+    schema: Schema,
+    names: Names,
+    is_avro_json: bool,
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+impl Codec {
+    pub(super) fn new(schema: &str, is_avro_json: bool) -> Result<Self, String> {
+        apache_avro::util::max_allocation_bytes(DECODED_BYTES_MAX);
+        let mut schema = serde_json::from_str(schema).map_err(text)?;
+        remove_logical_types(&mut schema);
+        let schema = Schema::parse(schema).map_err(text)?;
+        let resolved = ResolvedSchema::new(&schema).map_err(text)?;
+        let names = resolved.get_names().iter();
+        let names = names.map(|(name, schema)| (name.clone(), (*schema).clone())).collect();
+        Ok(Self { schema, names, is_avro_json })
+    }
+
+    pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        let json = serde_json::from_slice(json).map_err(text)?;
+        let value = self.avro(&self.schema, &json, self.is_avro_json, 1, &mut 0)?;
+        let writer = GenericDatumWriter::builder(&self.schema).build().map_err(text)?;
+        writer.write_value_to_vec(value).map_err(text)
+    }
+
+    pub(super) fn decode(&self, mut datum: &[u8]) -> Result<Vec<u8>, String> {
+        let reader = GenericDatumReader::builder(&self.schema).build().map_err(text)?;
+        let value = reader.read_value(&mut datum).map_err(text)?;
+        Ok(self.json(&self.schema, value).to_string().into_bytes())
+    }
+
+    fn resolved<'a>(&'a self, schema: &'a Schema) -> &'a Schema {
+        let Schema::Ref { name } = schema else { return schema };
+        self.names.get(name).unwrap_or(schema)
+    }
+
+    /// `json` as a value of `schema`; unions in it are `wrapped` or bare.
+    fn avro(
+        &self,
+        schema: &Schema,
+        json: &Json,
+        wrapped: bool,
+        depth: usize,
+        steps: &mut usize,
+    ) -> Result<Avro, String> {
+        *steps += 1;
+        let depth = depth + usize::from(matches!(schema, Schema::Ref { .. }));
+        if depth > DEPTH_MAX || *steps > STEPS_MAX {
+            return Err("it is too large or nested too deeply".to_owned());
+        }
+        let mut inner = |schema, json, wrapped| self.avro(schema, json, wrapped, depth + 1, steps);
+        let bytes = |text: &str| {
+            text.chars().map(|one| u8::try_from(one).ok()).collect::<Option<Vec<u8>>>()
+        };
+        let value = match (self.resolved(schema), json) {
+            (Schema::Null, Json::Null) => Some(Avro::Null),
+            (Schema::Boolean, _) => json.as_bool().map(Avro::Boolean),
+            (Schema::Int, _) => json.as_i64().and_then(|n| n.try_into().ok()).map(Avro::Int),
+            (Schema::Long, _) => json.as_i64().map(Avro::Long),
+            (Schema::Float, _) => json.as_f64().map(|number| Avro::Float(number as f32)),
+            (Schema::Double, _) => json.as_f64().map(Avro::Double),
+            (Schema::String, _) => json.as_str().map(Avro::from),
+            (Schema::Bytes, Json::String(text)) => bytes(text).map(Avro::Bytes),
+            (Schema::Fixed(fixed), Json::String(text)) => bytes(text)
+                .filter(|all| all.len() == fixed.size)
+                .map(|all| Avro::Fixed(fixed.size, all)),
+            (Schema::Enum(known), Json::String(text)) => {
+                let found = (0..).zip(&known.symbols).find(|(_, symbol)| *symbol == text);
+                found.map(|(index, symbol)| Avro::Enum(index, symbol.clone()))
+            }
+            (Schema::Array(array), Json::Array(items)) => {
+                let items = items.iter().map(|item| inner(&array.items, item, wrapped));
+                Some(Avro::Array(items.collect::<Result<_, _>>()?))
+            }
+            (Schema::Map(map), Json::Object(members)) => {
+                let members = members
+                    .iter()
+                    .map(|(key, one)| Ok((key.clone(), inner(&map.types, one, wrapped)?)));
+                Some(Avro::Map(members.collect::<Result<_, String>>()?))
+            }
+            (Schema::Record(record), Json::Object(members)) => {
+                if let Some(key) =
+                    members.keys().find(|key| record.fields.iter().all(|field| field.name != **key))
+                {
+                    return Err(format!("{key:.100}: no such field"));
+                }
+                let fields = record.fields.iter().map(|field| {
+                    let value = match (members.get(&field.name), &field.default) {
+                        (Some(given), _) => inner(&field.schema, given, wrapped),
+                        (None, Some(default)) => inner(&field.schema, default, false),
+                        (None, None) => Err("missing".to_owned()),
+                    };
+                    Ok((field.name.clone(), value.map_err(|why| format!("{}: {why}", field.name))?))
+                });
+                Some(Avro::Record(fields.collect::<Result<_, String>>()?))
+            }
+            (Schema::Union(union), _) => (0..).zip(union.variants()).find_map(|(index, branch)| {
+                let json =
+                    if wrapped && !json.is_null() { json.get(type_name(branch))? } else { json };
+                Some(Avro::Union(index, Box::new(inner(branch, json, wrapped).ok()?)))
+            }),
+            _ => None,
+        };
+        value.ok_or_else(|| format!("expected {}", type_name(schema)))
+    }
+
+    fn json(&self, schema: &Schema, value: Avro) -> Json {
+        match (self.resolved(schema), value) {
+            (_, Avro::Bytes(bytes) | Avro::Fixed(_, bytes)) => {
+                Json::String(bytes.into_iter().map(char::from).collect())
+            }
+            // With the digits of a float, not those of the nearest double.
+            (_, Avro::Float(number)) => number.to_string().parse::<f64>().ok().into(),
+            (Schema::Array(array), Avro::Array(items)) => {
+                items.into_iter().map(|item| self.json(&array.items, item)).collect()
+            }
+            (Schema::Map(map), Avro::Map(members)) => {
+                members.into_iter().map(|(key, one)| (key, self.json(&map.types, one))).collect()
+            }
+            (Schema::Record(record), Avro::Record(values)) => {
+                let fields = record.fields.iter().zip(values);
+                fields.map(|(field, (name, one))| (name, self.json(&field.schema, one))).collect()
+            }
+            (Schema::Union(union), Avro::Union(index, value)) => {
+                let branch = union.variants().get(index as usize).unwrap_or(&Schema::Null);
+                let json = self.json(branch, *value);
+                if self.is_avro_json && !json.is_null() {
+                    json!({ type_name(branch): json })
+                } else {
+                    json
+                }
+            }
+            // JSON has no NaN or infinity: they become null.
+            (_, scalar) => scalar.try_into().unwrap_or_default(),
+        }
+    }
+}
+
+fn type_name(schema: &Schema) -> String {
+    match (schema, schema.name()) {
+        (_, Some(name)) => name.fullname(None),
+        (Schema::Union(union), _) => {
+            union.variants().iter().map(type_name).collect::<Vec<_>>().join(" or ")
+        }
+        _ => format!("{:?}", SchemaKind::from(schema)).to_lowercase(),
+    }
+}
+
+fn remove_logical_types(schema: &mut Json) {
+    match schema {
+        Json::Array(items) => items.iter_mut().for_each(remove_logical_types),
+        Json::Object(members) => {
+            members.remove("logicalType");
+            let types = members.iter_mut().filter(|(name, _)| *name != "default");
+            types.for_each(|(_, inner)| remove_logical_types(inner));
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Codec;
+    use serde_json::{Value, json};
+
+    const SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "shop", "fields": [
+        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+        {"name": "raw", "type": "bytes", "default": ""},
+        {"name": "size", "type": {"type": "enum", "name": "Size", "symbols": ["S", "L"]}, "default": "L"},
+        {"name": "rates", "type": {"type": "map", "values": {"type": "array", "items": "float"}}, "default": {}},
+        {"name": "next", "type": ["null", "string", "Order"], "default": null}]}"#;
+
+    #[test]
+    fn both_forms_of_json_have_the_same_binary_encoding() {
+        let inner = |next| json!({"at": -1, "raw": "", "size": "L", "rates": {}, "next": next});
+        let outer = |next| json!({"at": 27, "raw": "\u{ff}", "size": "S", "rates": {"k": [0.1]}, "next": next});
+        let binary = b"\x36\x02\xff\0\x02\x02k\x02\xcd\xcc\xcc\x3d\0\0\x04\x01\0\x02\0\x02\x02x";
+        for (is_avro_json, json) in [
+            (false, outer(inner(json!("x")))),
+            (true, outer(json!({"shop.Order": inner(json!({"string": "x"}))}))),
+        ] {
+            let codec = Codec::new(SCHEMA, is_avro_json).unwrap();
+            assert_eq!(codec.encode(json.to_string().as_bytes()).unwrap(), binary);
+            assert_eq!(
+                serde_json::from_slice::<Value>(&codec.decode(binary).unwrap()).unwrap(),
+                json
+            );
+            assert_eq!(codec.encode(br#"{"at": 0}"#).unwrap(), b"\0\0\x02\0\0");
+        }
+    }
+
+    #[test]
+    fn what_does_not_match_is_refused() {
+        let codec = Codec::new(SCHEMA, false).unwrap();
+        for (json, why) in [
+            ("{}", "at: missing"),
+            (r#"{"at": "1"}"#, "at: expected long"),
+            (r#"{"at": 1, "other": 1}"#, "other: no such field"),
+            (r#"{"at": 1, "next": 1}"#, "next: expected null or string or shop.Order"),
+        ] {
+            assert_eq!(codec.encode(json.as_bytes()).unwrap_err(), why);
+        }
+        for datum in [&b"\x36"[..], b"\0\xfe\xff\xff\xff\x0f", &b"\0\0\0\0\x04".repeat(10_000)] {
+            codec.decode(datum).unwrap_err();
+        }
+        // Whatever depth can be written can be read.
+        let nested =
+            |depth| format!("{}null{}", r#"{"at": 1, "next": "#.repeat(depth), "}".repeat(depth));
+        let written: Vec<_> =
+            (1..50).flat_map(|depth| codec.encode(nested(depth).as_bytes())).collect();
+        assert!(written.len() > 5 && written.iter().all(|datum| codec.decode(datum).is_ok()));
+    }
+}

@@ -1,0 +1,154 @@
+//! Values in Avro with their schemas in a registry that speaks Confluent's protocol.
+//!
+//! A value is a zero byte, the schema's id (4 bytes, big-endian) and the Avro datum. Apps see JSON; `null` is a tombstone.
+
+use super::{avro::Codec, options::time};
+use crate::{
+    Means,
+    json_service::{JsonService, path},
+};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use http::{StatusCode, header::AUTHORIZATION};
+use outrigger_events::{PublishError, Received};
+use outrigger_kernel::Mono;
+use outrigger_resources::{Issue, Settings};
+use quick_cache::sync::Cache;
+use serde::Deserialize;
+use std::{sync::Arc, time::Duration};
+
+/// Metadata of a publish or a subscription: how values are encoded.
+pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
+const TOMBSTONE: &[u8] = b"null";
+/// Most schemas in the cache.
+const CACHED_MAX: usize = 1_000;
+/// The registry's error codes for an unknown subject, version and schema.
+const NOT_FOUND: [u32; 3] = [40_401, 40_402, 40_403];
+
+/// A client of a schema registry.
+pub(super) struct Registry {
+    service: JsonService,
+    authorization: String,
+    is_avro_json: bool,
+    /// How long the latest version of a subject is cached.
+    latest_ttl: Duration,
+    /// By the path of the request.
+    cache: Cache<String, Arc<Cached>>,
+    means: Means,
+}
+
+struct Cached {
+    id: u32,
+    codec: Codec,
+    fetched: Mono,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Answer {
+    id: u32,
+    schema: String,
+    error_code: u32,
+}
+
+impl Registry {
+    /// The registry that a component names, if it names one.
+    pub(super) fn open(settings: &Settings<'_>, means: &Means) -> Result<Option<Self>, Issue> {
+        let Some(url) = settings.text("schemaRegistryURL") else { return Ok(None) };
+        let service = JsonService::new(url, None, &means.world).map_err(|_| {
+            settings.unusable("schemaRegistryURL", "it is no URL such as http://localhost:8081")
+        })?;
+        let login =
+            settings.text("schemaRegistryAPIKey").zip(settings.text("schemaRegistryAPISecret"));
+        let basic = |(key, secret)| format!("Basic {}", STANDARD.encode(format!("{key}:{secret}")));
+        let ttl = time(settings, "schemaLatestVersionCacheTTL", Duration::from_secs(1))?;
+        Ok(Some(Self {
+            service,
+            authorization: login.map(basic).unwrap_or_default(),
+            is_avro_json: settings.switch("useAvroJSON")?.unwrap_or_default(),
+            latest_ttl: match settings.switch("schemaCachingEnabled")? {
+                Some(false) => Duration::ZERO,
+                _ => ttl.unwrap_or(Duration::from_secs(300)),
+            },
+            cache: Cache::new(CACHED_MAX),
+            means: means.clone(),
+        }))
+    }
+
+    /// `json` encoded with the latest schema of `topic`; `None` for a tombstone.
+    pub(super) async fn encode(
+        &self,
+        topic: &str,
+        json: &[u8],
+    ) -> Result<Option<Bytes>, PublishError> {
+        if json.is_empty() || json == TOMBSTONE {
+            return Ok(None);
+        }
+        let subject = path(&format!("{topic}-value")).unwrap_or_default().replace('/', "%2F");
+        let schema =
+            self.schema(format!("/subjects/{subject}/versions/latest"), self.latest_ttl).await?;
+        let datum = schema.codec.encode(json).map_err(|why| {
+            PublishError::Invalid(format!(
+                "the message does not match the schema of {subject} (without rawPayload, it is a whole CloudEvent): {why}"
+            ))
+        })?;
+        Ok(Some([&[0][..], &schema.id.to_be_bytes(), &datum].concat().into()))
+    }
+
+    /// Replaces the value of `message` by JSON, or marks the message as damaged. Fails if the registry is unavailable.
+    pub(super) async fn decode(&self, message: &mut Received) -> Result<(), String> {
+        let json = match message.data[..] {
+            [] => Ok(TOMBSTONE.to_vec()),
+            // Ids are signed, and registries answer a larger number with another error.
+            [0, a @ ..0x80, b, c, d, ref datum @ ..] => {
+                let target = format!("/schemas/ids/{}", u32::from_be_bytes([a, b, c, d]));
+                match self.schema(target, Duration::MAX).await {
+                    Ok(schema) => schema.codec.decode(datum),
+                    Err(PublishError::Invalid(why)) => Err(why),
+                    Err(error) => return Err(error.to_string()),
+                }
+            }
+            _ => Err("it does not begin with the id of a schema".to_owned()),
+        };
+        match json {
+            Ok(json) => {
+                message.data = json.into();
+                // So that a redrive encodes it again.
+                message.metadata.insert(SCHEMA_TYPE.to_owned(), "Avro".to_owned());
+            }
+            Err(why) => message.damage = Some(format!("the value cannot be read as Avro: {why}")),
+        }
+        Ok(())
+    }
+
+    /// The schema at `target`, from the cache if it is younger than `ttl`. The error is `Invalid` where retrying is useless.
+    async fn schema(&self, target: String, ttl: Duration) -> Result<Arc<Cached>, PublishError> {
+        let now = self.means.world.mono();
+        if let Some(cached) = self.cache.get(&target).filter(|one| now.since(one.fetched) < ttl) {
+            return Ok(cached);
+        }
+        let url = self.service.url();
+        let message =
+            |why: String| format!("the schema registry at {url} {why} {}", self.means.origin());
+        let unavailable = |why| PublishError::Unavailable(message(why));
+        let invalid = |why| PublishError::Invalid(message(why));
+        let answer = self.service.get(&target, (AUTHORIZATION, &self.authorization)).await;
+        let (status, body) =
+            answer.map_err(|why| unavailable(format!("cannot be reached: {why}")))?;
+        let Answer { id, schema, error_code } = serde_json::from_slice(&body).unwrap_or_default();
+        if NOT_FOUND.contains(&error_code) {
+            return Err(invalid(format!("has nothing at {target}: register the schema")));
+        }
+        if status != StatusCode::OK || schema.is_empty() {
+            return Err(unavailable(format!(
+                "answered {status} without a schema: check schemaRegistryURL, schemaRegistryAPIKey and schemaRegistryAPISecret"
+            )));
+        }
+        let codec = Codec::new(&schema, self.is_avro_json);
+        let codec =
+            codec.map_err(|why| invalid(format!("has no Avro schema at {target}: {why}")))?;
+        let cached = Arc::new(Cached { id, codec, fetched: now });
+        self.cache.insert(target, Arc::clone(&cached));
+        Ok(cached)
+    }
+}

@@ -1,0 +1,79 @@
+//! Listing and redriving the dead letters of another system's broker.
+//!
+//! Such systems cannot search a topic or delete from it, so an embedded topic keeps a copy of each dead letter. A redrive
+//! publishes the message to its original topic, marked for the group that gave it up, and then discards the copy.
+
+use super::AnyBroker;
+use crate::{
+    Broker, DeadLetter, DeadLetterError, Fate, Filter, Letters, Moved, NewMessage, StoreError,
+    envelope::{self, Envelope},
+};
+use outrigger_kernel::Deadline;
+use std::sync::Arc;
+
+/// Metadata of a redriven message: the only group that handles it.
+pub(super) const REDRIVE_GROUP: &str = "dead-letter.redrive-group";
+
+/// Keeps a copy of `letter`. The other system has the original, so a failure loses nothing.
+pub(super) async fn keep_copy(copies: &Broker, topic: &str, mut letter: NewMessage, due: Deadline) {
+    // Most systems do not carry the content type.
+    if Envelope::parse(&letter.data).is_ok_and(|event| event.raw("specversion").is_some()) {
+        letter.content_type = envelope::CONTENT_TYPE.to_owned();
+    }
+    if let Err(error) = copies.publish(topic, vec![letter], due).await {
+        tracing::warn!(topic, %error, "a dead letter was published, but cannot be listed or redriven");
+    }
+}
+
+impl AnyBroker {
+    /// The broker in which dead letters are looked up; `None` for another system's without a store of ours.
+    #[must_use]
+    pub fn dead_letter_store(&self) -> Option<&Arc<Broker>> {
+        match self {
+            Self::Embedded(broker) => Some(broker),
+            Self::Outside(outside) => Some(&outside.stored.as_ref()?.dead_letters),
+        }
+    }
+
+    /// Redrives or discards dead letters: see [`Broker::settle_dead_letters`]. With another system's broker, a letter whose
+    /// redrive fails halfway is delivered and still listed.
+    ///
+    /// # Errors
+    /// See [`DeadLetterError`].
+    pub async fn settle_dead_letters(
+        &self,
+        topic: &str,
+        filter: &Filter,
+        limit: usize,
+        fate: &Fate,
+    ) -> Result<Moved, DeadLetterError> {
+        let Some(store) = self.dead_letter_store() else { return Ok(Moved::default()) };
+        let (Self::Outside(outside), Fate::Redrive { delay, pause, data }) = (self, fate) else {
+            return store.settle_dead_letters(topic, filter, limit, fate).await;
+        };
+        let Letters { letters, next } = store.dead_letters(topic, filter, limit).await?;
+        let Some(stored) = outside.stored.as_ref().filter(|_| !letters.is_empty()) else {
+            return Ok(Moved { next, ..Moved::default() });
+        };
+        let first = stored.waiting.space.world().wall().plus(*delay);
+        let messages = (0..).zip(&letters).map(|(turn, letter)| {
+            let DeadLetter { content_type, mut metadata, notes, .. } = letter.clone();
+            metadata
+                .insert(REDRIVE_GROUP.to_owned(), outside.broker.group(&notes.group).to_owned());
+            let data = data.as_ref().unwrap_or(&letter.data).clone();
+            let not_before = Some(first.plus(pause.saturating_mul(turn)));
+            let message =
+                NewMessage { data, content_type, metadata, not_before, ..NewMessage::default() };
+            (&*letter.notes.topic, message)
+        });
+        let messages: Vec<_> = messages.collect();
+        for (topic, message) in &messages {
+            outside.broker.check(topic, message).await.map_err(DeadLetterError::Refused)?;
+        }
+        stored.waiting.keep(messages).await.map_err(StoreError::from)?;
+        let ids = letters.into_iter().map(|letter| letter.id).collect();
+        let redriven = Filter { ids, ..Filter::default() };
+        let moved = store.settle_dead_letters(topic, &redriven, limit, &Fate::Discard).await?;
+        Ok(Moved { next, ..moved })
+    }
+}
