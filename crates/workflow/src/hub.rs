@@ -127,7 +127,13 @@ impl Workflows {
             self.0.are_workers_back.store(true, Relaxed);
         }
         let hub = Arc::clone(&self.0);
-        stream.on_end = Some(Box::new(move || hub.workers_changed.notify_one()));
+        stream.on_end = Some(Box::new(move || {
+            hub.workers_changed.notify_one();
+            // A stalled instance may have been offered to this worker only.
+            if hub.workers.count() > 0 {
+                hub.nudge_all(|| Nudge::Worker);
+            }
+        }));
         ownership::begin(&self.0);
         self.0.workers_changed.notify_one();
         self.0.nudge_all(|| Nudge::Worker);

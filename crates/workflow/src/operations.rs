@@ -4,7 +4,7 @@ use crate::{
     error::{ID_BYTES_MAX, WorkflowError},
     hub::{Hub, Workflows},
     read::record,
-    runner::{Begin, Nudge},
+    runner::{Begin, Nudge, children_of},
     tables::{Instance, Keys, Message},
     time::timestamp,
     turn::news,
@@ -16,7 +16,11 @@ use outrigger_proto::workflows::{
 };
 use prost::Message as _;
 use prost_types::Timestamp;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::oneshot;
 
 /// How long the owner of an instance has before this process does itself what needs no worker.
@@ -46,7 +50,7 @@ pub struct Start {
     pub trace: Option<TraceContext>,
 }
 
-fn check(id: &str) -> Result<(), WorkflowError> {
+pub(crate) fn check(id: &str) -> Result<(), WorkflowError> {
     let known = (1..=ID_BYTES_MAX).contains(&id.len());
     if known { Ok(()) } else { Err(WorkflowError::Id(id.len())) }
 }
@@ -144,6 +148,40 @@ impl Workflows {
         let told = pb::ExecutionResumedEvent { input: reason };
         let goes_on = |instance: &Instance| !instance.is_suspended || instance.has_ended();
         self.0.have(id, EventType::ExecutionResumed(told), goes_on).await
+    }
+
+    /// Suspends or resumes an instance, and with `recurse` its descendants, each parent before its children.
+    ///
+    /// # Errors
+    /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
+    pub async fn set_suspended(
+        &self,
+        id: &str,
+        suspended: bool,
+        recurse: bool,
+    ) -> Result<(), WorkflowError> {
+        // Ids can be reused, so the same one may be its own descendant.
+        let (mut open, mut seen) = (vec![(self.clone(), id.to_owned())], BTreeSet::new());
+        while let Some((workflows, id)) = open.pop() {
+            if !seen.insert((workflows.app().to_owned(), id.clone())) {
+                continue;
+            }
+            let done = if suspended {
+                workflows.suspend(&id, None).await
+            } else {
+                workflows.resume(&id, None).await
+            };
+            match done {
+                // A child that was purged.
+                Err(WorkflowError::NotFound(_)) if seen.len() > 1 => continue,
+                done => done?,
+            }
+            if recurse {
+                let children = children_of(&workflows.history(&id).await?)?.into_iter();
+                open.extend(children.map(|(app, child)| (workflows.at(app.as_deref()), child)));
+            }
+        }
+        Ok(())
     }
 }
 

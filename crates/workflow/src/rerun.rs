@@ -3,6 +3,7 @@
 use crate::{
     error::WorkflowError,
     hub::Workflows,
+    operations::check,
     runner::{Nudge, history},
     tables::{Batch, INSTANCES, Instance, Keys, Pending, Timer, put},
     time::due,
@@ -41,6 +42,7 @@ impl Workflows {
     pub async fn rerun(&self, rerun: Rerun) -> Result<String, WorkflowError> {
         let hub = &self.0;
         let id = if rerun.id.is_empty() { hub.new_id() } else { rerun.id.clone() };
+        check(&id)?;
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let source = snapshot.get(&Keys::new(&hub.app, &rerun.of).record).await?;
         let source = source.ok_or_else(|| WorkflowError::NotFound(rerun.of.clone()))?;

@@ -145,6 +145,8 @@ pub(crate) fn conclude(
     mut events: Vec<HistoryEvent>,
     answer: Option<pb::WorkflowResponse>,
 ) -> Turn {
+    let divergence = answer.as_ref().and_then(divergence);
+    let answer = answer.filter(|_| divergence.is_none());
     let is_answered = answer.is_some();
     let answer = answer.unwrap_or_default();
     let mut turn = Turn { record, ..Turn::default() };
@@ -182,6 +184,8 @@ pub(crate) fn conclude(
     if let Some(told) = told_to_end {
         turn.complete(scene, UNNUMBERED, OrchestrationStatus::Terminated, told.input.clone(), None);
         turn.ends_children = Some(told).filter(|told| told.recurse && turn.record.has_children);
+    } else if let Some(why) = divergence {
+        turn.stall(scene, StalledReason::PatchMismatch, why);
     } else if let Some(patch) = mismatch {
         let why = format!("Patch not known to the worker: {patch}");
         turn.stall(scene, StalledReason::PatchMismatch, why);
@@ -191,6 +195,20 @@ pub(crate) fn conclude(
         }
     }
     turn
+}
+
+/// What the worker reports if its code does not match the history. SDKs report it as a failure of the workflow, but the instance
+/// can go on once the code is restored.
+fn divergence(answer: &pb::WorkflowResponse) -> Option<String> {
+    let failure = answer.actions.iter().find_map(|action| match &action.workflow_action_type {
+        Some(WorkflowActionType::CompleteWorkflow(done)) => done.failure_details.as_ref(),
+        _ => None,
+    })?;
+    let TaskFailureDetails { error_type, error_message, .. } = failure;
+    // The SDK for Go has no type for it.
+    let diverges = error_type.contains("NonDeterminis")
+        || error_message.starts_with("a previous execution called ");
+    diverges.then(|| format!("NonDeterminismError: restore the workflow's code, or terminate the instance: {error_message:.1000}"))
 }
 
 impl Instance {

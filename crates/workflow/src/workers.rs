@@ -130,7 +130,9 @@ pub(crate) struct Task {
 
 impl Workers {
     pub(crate) fn new(world: Arc<dyn World>) -> Self {
-        Self { state: Mutex::default(), world, room: Default::default() }
+        // Tokens differ from those before a restart, whose answers may still arrive.
+        let state = Mutex::new(State { next: world.random() >> 1, ..State::default() });
+        Self { state, world, room: Default::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -240,6 +242,10 @@ impl Workers {
             Ok(token) => Some(token),
             Err(_) => state.turns.get(&answer.instance_id).copied(),
         };
+        let token = token.filter(|token| {
+            matches!(state.asked.get(token), Some(Asked { what: Answerer::Turn(instance, _), .. })
+                if *instance == answer.instance_id)
+        });
         let Some(Asked { worker, what: Answerer::Turn(instance, answered) }) =
             token.and_then(|token| state.forget(token))
         else {
@@ -267,6 +273,10 @@ impl Workers {
             Ok(token) => Some(token),
             Err(_) => state.activities.get(&(answer.instance_id.clone(), answer.task_id)).copied(),
         };
+        let token = token.filter(|token| {
+            matches!(state.asked.get(token), Some(Asked { what: Answerer::Activity((instance, task), _), .. })
+                if (instance, *task) == (&answer.instance_id, answer.task_id))
+        });
         let Some(Asked { what: Answerer::Activity(_, answered), .. }) =
             token.and_then(|token| state.forget(token))
         else {

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     clock::rfc3339,
     errors::{Fault, catalogue},
+    events::past,
     server::http::{
         Exchange, Reply, empty,
         json::{any_case, json, json_as, parse},
@@ -67,6 +68,7 @@ async fn start(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         id: x.query.get("instanceID").unwrap_or_default().into_owned(),
         name: name.into_owned(),
         input: text(&x.read(body).await?)?,
+        tags: x.query.prefixed("tag."),
         trace: trace(x.host, x.trace),
         ..Start::default()
     };
@@ -110,6 +112,8 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let asked = |name| x.query.get(name).map(std::borrow::Cow::into_owned);
     let (wanted, name, after) = (asked("status"), asked("name"), asked("after"));
     let tags = x.query.prefixed("tag.");
+    let time = |name| asked(name).map(|text| past(&*x.host.world, &text)).transpose();
+    let created = time("since")?.unwrap_or(Wall(0))..time("until")?.unwrap_or(Wall(u64::MAX));
     let limit = asked("limit").and_then(|text| text.parse().ok()).unwrap_or(100_usize);
     let workflows = find(x.host, asked("appID").as_deref())?;
     let status_asked = wanted.as_deref().and_then(status_named);
@@ -122,6 +126,7 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
             let is_meant =
                 wanted.as_deref().is_none_or(|one| one.eq_ignore_ascii_case(status(&instance)))
                     && name.as_deref().is_none_or(|one| one == instance.name)
+                    && created.contains(&Wall(instance.created_us / 1_000))
                     && tags.iter().all(|(name, value)| instance.tags.get(name) == Some(value));
             if is_meant {
                 found.push(told(&id, &instance));
@@ -188,13 +193,18 @@ async fn steer(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let workflows = find(x.host, x.query.get("appID").as_deref())?;
     // Those that it started share its fate, unless the request says otherwise.
     let recurse = x.query.get("non_recursive").is_none_or(|text| text != "true");
+    let deep = x.query.get("recursive").is_some_and(|text| text == "true");
     let force = x.query.get("force").is_some_and(|text| text == "true");
     let (entry, done) = match x.matched.route.name {
         "TerminateWorkflow" => {
             (&catalogue::WORKFLOW_TERMINATE, workflows.terminate(&id, None, recurse).await)
         }
-        "PauseWorkflow" => (&catalogue::WORKFLOW_PAUSE, workflows.suspend(&id, None).await),
-        "ResumeWorkflow" => (&catalogue::WORKFLOW_RESUME, workflows.resume(&id, None).await),
+        "PauseWorkflow" => {
+            (&catalogue::WORKFLOW_PAUSE, workflows.set_suspended(&id, true, deep).await)
+        }
+        "ResumeWorkflow" => {
+            (&catalogue::WORKFLOW_RESUME, workflows.set_suspended(&id, false, deep).await)
+        }
         _ => (&catalogue::WORKFLOW_PURGE, workflows.purge(&id, recurse, force).await.map(drop)),
     };
     done.map_err(|error| fault(entry, &error))?;

@@ -5,8 +5,11 @@ use super::{
     output::{self, Column, Form, OutputArgs},
     target::{TargetArgs, data},
 };
-use crate::client::{Client, segment};
-use http::Method;
+use crate::{
+    client::{Client, segment},
+    failure::Failure,
+};
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
@@ -25,24 +28,74 @@ struct Talk {
     runtime: TargetArgs,
 }
 
+#[derive(Clone, Debug, clap::Args)]
+struct Search {
+    /// Only those in this state, such as running or failed.
+    #[arg(long, value_name = "STATE")]
+    status: Option<String>,
+    /// Only those of this workflow.
+    #[arg(long, value_name = "WORKFLOW")]
+    name: Option<String>,
+    /// Only those started with this tag.
+    #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
+    tags: Vec<String>,
+    /// Only those created since then: a time, or how long ago, such as 2h.
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only those created before then.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+}
+
+/// `NAME=VALUE` as a part of a query.
+fn tag(text: &str) -> Result<String, &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok(format!("&tag.{}={}", segment(name), segment(value)))
+}
+
+impl Search {
+    /// Up to `limit` matches after the id `after`, which is `None` after the last page.
+    async fn page(
+        &self,
+        client: &Client,
+        after: &mut Option<String>,
+        limit: usize,
+    ) -> Result<Vec<Value>, Failure> {
+        let Self { status, name, tags, since, until } = self;
+        let mut asked = format!("/v1.0-alpha1/workflows?limit={limit}{}", tags.concat());
+        for (field, value) in [
+            ("status", status),
+            ("name", name),
+            ("since", since),
+            ("until", until),
+            ("after", after),
+        ] {
+            asked.extend(value.as_ref().map(|value| format!("&{field}={}", segment(value))));
+        }
+        let page = client.ask(Method::GET, &asked, "", "workflows").await?;
+        *after = page["next"].as_str().map(str::to_owned);
+        Ok(output::items(&page["workflows"]).to_vec())
+    }
+}
+
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Verb {
     /// Print the app's instances.
     List {
-        /// Only those in this state, such as running or failed.
-        #[arg(long, value_name = "STATE")]
-        status: Option<String>,
-        /// Only those of this workflow.
-        #[arg(long, value_name = "WORKFLOW")]
-        name: Option<String>,
-        /// Only those started with this tag.
-        #[arg(long = "tag", value_name = "NAME=VALUE")]
-        tags: Vec<String>,
+        #[command(flatten)]
+        search: Search,
         /// At most so many.
         #[arg(long, value_name = "COUNT", default_value = "100")]
         limit: u32,
         #[command(flatten)]
         talk: Talk,
+    },
+    /// Print instances with their input, output and history, as one line of JSON each.
+    Export {
+        #[command(flatten)]
+        search: Search,
+        #[command(flatten)]
+        runtime: TargetArgs,
     },
     /// Print one instance with its input and output.
     Show {
@@ -68,6 +121,9 @@ enum Verb {
         /// The id of the instance [default: one that is made up].
         #[arg(long, value_name = "ID")]
         id: Option<String>,
+        /// A tag by which `list` finds it.
+        #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
+        tags: Vec<String>,
         #[command(flatten)]
         talk: Talk,
     },
@@ -87,6 +143,9 @@ enum Verb {
     Suspend {
         /// The instance.
         id: String,
+        /// The workflows that it started, too.
+        #[arg(long)]
+        recursive: bool,
         #[command(flatten)]
         talk: Talk,
     },
@@ -94,6 +153,9 @@ enum Verb {
     Resume {
         /// The instance.
         id: String,
+        /// The workflows that it started, too.
+        #[arg(long)]
+        recursive: bool,
         #[command(flatten)]
         talk: Talk,
     },
@@ -149,21 +211,15 @@ fn path(id: &str, verb: &str) -> String {
 
 pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
     match args.verb {
-        Verb::List { status, name, tags, limit, talk } => {
-            let mut asked = format!("/v1.0-alpha1/workflows?limit={limit}");
-            let filters = [("status", status), ("name", name)];
-            for (field, value) in
-                filters.iter().filter_map(|(field, value)| Some((field, value.as_ref()?)))
-            {
-                asked += &format!("&{field}={}", segment(value));
+        Verb::List { search, limit, talk } => {
+            let (client, limit) = (talk.runtime.client(&context)?, limit as usize);
+            let (mut found, mut after) = (Vec::new(), Some(String::new()));
+            while after.is_some() && found.len() < limit {
+                found.extend(search.page(&client, &mut after, limit - found.len()).await?);
             }
-            for (name, value) in tags.iter().filter_map(|tag| tag.split_once('=')) {
-                asked += &format!("&tag.{}={}", segment(name), segment(value));
-            }
-            let client = talk.runtime.client(&context)?;
-            let told = client.ask(Method::GET, &asked, "", "workflows").await?;
-            output::rows(talk.output.form(), &INSTANCES, output::items(&told["workflows"]));
+            output::rows(talk.output.form(), &INSTANCES, &found);
         }
+        Verb::Export { search, runtime } => export(&runtime.client(&context)?, &search).await?,
         Verb::Show { id, talk } => {
             let client = talk.runtime.client(&context)?;
             let told =
@@ -176,11 +232,12 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             let told = client.ask(Method::GET, &asked, "", &format!("workflow {id}")).await?;
             output::rows(talk.output.form(), &EVENTS, output::items(&told["events"]));
         }
-        Verb::Start { name, input, id, talk } => {
-            let id = id.map(|id| format!("?instanceID={}", segment(&id))).unwrap_or_default();
+        Verb::Start { name, input, id, tags, talk } => {
+            let id = id.unwrap_or_default();
             let given = input.as_deref().map(data).transpose()?.unwrap_or_default();
             let client = talk.runtime.client(&context)?;
-            let asked = path(&name, &format!("/start{id}"));
+            let asked =
+                path(&name, &format!("/start?instanceID={}{}", segment(&id), tags.concat()));
             let told = client.ask(Method::POST, &asked, given, &format!("workflow {name}")).await?;
             begun(talk.output.form(), &told);
         }
@@ -204,8 +261,12 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             client.ask(Method::POST, &asked, given, &format!("workflow {id}")).await?;
             done(talk.output.form(), &id, &format!("{event} was sent to {id}"));
         }
-        Verb::Suspend { id, talk } => steer(&talk, &context, &id, "pause", "pauses").await?,
-        Verb::Resume { id, talk } => steer(&talk, &context, &id, "resume", "goes on").await?,
+        Verb::Suspend { id, recursive, talk } => {
+            steer(&talk, &context, &id, &format!("pause?recursive={recursive}"), "pauses").await?
+        }
+        Verb::Resume { id, recursive, talk } => {
+            steer(&talk, &context, &id, &format!("resume?recursive={recursive}"), "goes on").await?
+        }
         Verb::Terminate { id, talk } => {
             steer(&talk, &context, &id, "terminate", "has ended").await?;
         }
@@ -214,13 +275,37 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+async fn export(client: &Client, search: &Search) -> Result<(), Failure> {
+    let mut after = Some(String::new());
+    while after.is_some() {
+        for listed in search.page(client, &mut after, 100).await? {
+            let id = listed["instanceID"].as_str().unwrap_or_default();
+            let path = format!("/v1.0-alpha1/workflows/dapr/{}", segment(id));
+            let what = format!("workflow {id}");
+            let instance = client.send(Method::GET, &path, &[], "").await?;
+            let history = client.send(Method::GET, &format!("{path}/history"), &[], "").await?;
+            if history.status == StatusCode::NOT_FOUND {
+                // Purged meanwhile.
+                continue;
+            }
+            let (mut instance, history) = (instance.json(&what)?, history.json(&what)?);
+            if let Some(instance) = instance.as_object_mut() {
+                instance.insert("tags".to_owned(), listed["tags"].clone());
+                instance.insert("history".to_owned(), history["events"].clone());
+            }
+            output::line(&instance.to_string());
+        }
+    }
+    Ok(())
+}
+
 async fn steer(
     talk: &Talk,
     context: &Context,
     id: &str,
     verb: &str,
     told: &str,
-) -> Result<(), crate::failure::Failure> {
+) -> Result<(), Failure> {
     let client: Client = talk.runtime.client(context)?;
     let asked = path(id, &format!("/{verb}"));
     client.ask(Method::POST, &asked, "", &format!("workflow {id}")).await?;

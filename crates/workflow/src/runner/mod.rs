@@ -61,7 +61,7 @@ pub(crate) enum Nudge {
     Served(Bytes, Caller, HistoryEvent),
     /// It is to begin.
     Begin(Begin),
-    /// There is another worker.
+    /// The set of workers has changed.
     Worker,
     /// Another process drives it from now on.
     Leave,

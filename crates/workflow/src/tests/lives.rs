@@ -165,6 +165,8 @@ async fn a_copy_goes_on_from_where_it_is_told() {
     assert_eq!(workflows.rerun(rerun.clone()).await.unwrap(), "b");
     assert_eq!(end(&workflows, "b").await.1.as_deref(), Some("12"));
     assert_eq!(*setup.book.runs.lock().unwrap() - before, 2);
+    let long = workflows.rerun(Rerun { id: "c".repeat(10_240), ..rerun.clone() }).await;
+    assert_eq!(long, Err(WorkflowError::Id(10_240)));
     let none = workflows.rerun(Rerun { event: 9, id: "c".to_owned(), ..rerun }).await;
     assert!(matches!(none, Err(WorkflowError::NoEvent { event: 9, .. })), "{none:?}");
 }
@@ -290,4 +292,16 @@ async fn history_tells_each_turn_and_limits_hold_back_work() {
         }
     });
     assert_eq!(names.collect::<String>(), "wbswcswcswce");
+}
+
+#[tokio::test(start_paused = true)]
+async fn suspending_and_resuming_reach_children_on_request() {
+    let setup = Setup::new();
+    let workflows = setup.process(i64::MAX);
+    workflows.start(start("a", "parent", "1")).await.unwrap();
+    for (suspended, recurse, count) in [(true, false, 1), (true, true, 2), (false, true, 0)] {
+        workflows.set_suspended("a", suspended, recurse).await.unwrap();
+        let all = workflows.list(None, 10, None).await.unwrap().0;
+        assert_eq!(all.iter().filter(|(_, instance)| instance.is_suspended).count(), count);
+    }
 }

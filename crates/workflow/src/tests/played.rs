@@ -142,6 +142,7 @@ fn run(name: &str, replay: &mut Replay) -> Option<Result<String, String>> {
             let next = replay.activity(0, &input)?;
             Some(if next.parse::<i64>().ok()? < 4 { Err(next) } else { Ok(next) })
         }
+        "parent" => replay.child(0, "deaf", &input).map(Ok),
         "deaf" => None,
         _ => Some(Ok(input)),
     }

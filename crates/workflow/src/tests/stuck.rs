@@ -114,3 +114,64 @@ fn an_activity_keeps_failing_while_it_is_tried_again() {
     // Once; with a result in the end; given up.
     assert_eq!(["|s|fp", "|s|fp|s|fp|s|c", "|s|fp|s|ft"].map(times), [0; 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn changed_code_stalls_an_instance_until_that_worker_is_replaced() {
+    let setup = Setup::new();
+    let workflows = setup.without_worker(i64::MAX);
+    let mut items = workflows.connect(&[], crate::AT_ONCE);
+    let mut diverge = async || {
+        let error_type = "NonDeterminismError".to_owned();
+        let failed = Action::CompleteWorkflow(pb::CompleteWorkflowAction {
+            workflow_status: pb::OrchestrationStatus::Failed.into(),
+            failure_details: Some(pb::TaskFailureDetails { error_type, ..Default::default() }),
+            ..Default::default()
+        });
+        let completion_token = items.next().await.unwrap().completion_token;
+        workflows.turn_done(pb::WorkflowResponse {
+            instance_id: "a".to_owned(),
+            actions: vec![pb::WorkflowAction {
+                workflow_action_type: Some(failed),
+                ..Default::default()
+            }],
+            completion_token,
+            ..Default::default()
+        });
+    };
+    tokio::join!(workflows.start(start("a", "sequence", "1")), diverge()).0.unwrap();
+    // A rolling update: the new worker comes before the old one goes.
+    setup.add_worker(&workflows);
+    diverge().await;
+    setup.pass(5).await;
+    let stuck = workflows.stuck().await.unwrap().0;
+    assert!(stuck[0].why.to_string().contains("restore the workflow's code"), "{stuck:?}");
+    drop(items);
+    setup.pass(5).await;
+    assert_eq!(workflows.stuck().await.unwrap().0, []);
+    assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("4"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn answers_that_are_wrong_or_from_before_a_restart_are_ignored() {
+    let setup = Setup::new();
+    setup.without_worker(i64::MAX).start(start("a", "empty", "1")).await.unwrap();
+    let before = setup.without_worker(i64::MAX);
+    let stale = before.connect(&[], crate::AT_ONCE).next().await.unwrap().completion_token;
+    before.close();
+    let workflows = setup.without_worker(i64::MAX);
+    let mut items = workflows.connect(&[], crate::AT_ONCE);
+    let token = items.next().await.unwrap().completion_token;
+    let answer = |id: &str, token: &str| {
+        let (instance_id, completion_token) = (id.to_owned(), token.to_owned());
+        workflows.turn_done(pb::WorkflowResponse {
+            instance_id,
+            completion_token,
+            ..Default::default()
+        })
+    };
+    assert!(!answer("a", &stale) && !answer("b", &token));
+    let other_kind = pb::ActivityResponse { completion_token: token.clone(), ..Default::default() };
+    assert!(!workflows.activity_done(other_kind));
+    assert!(workflows.history("a").await.unwrap().is_empty());
+    assert!(answer("a", &token) && !answer("a", &token));
+}
