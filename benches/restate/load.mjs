@@ -1,4 +1,4 @@
-// Runs workflows as `tests/apps/rust/load.rs` does, and prints the same: load.mjs PORT AT-ONCE SECONDS
+// Runs workflows as `benches/src/workflow_app.rs` does, and prints the rate and the median in ms: load.mjs PORT AT-ONCE SECONDS
 import http from "node:http";
 
 const [port, atOnce, seconds] = process.argv.slice(2).map(Number);
@@ -30,5 +30,5 @@ const load = async () => {
 };
 await Promise.all(Array.from({ length: atOnce }, load));
 took.sort((one, other) => one - other);
-console.log(`${(took.length / seconds).toFixed(1)} ${took[took.length >> 1].toFixed(3)}`);
+console.log(`${(took.length / (seconds + (performance.now() - end) / 1000)).toFixed(1)} ${took[took.length >> 1].toFixed(3)}`);
 agent.destroy();

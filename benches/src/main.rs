@@ -35,6 +35,7 @@ mod store;
 mod swarm;
 mod topics;
 mod wire;
+mod workflow_app;
 
 use anyhow::{Context, Result, bail};
 use report::Figure;
@@ -45,7 +46,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 27] = [
+const MEASURES: [(&str, Measure); 28] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("idle", measure::idle::run),
@@ -73,6 +74,7 @@ const MEASURES: [(&str, Measure); 27] = [
     ("many", measure::many::run),
     ("connectors", measure::connectors::run),
     ("workflows", measure::workflows::run),
+    ("instances", measure::instances::run),
 ];
 
 /// What `resilience` stands for.
@@ -88,6 +90,7 @@ fn main() -> Result<()> {
         Some("emit") => measure::events::alone(&arguments[1..]),
         Some("load") => measure::commits::alone(&arguments[1..]),
         Some("pool") => measure::connectors::alone(&arguments[1..]),
+        Some("flow") => measure::workflows::alone(&arguments[1..]),
         Some("--check") => check::run(),
         Some("--list") => {
             for (name, _) in MEASURES {
@@ -117,7 +120,9 @@ fn all(names: &[String]) -> Result<()> {
         machine::load_average()
     );
     if process::part(1_000_000) != 1_000_000 {
-        println!("only a part of `queue` and `large`: to try them out, not to measure\n");
+        println!(
+            "only a part of `queue`, `large` and `instances`: to try them out, not to measure\n"
+        );
     }
     report::heading();
     let mut failed = Vec::new();

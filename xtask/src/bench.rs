@@ -12,7 +12,7 @@ const CLOSING: &str = "<!-- /results -->";
 /// The measurement that is a program of its own.
 const POLICIES: &str = "policies";
 
-/// The measurement that needs the official Rust client, and Restate.
+/// The measurement that needs Restate and Temporal.
 const WORKFLOWS: &str = "workflows";
 
 /// Measures what is named, or everything.
@@ -40,8 +40,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     if names.is_empty() || !others.is_empty() {
         let mut command = bench_command(&others)?;
         if others.is_empty() || others.iter().any(|name| name == WORKFLOWS) {
-            let client = ["build", "--release", "--locked", "--package", "rust-sdk-app"];
-            shell::run(&mut shell::cargo(&client))?;
+            tools::temporal()?;
             let (packages, node) = tools::restate()?;
             command.env("RESTATE_PACKAGES", packages);
             command.envs(node.map(|node| ("NODE_FOLDER", node)));

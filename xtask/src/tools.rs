@@ -149,6 +149,12 @@ pub(crate) fn restate() -> Result<(PathBuf, Option<PathBuf>)> {
     Ok((fs::canonicalize(format!("{TOOLS}/restate"))?, node))
 }
 
+/// Temporal's dev server, and our program for it.
+pub(crate) fn temporal() -> Result<()> {
+    conda("temporal", &["temporalio-cli=1.7.0"])?;
+    go_program("temporal-load", "benches/temporal", "load")
+}
+
 /// The npm packages of the lock file in `folder`, under `name`.
 fn javascript(node: &Option<String>, name: &str, folder: &str) -> Result<()> {
     let pins = fs::read_to_string(format!("{folder}/package-lock.json"))?;
@@ -238,7 +244,9 @@ fn go_program(tool: &str, module: &str, program: &str) -> Result<()> {
     let folder = format!("{TOOLS}/{tool}");
     fs::create_dir_all(&folder)?;
     let folder = fs::canonicalize(&folder)?;
-    let mut go = shell::command("go", &["build", "-o"]);
+    // Dapr's components link the large SDK of AWS, which no test runs: optimising it is wasted time.
+    let mut go =
+        shell::command("go", &["build", "-gcflags=github.com/aws/...=-N -l -dwarf=false", "-o"]);
     shell::run(go.arg(folder.join(program)).arg(format!("./{program}")).current_dir(module))
         .with_context(|| format!("{module} could not be built from the Go module proxy"))?;
     record(tool, &source)

@@ -26,7 +26,10 @@ use std::{
     collections::BTreeMap,
     path::Path,
     process::Command,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicI32, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 use tokio::runtime::Runtime;
@@ -38,6 +41,7 @@ const ROUND: Duration = Duration::from_millis(700);
 const KEYS: usize = 1_000;
 const VALUE: &[u8] = &[b'7'; 200];
 const POOL: usize = 8;
+const PARTITIONS: i32 = 3;
 const TOPIC: &str = "measured.topic";
 
 /// Does one thing with the key of that number.
@@ -88,7 +92,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     compare("pubsub.jetstream, publishing", &ours, &nats_publishes(client))?;
 
     let kafka = Kafka::start(1)?;
-    runtime.block_on(kafka.topic(TOPIC, 3))?;
+    runtime.block_on(kafka.topic(TOPIC, PARTITIONS))?;
     let brokers = kafka.addresses(Door::Open);
     let ours = publishes("pubsub.kafka", "brokers", &brokers)?;
     let producer = runtime.block_on(async {
@@ -286,12 +290,15 @@ fn nats_publishes(client: async_nats::Client) -> Arc<Operation> {
     })
 }
 
+/// To the partitions in turns, as the connector does. By default the client would fill one partition at a time.
 fn kafka_sends(producer: Producer) -> Arc<Operation> {
     let producer = Arc::new(producer);
+    let turn = AtomicI32::new(0);
     operation(move |_| {
+        let partition = turn.fetch_add(1, Relaxed) % PARTITIONS;
         let producer = Arc::clone(&producer);
         async move {
-            drop(producer.send(Record::new(TOPIC, VALUE)).await?);
+            drop(producer.send(Record::new(TOPIC, VALUE).partition(partition)).await?);
             Ok(())
         }
     })

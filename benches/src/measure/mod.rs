@@ -11,6 +11,7 @@ pub(crate) mod events;
 pub(crate) mod herd;
 pub(crate) mod http;
 pub(crate) mod idle;
+pub(crate) mod instances;
 pub(crate) mod invoke;
 pub(crate) mod large;
 pub(crate) mod locks;

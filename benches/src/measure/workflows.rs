@@ -1,12 +1,13 @@
-//! What does a workflow of three activities cost beside one of Restate?
+//! What does a workflow of three activities cost beside one of Restate or Temporal?
 //!
-//! Both have each step on the same file system before the next one. Ours is run by the official Rust SDK, over the network; that
-//! of Restate by its SDK for JavaScript, in whose process its steps run too. Restate is asked twice: as it comes, with 24
-//! partitions, and with one.
+//! All keep their data on the same file system. Ours is run by the official Rust SDK, over the network; that of Restate by its
+//! SDK for JavaScript, in whose process its steps run too; that of Temporal by its SDK for Go. Restate is asked twice: as it
+//! comes, with 24 partitions, and with one.
 
 use crate::{
-    process::{Folder, Server, binary, outrigger_grpc, port},
+    process::{Folder, Server, own_cpu, port},
     report::{Figure, median, rate, time},
+    workflow_app::WorkflowApp,
 };
 use anyhow::{Context, Result, bail};
 use std::{
@@ -50,15 +51,16 @@ fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
-    let home = Folder::new()?;
-    let (ours, grpc) = outrigger_grpc(&home, &["--app-id", "flows"])?;
+    let ours = WorkflowApp::start()?;
     let mut figures = Vec::new();
     for at_once in ["1", "64"] {
-        let (mut own, mut usual, mut one) = <(Side, Side, Side)>::default();
+        let [mut own, mut usual, mut one, mut temporal] = <[Side; 4]>::default();
         for _ in 0..ROUNDS {
-            let mut load = Command::new(binary()?.with_file_name("workflow-load"));
-            load.args([at_once, SECONDS]).env("DAPR_GRPC_PORT", grpc.to_string());
-            own.push(&mut load).with_context(|| ours.said())?;
+            let sample = ours.load(at_once.parse()?, Duration::from_secs(SECONDS.parse()?));
+            let sample = sample.with_context(|| ours.server.said())?;
+            own.rates.push(sample.rate());
+            own.p50s.push(sample.quantile(0.5));
+            on_temporal(&mut temporal, at_once)?;
             for (partitions, side) in [("24", &mut usual), ("1", &mut one)] {
                 let restate = Restate::start(partitions)?;
                 let mut load = node("load.mjs")?;
@@ -68,21 +70,55 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
                 })?;
             }
         }
-        let question = format!("workflows of three activities, durable, {at_once} at a time");
+        let question =
+            format!("workflows of three activities, each step flushed, {at_once} at a time");
+        let peers = [&usual, &one, &temporal];
         let beside = |ratio: f64| {
-            let (usual, one) = (usual.tell(), one.tell());
-            format!("Restate: {usual}; with one partition: {one}; ratio {ratio:.2}")
+            let [usual, one, temporal] = peers.map(Side::tell);
+            format!(
+                "Restate, each step flushed: {usual}; with one partition: {one}; Temporal's dev server, each step committed to a SQLite file: {temporal}; ratio to the best {ratio:.2}"
+            )
         };
         let figure = Figure::new(&question, own.tell());
         figures.push(if at_once == "1" {
-            let ratio = ratio(&own.p50s, &one.p50s).max(ratio(&own.p50s, &usual.p50s));
+            let ratio = peers.iter().map(|peer| ratio(&own.p50s, &peer.p50s)).fold(0.0, f64::max);
             figure.beside(beside(ratio)).goal("a third of its median", ratio <= 1.0 / 3.0)
         } else {
-            let ratio = ratio(&own.rates, &one.rates).min(ratio(&own.rates, &usual.rates));
+            let ratio =
+                peers.iter().map(|peer| ratio(&own.rates, &peer.rates)).fold(f64::MAX, f64::min);
             figure.beside(beside(ratio)).goal("4x or more", ratio >= 4.0)
         });
     }
     Ok(figures)
+}
+
+/// `flow AT-ONCE SECONDS`: our side alone, for a profiler.
+pub(crate) fn alone(arguments: &[String]) -> Result<()> {
+    let [at_once, seconds] = arguments else { bail!("usage: flow AT-ONCE SECONDS") };
+    let app = WorkflowApp::start()?;
+    let sample = app.load(at_once.parse()?, Duration::from_secs(seconds.parse()?))?;
+    let [server, sdk] =
+        [app.server.cpu()?, own_cpu()?].map(|cpu| time(cpu * 1e9 / sample.count() as f64));
+    println!(
+        "{}, p50 {}, processor {server} + {sdk}",
+        rate(sample.rate()),
+        time(sample.quantile(0.5))
+    );
+    Ok(())
+}
+
+/// One round on a new dev server of Temporal.
+fn on_temporal(side: &mut Side, at_once: &str) -> Result<()> {
+    let (home, tools) = (Folder::new()?, outrigger_tests::tools::root().join(".tools"));
+    let (grpc, http) = (port()?.to_string(), port()?);
+    let mut command = Command::new(tools.join("temporal/bin/temporal"));
+    command.args(["server", "start-dev", "--headless", "--ip", "127.0.0.1", "--port", &grpc]);
+    command.args(["--http-port", &http.to_string(), "--db-filename"]).arg(home.path().join("db"));
+    command.env("TEMPORAL_VERSION_CHECK_DISABLED", "1");
+    let mut server = Server::start(command, http, home.path())?;
+    server.wait_open()?;
+    let mut load = Command::new(tools.join("temporal-load/load"));
+    side.push(load.args([&grpc, at_once, SECONDS])).with_context(|| server.said())
 }
 
 /// A Restate with the workflow.

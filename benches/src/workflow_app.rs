@@ -1,0 +1,128 @@
+//! A runtime with a workflow worker and clients, both on the official SDK for Rust.
+
+use crate::{
+    load::Sample,
+    process::{Folder, Server, outrigger_grpc},
+    store::{nanoseconds, runtime},
+};
+use anyhow::{Context, Result};
+use dapr_durabletask::{
+    client::TaskHubGrpcClient as Client,
+    task::{OrchestrationContext, when_all},
+    worker::{OrchestratorResult, TaskHubGrpcWorker},
+};
+use futures_util::future::try_join_all;
+use std::{
+    sync::mpsc::{self, Receiver, Sender},
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+use tokio::runtime::Runtime;
+use tonic::transport::Channel;
+
+pub(crate) struct WorkflowApp {
+    pub(crate) runtime: Runtime,
+    pub(crate) server: Server,
+    /// For each timer, how many microseconds after its time the workflow's code went on.
+    pub(crate) lateness: Receiver<i64>,
+    channel: Channel,
+    _home: Folder,
+}
+
+impl WorkflowApp {
+    pub(crate) fn start() -> Result<Self> {
+        let (runtime, home) = (runtime()?, Folder::new()?);
+        let (server, grpc) = outrigger_grpc(&home, &["--app-id", "flows"])?;
+        let address = format!("http://127.0.0.1:{grpc}");
+        let (fired, lateness) = mpsc::channel();
+        let mut worker = TaskHubGrpcWorker::new(&address);
+        let registry = worker.registry_mut();
+        registry.add_named_orchestrator("steps", steps);
+        registry.add_named_orchestrator("parent", parent);
+        registry.add_named_orchestrator("empty", |_| async { Ok(None) });
+        registry.add_named_orchestrator("timers", move |context| timers(context, fired.clone()));
+        registry.add_named_activity("add", |_, input| async move {
+            Ok(Some((number(input)? + 1).to_string()))
+        });
+        drop(runtime.spawn(async move { worker.start(Default::default()).await }));
+        let channel = runtime.block_on(Channel::from_shared(address)?.connect())?;
+        let app = Self { runtime, server, lateness, channel, _home: home };
+        // Waits until the worker is connected.
+        app.runtime.block_on(complete(&mut app.client(), "steps", 1, 4))?;
+        Ok(app)
+    }
+
+    /// All clients share one connection.
+    pub(crate) fn client(&self) -> Client {
+        Client::from_channel(self.channel.clone())
+    }
+
+    /// Runs workflows of three activities in a closed loop.
+    pub(crate) fn load(&self, at_once: usize, time: Duration) -> Result<Sample> {
+        let begun = Instant::now();
+        let client = async |_| {
+            let (mut client, mut took) = (self.client(), Vec::new());
+            let running = async move {
+                while begun.elapsed() < time {
+                    took.push(nanoseconds(complete(&mut client, "steps", 1, 4).await?));
+                }
+                anyhow::Ok(took)
+            };
+            tokio::spawn(running).await?
+        };
+        let took = self.runtime.block_on(try_join_all((0..at_once).map(client)))?;
+        Ok(Sample::new(took.concat(), begun.elapsed().as_secs_f64()))
+    }
+}
+
+/// Runs a workflow to its end and checks its output; answers how long that took.
+pub(crate) async fn complete(
+    client: &mut Client,
+    name: &str,
+    input: u64,
+    output: u64,
+) -> Result<Duration> {
+    let begun = Instant::now();
+    let id = client.schedule_new_orchestration(name, Some(input.to_string()), None, None).await?;
+    let ended =
+        client.wait_for_orchestration_completion(&id, true, Some(Duration::from_secs(120))).await?;
+    let found = ended.and_then(|state| state.serialized_output);
+    (found == Some(output.to_string()))
+        .then(|| begun.elapsed())
+        .with_context(|| format!("{name} returned {found:?}"))
+}
+
+pub(crate) fn now_us() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64
+}
+
+fn number(json: Option<String>) -> serde_json::Result<u64> {
+    serde_json::from_str(&json.unwrap_or_default())
+}
+
+async fn steps(context: OrchestrationContext) -> OrchestratorResult {
+    let mut value: u64 = context.input()?;
+    for _ in 0..3 {
+        value = number(context.call_activity("add", value).await?)?;
+    }
+    Ok(Some(value.to_string()))
+}
+
+async fn parent(context: OrchestrationContext) -> OrchestratorResult {
+    let children =
+        (0..context.input::<u64>()?).map(|_| context.call_sub_orchestrator("empty", (), None));
+    Ok(Some(when_all(children.collect()).await?.len().to_string()))
+}
+
+/// Sets some timers that are all due at the same time.
+async fn timers(context: OrchestrationContext, fired: Sender<i64>) -> OrchestratorResult {
+    let (count, due_us): (u64, i64) = context.input()?;
+    let delay = due_us - context.current_utc_datetime().timestamp_micros();
+    let delay = Duration::from_micros(delay.try_into().unwrap_or_default());
+    for timer in (0..count).map(|_| context.create_timer(delay)).collect::<Vec<_>>() {
+        timer.await?;
+        if !context.is_replaying() {
+            let _counted = fired.send(now_us() - due_us);
+        }
+    }
+    Ok(None)
+}
