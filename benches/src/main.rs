@@ -35,6 +35,7 @@ mod store;
 mod swarm;
 mod topics;
 mod wire;
+mod workflow_app;
 
 use anyhow::{Context, Result, bail};
 use report::Figure;
@@ -75,6 +76,7 @@ const MEASURES: [(&str, Measure); 28] = [
     ("many", measure::many::run),
     ("connectors", measure::connectors::run),
     ("workflows", measure::workflows::run),
+    ("instances", measure::instances::run),
 ];
 
 /// What `resilience` stands for.
@@ -90,6 +92,7 @@ fn main() -> Result<()> {
         Some("emit") => measure::events::alone(&arguments[1..]),
         Some("load") => measure::commits::alone(&arguments[1..]),
         Some("pool") => measure::connectors::alone(&arguments[1..]),
+        Some("flow") => measure::workflows::alone(&arguments[1..]),
         Some("--check") => check::run(),
         Some("--list") => {
             for (name, _) in MEASURES {
@@ -119,7 +122,9 @@ fn all(names: &[String]) -> Result<()> {
         machine::load_average()
     );
     if process::part(1_000_000) != 1_000_000 {
-        println!("only a part of `queue` and `large`: to try them out, not to measure\n");
+        println!(
+            "only a part of `queue`, `large` and `instances`: to try them out, not to measure\n"
+        );
     }
     report::heading();
     let mut failed = Vec::new();

@@ -66,11 +66,8 @@ impl Cluster {
                 }
             }
             Request::Vote { vote, last, is_transfer, is_pre_vote } => {
-                let request = VoteRequest {
-                    vote: vote.into(),
-                    last_log_id: last.map(Into::into),
-                    leadership_transfer: is_transfer,
-                };
+                let (vote, last_log_id) = (vote.into(), last.map(Into::into));
+                let request = VoteRequest { vote, last_log_id, leadership_transfer: is_transfer };
                 let answer = if is_pre_vote {
                     self.raft.pre_vote(request).await
                 } else {
