@@ -56,19 +56,21 @@ impl AnyBroker {
             return Ok(Moved { next, ..Moved::default() });
         };
         let first = stored.waiting.space.world().wall().plus(*delay);
-        let messages = (0..).zip(&letters).map(|(turn, letter)| {
+        let mut messages = Vec::new();
+        for (turn, letter) in (0..).zip(&letters) {
             let DeadLetter { content_type, mut metadata, notes, .. } = letter.clone();
             metadata
                 .insert(REDRIVE_GROUP.to_owned(), outside.broker.group(&notes.group).to_owned());
-            let data = data.as_ref().unwrap_or(&letter.data).clone();
+            let data = match data {
+                Some(data) => data.clone(),
+                None => store.payload(letter).await?,
+            };
             let not_before = Some(first.plus(pause.saturating_mul(turn)));
             let message =
                 NewMessage { data, content_type, metadata, not_before, ..NewMessage::default() };
-            (&*letter.notes.topic, message)
-        });
-        let messages: Vec<_> = messages.collect();
-        for (topic, message) in &messages {
-            outside.broker.check(topic, message).await.map_err(DeadLetterError::Refused)?;
+            let topic = &*letter.notes.topic;
+            outside.broker.check(topic, &message).await.map_err(DeadLetterError::Refused)?;
+            messages.push((topic, message));
         }
         stored.waiting.keep(messages).await.map_err(StoreError::from)?;
         let ids = letters.into_iter().map(|letter| letter.id).collect();
