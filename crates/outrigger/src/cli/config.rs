@@ -94,11 +94,35 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
 fn shown(setting: &Setting, values: &[String]) -> Value {
     let text = values.last().map_or("", String::as_str);
     let typed = match setting.shape {
-        _ if setting.secret => return "(hidden)".into(),
+        _ if setting.secret || has_password(text) => return "(hidden)".into(),
         Shape::List => return values.to_vec().into(),
         Shape::Port | Shape::Number => text.parse::<i64>().ok().map(Value::from),
         Shape::Switch => text.parse::<bool>().ok().map(Value::from),
         _ => None,
     };
     typed.unwrap_or_else(|| text.into())
+}
+
+/// Whether `text` is a URL with a password, before its host or in its query.
+fn has_password(text: &str) -> bool {
+    text.split_once("://").is_some_and(|(_, rest)| {
+        let user = rest.rsplit_once('@').map_or("", |(user, _)| user);
+        user.contains(':') || rest.contains("password=")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CATALOGUE, shown};
+
+    #[test]
+    fn a_url_with_a_password_is_hidden() {
+        let store = CATALOGUE.iter().find(|setting| setting.key == "data.store").unwrap();
+        for url in ["postgres://me:pw@db/x", "postgres://db/x?password=pw"] {
+            assert_eq!(shown(store, &[url.to_owned()]), "(hidden)");
+        }
+        for url in ["postgres://me@db:5432/x", "outrigger://a:1,b:2"] {
+            assert_eq!(shown(store, &[url.to_owned()]), url);
+        }
+    }
 }
