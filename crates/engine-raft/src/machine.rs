@@ -39,6 +39,8 @@ pub(crate) struct Machine {
     /// What readers see. It changes under the lock of `state` only.
     pub(crate) view: watch::Sender<Arc<dyn ReplicaView>>,
     pub(crate) registry: Registry,
+    /// The last revision that is in the view and has woken its watches.
+    notified: watch::Sender<u64>,
     pub(crate) map: Arc<dyn ReplicaMap>,
     /// Held for a checkpoint, a compaction, a lookup of expiries and the installation of a snapshot.
     pub(crate) disk_work: tokio::sync::Mutex<()>,
@@ -71,6 +73,7 @@ impl Machine {
             state: Mutex::new(State::new(head, world.mono())),
             view: watch::Sender::new(map.view()),
             registry: Registry::default(),
+            notified: watch::Sender::new(map.view().revision()),
             disk_work: tokio::sync::Mutex::default(),
             are_others_full: AtomicBool::new(false),
             map,
@@ -100,9 +103,9 @@ impl Machine {
         self.clock.now(&*self.world)
     }
 
-    /// Waits until `revision` is applied.
+    /// Waits until `revision` is applied, so that a watch made afterwards is not woken by it.
     pub(crate) async fn reach(&self, revision: u64) {
-        drop(self.view.subscribe().wait_for(|view| view.revision() >= revision).await);
+        drop(self.notified.subscribe().wait_for(|last| *last >= revision).await);
     }
 
     /// Whether the view may show a key that has expired by `now`.
@@ -197,6 +200,7 @@ impl Machine {
         drop(state);
         self.registry
             .notify(plans.iter().flat_map(Plan::changed), plans.iter().flat_map(Plan::cleared));
+        self.notified.send_replace(self.last().revision);
         Ok(())
     }
 
@@ -230,6 +234,7 @@ impl Machine {
         self.publish(&state);
         drop(state);
         self.registry.notify([], [(revision, &KeyRange::all())]);
+        self.notified.send_replace(revision);
     }
 
     /// Reads the next expiries from the map, if few are left in memory.
