@@ -19,9 +19,12 @@ pub(super) struct Cut(Arc<Mutex<Option<Isolated>>>);
 struct Isolated {
     address: String,
     pid: u32,
-    /// By local port: whether the socket is that process's.
-    ports: HashMap<u16, bool>,
+    /// Whether a connection comes from that process.
+    ports: HashMap<Ports, bool>,
 }
+
+/// The client's port and the relay's.
+type Ports = (u16, u16);
 
 impl Cut {
     /// Cuts off the node with this address and process, or none.
@@ -30,13 +33,14 @@ impl Cut {
             node.map(|(address, pid)| Isolated { address, pid, ports: HashMap::new() });
     }
 
-    fn blocks(&self, source: u16, target: &str) -> bool {
+    fn blocks(&self, source: Ports, target: &str) -> bool {
         let Some(node) = &mut *self.0.lock().expect("no panic") else { return false };
         if node.address != target && !node.ports.contains_key(&source) {
             let known = std::mem::replace(&mut node.ports, ports(node.pid));
             node.ports.extend(known);
         }
-        node.address == target || *node.ports.entry(source).or_default()
+        // The kernel's list skips sockets while others come and go. One connection left open would keep a leader in office.
+        node.address == target || *node.ports.entry(source).or_insert(true)
     }
 }
 
@@ -51,7 +55,8 @@ pub(super) fn start(behind: String, cut: Cut) -> Result<String> {
 }
 
 fn connect(client: TcpStream, behind: &str, cut: &Cut) -> Result<()> {
-    let (target, source) = (client.local_addr()?.to_string(), client.peer_addr()?.port());
+    let relay = client.local_addr()?;
+    let (target, source) = (relay.to_string(), (client.peer_addr()?.port(), relay.port()));
     let server = TcpStream::connect(behind)?;
     for (mut from, mut to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
         to.set_nodelay(true)?;
@@ -72,8 +77,8 @@ fn connect(client: TcpStream, behind: &str, cut: &Cut) -> Result<()> {
     Ok(())
 }
 
-/// The local ports of all connections to relays, and whether each is of this process.
-fn ports(pid: u32) -> HashMap<u16, bool> {
+/// All connections to relays, and whether each is of this process.
+fn ports(pid: u32) -> HashMap<Ports, bool> {
     let sockets = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
     let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     let files: HashSet<_> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
@@ -82,7 +87,8 @@ fn ports(pid: u32) -> HashMap<u16, bool> {
         let (port, rest) = line.split_once(": ")?.1.get(9..)?.split_at(4);
         (rest.starts_with(" 0200007F") && rest.get(15..17)? == "01").then_some(())?;
         let file = PathBuf::from(format!("socket:[{}]", line.split_whitespace().nth(9)?));
-        Some((u16::from_str_radix(port, 16).ok()?, files.contains(&file)))
+        let number = |digits| u16::from_str_radix(digits, 16).ok();
+        Some(((number(port)?, number(rest.get(10..14)?)?), files.contains(&file)))
     };
     sockets.lines().filter_map(socket).collect()
 }
