@@ -126,7 +126,6 @@ impl Identities {
                 match replaced {
                     Ok(credentials) => {
                         pause = PAUSES.0;
-                        told_of(workload);
                         let enrolled = Enrolled { authority: address(at), credentials };
                         if let Err(error) = kept.put(&enrolled).await {
                             tracing::warn!(
@@ -134,6 +133,7 @@ impl Identities {
                                 "a new certificate was not kept for the next start"
                             );
                         }
+                        told_of(workload);
                         due = self.until_due(workload);
                         break;
                     }
