@@ -118,7 +118,8 @@ fn a_server_that_is_killed_and_comes_back() -> Result<()> {
     let probe = || node.get("/v1.0/healthz?components=true");
     ensure!(probe()?.status == 204);
     server.kill();
-    let away = probe()?;
+    // The processes of its connections outlive the server for a moment.
+    let away = eventually("a failed probe", || probe().ok().filter(|away| away.status != 204));
     ensure!(away.status == 503 && away.text().contains("state"), "{away:?}");
     ensure!(node.get("/v1.0/healthz")?.status == 204);
     let failed = Stopwatch::start();

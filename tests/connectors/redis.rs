@@ -184,7 +184,14 @@ async fn what_was_acknowledged_outlives_a_crash() {
         acknowledged
     };
     let killing = async {
-        world().sleep(Duration::from_millis(500)).await;
+        // A writer's second value shows that its first was acknowledged.
+        let waited = Stopwatch::start();
+        for name in (0..8).map(|name| name.to_string()) {
+            while !there(&store, &name).await.is_ok_and(|found| found.data != "1") {
+                assert!(waited.elapsed() < Duration::from_secs(30), "{name} is not written");
+                world().sleep(Duration::from_millis(20)).await;
+            }
+        }
         server.kill();
     };
     let (last, ()) = join(join_all((0..8).map(writer)), killing).await;
