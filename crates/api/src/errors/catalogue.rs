@@ -220,6 +220,8 @@ catalogue! {
         "Check the id; see with outrigger workflow list which instances there are.";
     WORKFLOW_EVENT_UNNAMED = "ERR_WORKFLOW_EVENT_NAME_MISSING", "", 400, InvalidArgument,
         "Name the event as the workflow's code waits for it.";
+    WORKFLOW_ANSWER = "ERR_WORKFLOW_ANSWER_UNEXPECTED", "", 409, Aborted,
+        "Do not send it again: the work is done already, or is given to a worker again.";
     WORKFLOW_START = "ERR_START_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_GET = "ERR_GET_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_PAUSE = "ERR_PAUSE_WORKFLOW", "", 500, Internal, "";

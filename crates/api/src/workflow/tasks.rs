@@ -14,7 +14,7 @@ use outrigger_proto::workflows::{
 use outrigger_workflow::{
     AT_ONCE, Found, Purge, Rerun, Start, Until, WorkItem, WorkflowError, micros, timestamp,
 };
-use std::pin::Pin;
+use std::{fmt, pin::Pin};
 use tonic::{Request, Response, Status};
 
 pub(crate) static RPCS: &[Rpc] = &[
@@ -244,9 +244,17 @@ async fn activity_done(
     if let Some(failure) = take_too_large(&x, &mut answer.result) {
         answer.failure_details = Some(failure);
     }
-    // Where nothing waits for it any more, another worker has it by now.
-    let _is_awaited = find(&x.host, None)?.activity_done(answer);
+    let (instance, task) = (answer.instance_id.clone(), answer.task_id);
+    if !find(&x.host, None)?.activity_done(answer) {
+        return Err(unexpected(format_args!("{instance:.200}/{task}")));
+    }
     Ok(Response::new(pb::CompleteTaskResponse {}))
+}
+
+/// An answer that is late, repeated or for other work was discarded. The SDKs recognise the first words as harmless.
+fn unexpected(work: fmt::Arguments<'_>) -> Status {
+    let message = format!("unknown instance ID/task ID combo: {work}");
+    Fault::new(&catalogue::WORKFLOW_ANSWER, message).into()
 }
 
 async fn turn_done(
@@ -262,7 +270,10 @@ async fn turn_done(
             done.failure_details = Some(failure);
         }
     }
-    let _is_awaited = find(&x.host, None)?.turn_done(answer);
+    let instance = answer.instance_id.clone();
+    if !find(&x.host, None)?.turn_done(answer) {
+        return Err(unexpected(format_args!("{instance:.200}")));
+    }
     Ok(Response::new(pb::CompleteTaskResponse {}))
 }
 

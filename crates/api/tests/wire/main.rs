@@ -38,6 +38,8 @@ mod property;
 mod scenarios;
 #[cfg(test)]
 mod topics;
+#[cfg(test)]
+mod workflows;
 
 #[cfg(test)]
 #[expect(unreachable_pub, reason = "shared with the end-to-end tests, a crate of their own")]
