@@ -10,22 +10,31 @@ use std::convert::Infallible;
 use tokio::{net::TcpListener, runtime::Builder};
 
 /// `serve constant PORT`: every request is answered with the same 100 bytes, after its body was read. `serve nothing PORT`:
-/// every request is answered with 204, after its body was read.
+/// every request is answered with 204, after its body was read. `serve subscriber PORT`: the same, and it subscribes to many
+/// topics.
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     if arguments.first().is_some_and(|kind| kind == "sleepy" || kind == "relay") {
         return crate::field::listen(arguments);
     }
-    let [kind, port] = arguments else { bail!("usage: serve constant|nothing PORT") };
-    let quiet = match kind.as_str() {
-        "constant" => false,
-        "nothing" => true,
+    let [kind, port] = arguments else { bail!("usage: serve constant|nothing|subscriber PORT") };
+    let kind = match kind.as_str() {
+        "constant" => Kind::Constant,
+        "nothing" => Kind::Nothing,
+        "subscriber" => Kind::Subscriber,
         _ => bail!("there is no server '{kind}'"),
     };
     let port: u16 = port.parse().context("not a port")?;
-    Builder::new_multi_thread().enable_all().build()?.block_on(listen(port, quiet))
+    Builder::new_multi_thread().enable_all().build()?.block_on(listen(port, kind))
 }
 
-async fn listen(port: u16, quiet: bool) -> Result<()> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Constant,
+    Nothing,
+    Subscriber,
+}
+
+async fn listen(port: u16, kind: Kind) -> Result<()> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     loop {
         let (stream, _) = listener.accept().await?;
@@ -33,7 +42,7 @@ async fn listen(port: u16, quiet: bool) -> Result<()> {
         tokio::spawn(async move {
             let connection = http1::Builder::new().timer(TokioTimer::new()).serve_connection(
                 TokioIo::new(stream),
-                service_fn(move |request| answer(request, quiet)),
+                service_fn(move |request| answer(request, kind)),
             );
             // A client that goes away is no error of a benchmark server.
             drop(connection.await);
@@ -44,15 +53,18 @@ async fn listen(port: u16, quiet: bool) -> Result<()> {
 /// Reads what there is, frame by frame, and answers: the length of the body where there was one.
 async fn answer(
     request: Request<Incoming>,
-    quiet: bool,
+    kind: Kind,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
+    if kind == Kind::Subscriber && request.uri().path() == "/dapr/subscribe" {
+        return Ok(Response::new(crate::measure::many::subscriptions().into()));
+    }
     let large = request.uri().path().strip_prefix("/large/").and_then(|n| n.parse::<usize>().ok());
     let mut received = 0;
     let mut body = request.into_body();
     while let Some(Ok(frame)) = body.frame().await {
         received += frame.data_ref().map_or(0, Bytes::len);
     }
-    if quiet {
+    if kind != Kind::Constant {
         let mut response = Response::new(Full::default());
         *response.status_mut() = http::StatusCode::NO_CONTENT;
         return Ok(response);

@@ -1,22 +1,23 @@
 //! What do very many topics cost that nobody publishes to?
 //!
-//! A store with 100,000 topics, ten million events and 10,000 groups is started again, and publishes beside an empty one.
+//! A store with 100,000 topics and ten million events is started again, with an app that subscribes to 10,000 more topics. Then it
+//! publishes beside an empty one.
 
 use crate::{
     measure::http::{Side, over_http_for},
-    process::{Folder, Server, outrigger_timed, part},
+    process::{Folder, Server, bare, outrigger_timed, part},
     report::{Figure, time},
     swarm::Script,
     wire::{Protocol, Wire, request},
 };
 use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
 use std::{thread, time::Duration};
 
 const TOPICS: u64 = 100_000;
 /// In each topic.
 const EVENTS: usize = 100;
-/// One topic out of so many has a group.
-const GROUPS: u64 = 10;
+const SUBSCRIPTIONS: u64 = 10_000;
 const CONNECTIONS: u64 = 32;
 const ROUNDS: usize = 7;
 const ROUND: Duration = Duration::from_millis(1_500);
@@ -26,7 +27,10 @@ const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let (many, none) = (Folder::new()?, Folder::new()?);
     let topics = part(TOPICS);
-    let (mut server, _) = outrigger_timed(&many, &FLAGS)?;
+    let app = bare(&many, "subscriber")?;
+    let app_port = app.port.to_string();
+    let flags = [&FLAGS[..], &["--app-port", &app_port]].concat();
+    let (mut server, _) = outrigger_timed(&many, &flags)?;
     thread::scope(|scope| {
         let port = server.port;
         let fill = |first| scope.spawn(move || fill(port, first, topics));
@@ -34,7 +38,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         filling.into_iter().try_for_each(|one| one.join().ok().context("a thread panicked")?)
     })?;
     server.stop()?;
-    let (full, start) = outrigger_timed(&many, &FLAGS)?;
+    let (full, start) = outrigger_timed(&many, &flags)?;
+    ensure_subscribed(&full)?;
     let (empty, _) = outrigger_timed(&none, &FLAGS)?;
     let [mut ours, mut beside] = <[Side; 2]>::default();
     for _ in 0..ROUNDS {
@@ -44,7 +49,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     }
     let slower = 1.0 / ours.times(&beside).unwrap_or(f64::NAN);
     let megabytes = full.status("VmHWM")? as f64 / 1024.0;
-    let what = format!("{topics} topics with {EVENTS} events each, {} groups", topics / GROUPS);
+    let what = format!("{topics} topics with {EVENTS} events each, {} subscriptions", part(SUBSCRIPTIONS));
     let start = start.as_secs_f64() * 1e9;
     Ok(vec![
         Figure::new(&format!("{what}: start"), time(start)).goal("2 s", start <= 2e9),
@@ -54,6 +59,22 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
             .beside(format!("with an empty store: {}; {slower:.2}x the time", beside.tell()))
             .goal("at most 1.1x", slower <= 1.1),
     ])
+}
+
+/// The app's list of subscriptions, as JSON.
+pub(crate) fn subscriptions() -> String {
+    let one = |number| json!({ "pubsubname": "pubsub", "topic": format!("subscribed-{number}"), "route": "/" });
+    (0..part(SUBSCRIPTIONS)).map(one).collect::<Value>().to_string()
+}
+
+/// Fails unless every subscription is served: the runtime also becomes ready when opening them takes too long.
+fn ensure_subscribed(server: &Server) -> Result<()> {
+    let mut wire = Wire::open(server.port, Protocol::Http)?;
+    wire.exchange(&request("GET", "/v1.0/metadata", &[], b""))?;
+    let answer = String::from_utf8_lossy(wire.answer());
+    let served = answer.matches("subscribed-").count() - answer.matches("notServed").count();
+    ensure!(served as u64 == part(SUBSCRIPTIONS), "only {served} subscriptions are served");
+    Ok(())
 }
 
 /// Every topic from `first` on that falls to this connection.
@@ -66,11 +87,6 @@ fn fill(port: u16, first: u64, topics: u64) -> Result<()> {
         let path = format!("/v1.0/publish/bulk/pubsub/topic-{topic}");
         let status = wire.exchange(&request("POST", &path, &JSON, bulk.as_bytes()))?;
         ensure!(status == 204, "{}", String::from_utf8_lossy(wire.answer()));
-        if topic % GROUPS == 0 {
-            let path = format!("/v1.0-alpha1/topics/pubsub/topic-{topic}/receive");
-            let status = wire.exchange(&request("POST", &path, &JSON, br#"{"max":1}"#))?;
-            ensure!(status == 200, "{}", String::from_utf8_lossy(wire.answer()));
-        }
     }
     Ok(())
 }

@@ -32,15 +32,15 @@ use std::{sync::Arc, time::Duration};
 use tonic::Code;
 
 /// Most subscriptions an app can ask for.
-pub(crate) const SUBSCRIPTIONS_MAX: usize = 1_000;
+pub(crate) const SUBSCRIPTIONS_MAX: usize = 50_000;
 /// How often an app that answers errors is asked.
 const TROUBLES_MAX: u32 = 10;
 /// How long one answer may take.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 /// How often to look whether the app listens.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Largest answer by HTTP.
-const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// Largest answer.
+const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The first pause between questions.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// The longest.
@@ -103,7 +103,8 @@ pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<
 
 /// Asks by `ListTopicSubscriptions`.
 async fn ask_grpc(channel: &Arc<AppChannel>, deadline: Deadline, world: &dyn World) -> Asked {
-    let mut client = AppCallbackClient::new(AppService::new(channel, deadline));
+    let mut client = AppCallbackClient::new(AppService::new(channel, deadline))
+        .max_decoding_message_size(ANSWER_BYTES_MAX);
     let status = match within(world, deadline, client.list_topic_subscriptions(())).await {
         Ok(Ok(answer)) => return read_grpc(answer.into_inner().subscriptions),
         Ok(Err(status)) => status,

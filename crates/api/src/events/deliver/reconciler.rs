@@ -21,7 +21,7 @@ use super::{
     subscriptions::{Desired, Progress, Shared, Stage},
 };
 use crate::events::PubsubComponent;
-use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_calls::{AppChannel, Health};
 use outrigger_events::{Consumer, Left, SubscribeError, SubscriptionHandle};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Problem, within};
@@ -121,8 +121,8 @@ impl Reconciler {
                 () = finished(&mut self.try_again) => {}
                 () = finished(&mut self.app.waiting) => self.app.listens = true,
                 wanted = finished(&mut self.app.asking) => self.app.said(wanted),
-                Some(left) = self.leaving.next() => report(left),
-                key = first_ended(&self.serving) => self.lost(&key).await,
+                () = drive(&mut self.leaving) => {}
+                () = any_ended(&self.serving) => self.drop_ended().await,
             }
         }
     }
@@ -199,12 +199,16 @@ impl Reconciler {
         }
     }
 
-    /// A subscription ended that was not stopped: its group was forgotten, or its dispatcher died. What is still wanted is
-    /// opened again by the next turn; the pause keeps one that ends at once from being opened in a circle.
-    async fn lost(&mut self, key: &Key) {
-        let (pubsub, topic) = key;
-        tracing::warn!(%pubsub, %topic, "a subscription ended that was not stopped; subscribing again");
-        drop(self.serving.remove(key));
+    /// Removes the subscriptions that ended without being stopped: their group was deleted, or their dispatcher died. The next
+    /// pass opens those that are still wanted; the pause prevents a busy loop if they end again at once.
+    async fn drop_ended(&mut self) {
+        self.serving.retain(|(pubsub, topic), served| {
+            let has_ended = served.handle.ended().now_or_never().is_some();
+            if has_ended {
+                tracing::warn!(%pubsub, %topic, "a subscription ended that was not stopped; subscribing again");
+            }
+            !has_ended
+        });
         self.shared.target.world.sleep(LOST_PAUSE).await;
     }
 
@@ -365,16 +369,20 @@ impl Reconciler {
     }
 }
 
-/// The key of the first subscription that is served no more though it was not stopped; waits for ever while there is none.
-async fn first_ended(serving: &BTreeMap<Key, Served>) -> Key {
-    let waits = serving.iter().map(|(key, served)| async move {
-        served.handle.ended().await;
-        key.clone()
-    });
-    match waits.collect::<FuturesUnordered<_>>().next().await {
-        Some(key) => key,
-        None => pending().await,
+/// Waits until a subscription ends without being stopped.
+async fn any_ended(serving: &BTreeMap<Key, Served>) {
+    let mut ends: FuturesUnordered<_> = serving.values().map(|one| one.handle.ended()).collect();
+    if ends.next().await.is_none() {
+        pending::<()>().await;
     }
+}
+
+/// Lets the subscriptions that are leaving finish. Never returns: a pass after each of them would cost their number squared.
+async fn drive(leaving: &mut FuturesUnordered<BoxFuture<'static, Left>>) {
+    while let Some(left) = leaving.next().await {
+        report(left);
+    }
+    pending::<()>().await;
 }
 
 impl App {

@@ -114,7 +114,7 @@ fn plain(value: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::read;
+    use super::{SUBSCRIPTIONS_MAX, read};
     use std::time::Duration;
 
     #[test]
@@ -163,7 +163,7 @@ mod tests {
         }
         assert!(read(b"{}").unwrap_err().contains("no list"));
         assert!(read(b"<html>").unwrap_err().contains("not JSON"));
-        let many = format!("[{}0]", "0,".repeat(2_000));
+        let many = format!("[{}0]", "0,".repeat(SUBSCRIPTIONS_MAX));
         assert!(read(many.as_bytes()).unwrap_err().contains("more than"));
     }
 }
