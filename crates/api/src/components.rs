@@ -9,7 +9,7 @@ use crate::{
     cryptography::CryptoComponent,
     errors::{Entry, Fault},
     events::PubsubComponent,
-    lock_store::LockComponent,
+    locks::LockComponent,
     middleware::Pipeline,
     policies::{CallPolicies, Policed},
     secrets::SecretComponent,

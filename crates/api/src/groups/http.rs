@@ -7,7 +7,7 @@ use super::operation::on;
 use crate::{
     clock,
     errors::{Fault, malformed},
-    lock_store::{LockStore, slot_fence},
+    locks::{LockStore, slot_fence},
     server::http::{
         Exchange, Reply,
         json::{json, object},

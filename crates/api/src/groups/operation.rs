@@ -2,7 +2,7 @@
 
 use crate::{
     errors::{Fault, catalogue, malformed},
-    lock_store::LockStore,
+    locks::LockStore,
 };
 use http::StatusCode;
 use outrigger_coordination::GroupError;

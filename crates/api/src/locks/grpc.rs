@@ -3,7 +3,7 @@
 use super::operation;
 use crate::{
     errors::{Fault, malformed},
-    lock_store::LockStore,
+    locks::LockStore,
     names,
     server::grpc::{Answer, Call, Rpc, rpc},
 };

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     clock,
     errors::{Fault, catalogue, malformed},
-    lock_store::LockStore,
+    locks::LockStore,
     server::http::{
         Exchange, Reply,
         json::{json, object},

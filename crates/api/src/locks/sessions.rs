@@ -3,7 +3,7 @@
 use crate::{
     clock,
     errors::{Fault, catalogue, malformed},
-    lock_store::LockStore,
+    locks::LockStore,
     server::http::{
         Exchange, Reply,
         json::{json, object},

@@ -5,9 +5,10 @@
 
 use crate::{
     errors::{Fault, catalogue, malformed},
-    host::Host,
+    host::{Host, Shutdown},
     names,
 };
+use http::HeaderMap;
 use outrigger_coordination::{Profile, ProfileError};
 use outrigger_proto::runtime::v1 as pb;
 use serde_json::{Map, Value, json};
@@ -115,6 +116,13 @@ pub(super) fn set(host: &Host, key: &str, value: &str) -> Result<(), Fault> {
         };
         Fault::new(entry, error.to_string())
     })
+}
+
+/// Asks the binary to shut down: gracefully, unless `headers` force it.
+pub(super) fn shut_down(host: &Host, headers: &HeaderMap) {
+    let force = headers.get(names::FORCE_SHUTDOWN);
+    let force = force.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
+    (host.on_shutdown)(if force { Shutdown::Force } else { Shutdown::Graceful });
 }
 
 fn app_connection(host: &Host) -> pb::AppConnectionProperties {

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     errors::{Fault, malformed},
     host::Host,
-    lock_store::fences,
+    locks::fences,
     names,
     server::grpc::{Answer, Call, Rpc, rpc},
 };

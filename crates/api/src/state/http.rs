@@ -7,7 +7,7 @@ use super::{
 use crate::{
     errors::{Fault, malformed},
     host::Host,
-    lock_store::fences,
+    locks::fences,
     names,
     server::http::{
         Exchange, Reply, data, empty,

@@ -1,24 +1,19 @@
-//! The registry over HTTP: every instance of every app that shares the data folder, or of one app; and the other hosts whose
-//! apps are called. Kept by the binary.
+//! HTTP route of the service registry: lists the instances of all apps or of one, with long polling.
 
+use super::operation::{HostStanding, RegisteredNode, read};
 use crate::{
     clock,
-    errors::{Fault, catalogue},
-    host::Host,
+    errors::Fault,
     server::http::{
         Exchange, Reply,
         json::json,
         route::{ALPHA1, GET, Route, route},
     },
 };
-use outrigger_coordination::{
-    App, Instance,
-    nodes::{NodeStatus, Skew},
-};
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_coordination::App;
+use outrigger_kernel::{Deadline, Wall};
 use serde_json::{Value, json};
-use std::{fmt, time::Duration};
-use tokio::sync::watch;
+use std::time::Duration;
 
 /// How long a request waits for a change by default.
 const WAIT: Duration = Duration::from_secs(30);
@@ -106,66 +101,4 @@ fn shown(node: &RegisteredNode, app: &App) -> Value {
         all["clockSkewMs"] = json!(standing.skew.map(|skew| skew.ahead_ms));
     }
     all
-}
-
-/// One process, as this one knows it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RegisteredNode {
-    /// The process.
-    pub instance: Instance,
-    /// Which of all starts it is.
-    pub incarnation: u64,
-    /// Its apps.
-    pub apps: Vec<App>,
-    /// What is heard of it; `None` for this process itself, and for one that sends no heartbeats.
-    pub standing: Option<NodeStatus>,
-    /// Whether it is this process.
-    pub own: bool,
-}
-
-/// A host whose apps are called from here, as this process knows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostStanding {
-    /// Where its runtime is reached.
-    pub place: String,
-    /// How long it has been silent.
-    pub silence: Duration,
-    /// How far its clock is from ours, once that is known.
-    pub skew: Option<Skew>,
-}
-
-/// How the binary, which keeps the registry, is asked.
-pub struct RegistryView {
-    /// All processes, as of now.
-    pub read: Box<dyn Fn() -> Vec<RegisteredNode> + Send + Sync>,
-    /// The other hosts.
-    pub hosts: Box<dyn Fn() -> Vec<HostStanding> + Send + Sync>,
-    /// Another number whenever a process or app came, went, changed, fell silent or was heard again.
-    pub changes: watch::Receiver<u64>,
-}
-
-impl fmt::Debug for RegistryView {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RegistryView({})", *self.changes.borrow())
-    }
-}
-
-/// The number of the last change, and all processes after it. With `after`, as soon as the number is another one, or at the end of
-/// the time given.
-async fn read(
-    host: &Host,
-    after: Option<(u64, Deadline)>,
-) -> Result<(u64, Vec<RegisteredNode>), Fault> {
-    let view = host.registry.get().ok_or_else(|| {
-        Fault::new(&catalogue::REGISTRY_UNAVAILABLE, "this runtime keeps no registry")
-    })?;
-    let mut changes = view.changes.clone();
-    if let Some((seen, until)) = after {
-        // Out of time, or the registry has ended: what is known is answered.
-        let other = async { drop(changes.wait_for(|number| *number != seen).await.map(drop)) };
-        let _ = within(&*host.world, until, other).await;
-    }
-    // The number first: a change in between is told again, and not missed.
-    let number = *changes.borrow_and_update();
-    Ok((number, (view.read)()))
 }

@@ -1,0 +1,41 @@
+//! The periodic health check of the app, over HTTP or gRPC, with its metrics.
+
+use crate::{calls::app_grpc, host::Host};
+use outrigger_calls::{AppHealth, Probe, ProbeSettings, http_probe};
+use std::sync::Arc;
+
+/// Starts the health check that the settings ask for; `None` when they ask for none. Dropping what is returned ends it.
+///
+/// The app counts as unwell until its first good answer. While it is, calls to it are refused; subscriptions started
+/// with the verdicts ([`AppHealth::subscribe`]) are paused.
+#[must_use]
+pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
+    let check = host.settings.app.health.as_ref()?;
+    let channel = host.app.as_ref()?;
+    let settings = ProbeSettings {
+        interval: check.interval,
+        timeout: check.timeout,
+        threshold: check.threshold,
+    };
+    let probe: Probe = if host.settings.app.is_grpc() {
+        let channel = Arc::clone(channel);
+        Box::new(move |deadline| {
+            let channel = Arc::clone(&channel);
+            Box::pin(async move { app_grpc::probe(&channel, deadline).await })
+        })
+    } else {
+        let slash = if check.path.starts_with('/') { "" } else { "/" };
+        http_probe(channel, format!("{slash}{}", check.path))
+    };
+    let counting = Arc::clone(host);
+    let counted = Box::new(move |deadline| {
+        let (host, answer) = (Arc::clone(&counting), probe(deadline));
+        Box::pin(async move {
+            let started = host.world.mono();
+            let answer = answer.await;
+            host.metrics.probed(answer.is_ok(), host.world.mono().since(started));
+            answer
+        }) as _
+    });
+    Some(AppHealth::start(channel, counted, settings, &host.world))
+}
