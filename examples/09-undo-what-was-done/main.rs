@@ -1,4 +1,4 @@
-//! An order in three steps. When one fails, those that were done are undone, the last one first.
+//! A saga: a workflow of three steps. When one fails, the completed ones are compensated, the last one first.
 
 use dapr::{
     serde_json::to_string,

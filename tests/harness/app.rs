@@ -1,4 +1,4 @@
-//! An app on a thread of the test: answers what the test says and remembers what it was asked.
+//! A mock app on a thread of the test: answers as the test says and records its requests.
 
 use crate::{patience, ports};
 use anyhow::{Context, Result};

@@ -1,4 +1,4 @@
-//! The components most tests use: written for the reference's runtime, served from the embedded store.
+//! The component files that most tests use: written for Dapr, served from the embedded store.
 
 /// Two state stores (`statestore` durable, `memory` not), a durable broker (`pubsub`), a lock store (`lockstore`)
 /// and a configuration store (`configstore`).

@@ -1,4 +1,4 @@
-//! # End to end: the built binary, real clients, real faults
+//! # Harness of the end-to-end tests: the built binary, real clients, real faults
 //!
 //! The harness behind the tests in `it/`. A test starts the binary with [`Start`] on free ports and a folder of its own,
 //! talks to it with [`http`] or with an official client, and loses it by pid when the [`Node`] is dropped.

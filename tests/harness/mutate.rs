@@ -1,4 +1,4 @@
-//! The mutator: small changes to known inputs, words of the format, and pieces of one input inside another.
+//! The fuzzer's mutator: small changes to known inputs, dictionary words, and splices of one input into another.
 
 /// Makes inputs from a corpus, the same ones for the same seed.
 #[derive(Debug)]

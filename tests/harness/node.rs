@@ -1,4 +1,4 @@
-//! Starting the binary, and ending it in every way a process can end.
+//! Starts the binary as a child process, and ends it in every way a process can end.
 
 use crate::{Folder, components::COMPONENTS, http, patience, ports, tools};
 use anyhow::{Context, Result, bail, ensure};

@@ -1,4 +1,4 @@
-//! Where the things are that tests run: the binary, the interpreters with the official clients.
+//! Locates the programs that tests run: the binary, and the interpreters with the official clients.
 //!
 //! A missing tool fails the test that needs it, with the command that installs it. Nothing is skipped in silence.
 

@@ -1,4 +1,4 @@
-//! How the tests are compiled: everything once.
+//! Compiles the tests and doc tests so that every crate is built only once.
 //!
 //! Crates of others are compiled exactly as for the release, so that tests and release share them. Ours are compiled
 //! unoptimised, with assertions and overflow checks, by clippy's driver, which compiles as `rustc` does and lints on the way.

@@ -290,10 +290,10 @@ fn metrics() -> Result<String> {
     Ok(format!("| metric | type | labels | what |\n|---|---|---|---|\n{}\n", rows.join("\n")))
 }
 
-/// A declaration `field: Counts<2> = "name", LABELS, bounds, "what";`.
+/// A declaration `field: Counters<2> = "name", LABELS, bounds, "what";`.
 fn declared(line: &str, source: &str) -> Option<String> {
     let (head, rest) = line.trim().split_once("> = \"")?;
-    let kinds = [(": Counts<", "counter"), (": Levels<", "gauge"), (": Spreads<", "histogram")];
+    let kinds = [(": Counters<", "counter"), (": Gauges<", "gauge"), (": Histograms<", "histogram")];
     let kind = kinds.iter().find(|(field, _)| head.contains(field))?.1;
     let (name, rest) = rest.split_once("\", ")?;
     let labels = labels(rest.split(',').next()?, source);
@@ -301,9 +301,9 @@ fn declared(line: &str, source: &str) -> Option<String> {
     Some(format!("| `{name}` | {kind} | {labels} | {what} |"))
 }
 
-/// The strings of `static NAME: Names<n> = ...;`.
+/// The strings of `static NAME: LabelNames<n> = ...;`.
 fn labels(name: &str, source: &str) -> String {
-    let opening = format!("static {name}: Names<");
+    let opening = format!("static {name}: LabelNames<");
     let declaration = source.find(&opening).map(|at| &source[at..]);
     let body = declaration.and_then(|text| text.split(';').next()).unwrap_or_default();
     let words: Vec<&str> = body.split('"').skip(1).step_by(2).collect();
@@ -415,8 +415,8 @@ mod tests {
             Some("| `a_b` | counter | | Counts |")
         );
         assert_eq!(family("a_b 1", page), None);
-        let source = "static OF: Names<2> = plain([\"x\", \"y\"]);";
-        let line = "    f: Counts<2> = \"a_c\", OF, \"Counts\";";
+        let source = "static OF: LabelNames<2> = plain([\"x\", \"y\"]);";
+        let line = "    f: Counters<2> = \"a_c\", OF, \"Counts\";";
         assert_eq!(declared(line, source).as_deref(), Some("| `a_c` | counter | x, y | Counts |"));
     }
 }

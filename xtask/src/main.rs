@@ -1,4 +1,4 @@
-//! # xtask: every chore of the project, one verb each
+//! # xtask: the project's development commands
 //!
 //! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a chore is read, reviewed and
 //! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `ci`, `test`,

@@ -1,4 +1,4 @@
-//! Running programs and saying what is going on.
+//! Runs external programs and prints progress.
 //!
 //! Every program runs from the root of the tree, is shown before it runs, and fails the chore when it fails: no exit
 //! code is ever thrown away.

@@ -1,4 +1,4 @@
-//! Running the simulated cluster for as many seeds as one likes, or one seed again to see what happened.
+//! `cargo xtask sim`: runs the simulated cluster for any number of seeds, or replays one seed.
 //!
 //! | flag | meaning | without it |
 //! |---|---|---|

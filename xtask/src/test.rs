@@ -1,4 +1,4 @@
-//! Everything a change must pass, cheapest first.
+//! `cargo xtask test`: every check that a change must pass, cheapest first.
 //!
 //! | step | stops |
 //! |---|---|

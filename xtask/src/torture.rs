@@ -1,4 +1,4 @@
-//! Crashing the store, for as long as one likes.
+//! `cargo xtask torture`: long-running crash tests of the store.
 //!
 //! | part | what | how often |
 //! |---|---|---|

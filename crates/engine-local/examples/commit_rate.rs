@@ -1,4 +1,4 @@
-//! How many durable commits per second, beside two loops that do nothing else with the same bytes on the same disk.
+//! Benchmark of durable commits per second, compared with two bare loops that write the same bytes to the same disk.
 //!
 //! ```text
 //! cargo run --release -p outrigger-engine-local --example commit_rate -- [folder] [rounds] [writers ..]

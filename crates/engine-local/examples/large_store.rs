@@ -1,4 +1,4 @@
-//! A store larger than its memory: how long it takes to fill, to read while others write, and to open after a crash.
+//! Benchmark of a store larger than its memory: time to fill it, to read during writes, and to open it after a crash.
 //!
 //! ```text
 //! cargo run --release -p outrigger-engine-local --example large_store -- <folder> fill [million keys]

@@ -1,4 +1,4 @@
-//! How long does it take to open a folder for the first time, and how long when there is a store in it?
+//! Benchmark of the time to open a data folder, new or with a store in it.
 //!
 //! ```text
 //! cargo run -p outrigger-engine-local --example open_time -- [folder] [times]

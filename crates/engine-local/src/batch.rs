@@ -1,5 +1,4 @@
-//! A batch: what is decided together, written with one write, made to last with one flush and answered together. And the
-//! input it is made of.
+//! Group commit: a batch of commits that are sequenced, written, synced and answered together, and the committer's input.
 
 use crate::{
     expiry_lookup::{FoundExpiries, WantedExpiries},

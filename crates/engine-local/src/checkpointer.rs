@@ -1,4 +1,4 @@
-//! The checkpointer: turns sealed layers into index, in the background, and lets go of the log that was kept for them.
+//! The checkpointer: a background thread that flushes sealed layers (memtables) to the index and then releases their log.
 //!
 //! ```text
 //!   sealed layer --> index (one durable step, with where the log goes on) --> the committer swaps --> the log is released

@@ -1,4 +1,4 @@
-//! The committer decides: it takes commits, gives every commit its place, and knows the newest state.
+//! The committer, first stage of the commit pipeline: sequences commits into batches and holds the newest state.
 //!
 //! It is the first of a batch's three stages and knows no disk but the index it reads. Its state runs ahead of what is
 //! written: a decision may rest on a batch that is still being flushed, since no caller learns of it before that one is on

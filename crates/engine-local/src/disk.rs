@@ -1,4 +1,4 @@
-//! The real disk: one folder of the file system.
+//! The disk interface implemented on a folder of the real file system.
 //!
 //! Everything else of the engine speaks to [`Disk`], so that a simulated one can stand in. What this one adds to the
 //! system's calls is little, and all of it about safety:

@@ -1,5 +1,4 @@
-//! Runs an engine without threads, step by step: a test decides what happens between two steps.
-//! So does the simulated cluster, which has one thread for all.
+//! Runs an engine step by step without threads, so that a test or the single-threaded simulator controls the interleaving.
 //!
 //! Not for anything else: such an engine answers only while it is driven.
 

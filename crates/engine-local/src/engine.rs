@@ -1,4 +1,4 @@
-//! The engine as a whole: the pipeline, the two workers that run it, and the checkpointer.
+//! The engine's threads: the two workers that run the commit pipeline, and the checkpointer.
 //!
 //! ```text
 //!            +-- worker -------- decide > write > publish ----------------+

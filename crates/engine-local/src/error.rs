@@ -1,4 +1,4 @@
-//! Why a folder could not be opened, and what the errors of the parts mean to the caller.
+//! Errors of opening a data folder, and their mapping from I/O, log and index errors.
 
 use crate::{index::IndexError, log::LogError};
 use std::{

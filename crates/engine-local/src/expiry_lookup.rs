@@ -1,4 +1,4 @@
-//! The keys that expire next are in memory; those that expire later are found in the store when their time comes near.
+//! Loading key expiries (TTL) on demand: the nearest are in memory, later ones are read from the store as their time nears.
 //!
 //! ```text
 //!   expiry index (sequencer): the next 200,000 | horizon | the rest: in layers and index, by key

@@ -1,4 +1,4 @@
-//! What the engine counts, and the figures it shows of that.
+//! The engine's statistics: its counters, and the [`Figures`] reported from them.
 
 use crate::stack::Stack;
 use outrigger_kernel::Mono;

@@ -1,4 +1,4 @@
-//! The folder: made with care, private, and locked for as long as it is read or written in.
+//! The data folder: created durably, private to its owner, and locked while it is read or written.
 //!
 //! What is in it, and how that comes to be whole, is the matter of the module `store`; this one sees to the folder itself,
 //! which only a real disk has.

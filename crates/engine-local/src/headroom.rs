@@ -1,4 +1,4 @@
-//! How much room is left on the file system, asked rarely.
+//! Free-space check that refuses writes before the disk is full. The file system is queried rarely.
 //!
 //! A log that meets a full disk in the middle of a write ends the engine. So writes are refused earlier, while there is
 //! still room for deletes and for the index that makes deletes count. What is kept is given out in two parts:

@@ -1,4 +1,4 @@
-//! Two lanes of waiting commits, and what of them goes into one batch.
+//! The two commit queues (lanes), small and bulk, and how a batch is filled from them.
 //!
 //! A batch is written and flushed as a whole, so all its commits wait for its last byte. Small commits go first and bulk
 //! is rationed: as long as small ones keep coming, little bulk rides along; otherwise a batch is as large as still flushes

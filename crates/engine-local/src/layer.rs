@@ -1,4 +1,5 @@
-//! A layer: recent changes in memory, as a persistent ordered map. Cloning it is O(1), so every published view holds one.
+//! A layer (memtable): recent changes in memory, as a persistent ordered map. Cloning it is O(1), so every published view
+//! holds one.
 //!
 //! ```text
 //!   active layer    a=1      [c .. f) gone                 newest; the committer writes here

@@ -1,4 +1,4 @@
-//! The engine as its users see it: opens a folder, driver commits to the pipeline, and reads what was published.
+//! [`Local`], the engine's public handle: opens a folder, passes commits to the pipeline, and reads the published view.
 
 use crate::{
     BackupError, Driver, Figures, OpenError, Options, backup,

@@ -1,4 +1,4 @@
-//! What can be set about a local engine. The defaults suit a laptop: small, and fast enough to saturate its disk.
+//! Options of the local engine. The defaults suit a laptop: small, and fast enough to saturate its disk.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Planted bugs: mistakes that could be made in this engine, behind a switch that only tests can throw, to prove that the
-//! proofs find them.
+//! Planted bugs (mutation testing): deliberate mistakes that only tests can switch on, to show that the crash tests find
+//! them.
 //!
 //! Where a mistake would be, the code asks [`is`]. Without the feature `planted` the answer is a constant `false` and
 //! nothing of it is left. With it, a bug is planted for one thread and for as long as `with` runs, so the engine must be

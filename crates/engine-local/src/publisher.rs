@@ -1,5 +1,5 @@
-//! The publisher: the last of a batch's three stages. What is on disk is shown, watches are woken, and then the callers
-//! are answered, in that order: an answer never comes before a reader could see what it says.
+//! The publisher, last stage of the commit pipeline: makes a written batch visible, wakes watches, and then answers the
+//! callers. In that order, an answer never comes before a reader could see the commit.
 
 use crate::{
     batch::{Batch, NextState},

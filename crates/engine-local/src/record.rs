@@ -1,4 +1,4 @@
-//! The bytes of a plan and of a value: what stands in the log's frames, in the rows of the index and in backups.
+//! Binary encoding of plans and values, as stored in log frames, index rows and backups.
 //!
 //! Numbers are written seven bits a byte, low bits first ("varint"), with no needless byte at the end, so that every
 //! record has exactly one form. What follows from something else is not written: a value's revision is its plan's, and

@@ -1,4 +1,4 @@
-//! What the parts of an engine share: the published view, the time, the watches, and whether it still works.
+//! State shared by the engine's threads: the published view, the time, the watches, and the fatal error if there is one.
 
 use crate::{figures::Tally, log::Frame, stack::EmptyRange, time::Time, view::View};
 use outrigger_keyspace::watch::Registry;

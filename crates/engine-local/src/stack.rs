@@ -1,4 +1,4 @@
-//! The whole map at one instant: layers in memory over the index on disk, read as one.
+//! The read path: the layers in memory over the index on disk, merged into one map at one instant.
 //!
 //! A point is looked up from the top down. A range is merged: [`Over`] lays one layer over whatever lies below it and yields
 //! what is to be seen, and the layers nest (`active over (sealed over index)`). Where a layer has an extent of keys that

@@ -1,4 +1,4 @@
-//! The files of a store: made whole or not at all, and opened to where the last commit on disk left them.
+//! Creates a store's files atomically, and opens and recovers them up to the last commit on disk.
 //!
 //! While a store is being made it has the file `NEW`, and when everything else is on disk this is renamed to `FORMAT`. So
 //! a crash at any instant leaves one of three things:

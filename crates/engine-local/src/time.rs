@@ -1,5 +1,5 @@
-//! What time it is for this engine: the world's, but never earlier than what a commit was stamped with or a reader was
-//! shown; not even after the world's clock went back.
+//! The engine's monotonic time: the wall clock, but never earlier than a commit's time stamp or a time that a reader saw,
+//! even after the wall clock went back.
 //!
 //! Time usually moves in the committer: what is due becomes absent with a revision of its own. A reader that finds a key
 //! due asks it for such a step. When the committer is held up by the disk, the reader moves time alone and hides what is

@@ -1,5 +1,4 @@
-//! A published state of the store: what readers read. Shared by all who read until the next one, and valid for as long as
-//! it is held.
+//! A published snapshot of the store: shared by all readers until the next one, and valid for as long as it is held.
 
 use crate::{batch::NextState, folder::Lock, log::Position, shared::Hints, stack::Stack};
 use bytes::Bytes;

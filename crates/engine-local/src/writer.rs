@@ -1,4 +1,4 @@
-//! The writer: the second of a batch's three stages. What is decided gets into the log, and onto the disk.
+//! The writer, second stage of the commit pipeline: appends a sequenced batch to the log and syncs it.
 //!
 //! One write for the batch and, if a commit in it asked for that, one flush for everything written so far. A write or flush
 //! that fails ends the engine: it is not known what the disk has, and a flush that is tried again proves nothing.

@@ -1,4 +1,4 @@
-//! What several commits come to, written in one SQL transaction.
+//! A batch: the combined writes of several commits, applied in one SQL transaction.
 
 use crate::{
     holder::{name_bytes, names_before},

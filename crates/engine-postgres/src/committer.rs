@@ -1,5 +1,5 @@
-//! The task that decides on all commits and writes them: what has gathered while the last transaction was under way goes into
-//! the next one.
+//! Group commit: the task that sequences and writes all commits. Those that queue up during one SQL transaction go into the
+//! next.
 
 use crate::{
     Connect, Shared,

@@ -1,4 +1,4 @@
-//! Who holds the database: claiming it, and what a new holder has to know.
+//! Exclusive ownership of the database: claiming it, and loading the sequencer's state for the new holder.
 
 use crate::{
     Connect, Standby,

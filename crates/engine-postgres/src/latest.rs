@@ -1,4 +1,4 @@
-//! The newest state, as far as the sequencer asks for it: what was fetched, and what was planned since.
+//! The sequencer's cache of the newest state: values fetched from the database, and changes planned since.
 
 use crate::{
     batch::in_range,

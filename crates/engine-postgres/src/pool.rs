@@ -1,4 +1,4 @@
-//! The connections for reading, each with a read-only transaction that snapshots share.
+//! Pool of read connections, each with a read-only transaction that snapshots share.
 //!
 //! Callers may keep any number of snapshots for any time, and connections are few. So one new transaction serves all snapshots
 //! that wait for a connection, and while they wait, idle transactions are parked outside the pool or, past a bound, ended.

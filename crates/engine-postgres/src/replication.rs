@@ -1,4 +1,4 @@
-//! What a failover of the database can lose, and what past failovers have lost.
+//! Replication status of the database: what a failover can lose, and what past failovers have lost.
 
 use crate::{
     Connect, OpenError, connection,

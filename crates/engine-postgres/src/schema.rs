@@ -1,4 +1,4 @@
-//! The tables, and the statements on them.
+//! The SQL schema and statements.
 //!
 //! | table | what |
 //! |---|---|

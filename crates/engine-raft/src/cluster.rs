@@ -1,4 +1,4 @@
-//! A node of a cluster as its users see it: a key space.
+//! [`Cluster`], the public handle of a node: starts and stops it, and implements the key space.
 
 use crate::{
     commits::Queued,

@@ -1,4 +1,5 @@
-//! The way of a commit: to the leader, into a batch, through the log; and again, under the same id, when the leader changes.
+//! The commit path: forwarding to the leader, batching and replication, with a retry under the same id when the leader
+//! changes.
 
 use crate::{
     Cluster,

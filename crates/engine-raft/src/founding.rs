@@ -1,4 +1,5 @@
-//! The first record of a node, which makes its storage part of a cluster. All of this waits for the disk.
+//! Bootstrap: writes the first record of a node, which founds, joins or recovers a cluster. All functions block on the
+//! disk.
 //!
 //! The log of a new cluster begins after an entry that never existed. So every other node starts with a snapshot, and gets the
 //! data that the founder had before.

@@ -1,4 +1,4 @@
-//! Who leads, whether there is a majority, and handing leadership over.
+//! Leader tracking, quorum detection and leadership transfer.
 
 use crate::{Cluster, messages::Verdict, records::Types};
 use openraft::{Instant, RaftMetrics, async_runtime::WatchReceiver};

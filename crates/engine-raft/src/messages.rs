@@ -1,5 +1,5 @@
-//! What nodes ask each other, and the answers. Every request is sent with the cluster and the node that it is meant for, since
-//! an address may pass to another node.
+//! RPC requests and replies between nodes. Every request names the cluster and the node that it is meant for, since an
+//! address may pass to another node.
 
 use crate::{
     records::{Entry, EntryId, Vote},

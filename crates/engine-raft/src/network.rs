@@ -1,4 +1,4 @@
-//! Asking other nodes: for openraft, for commits and reads, and for an operator's commands.
+//! RPC client to other nodes: for openraft, for commits and reads, and for an operator's commands.
 
 use crate::{
     messages::{ANY, Command, Envelope, NodeStatus, Reply, Request},

@@ -1,4 +1,5 @@
-//! Planted bugs: mistakes that tests switch on to prove that the simulation finds them. Nothing of them is in what is shipped.
+//! Planted bugs (mutation testing): mistakes that tests switch on to show that the simulation finds them. Not in release
+//! builds.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {

@@ -1,4 +1,4 @@
-//! Answering other nodes.
+//! RPC server: handles the requests of other nodes.
 
 use crate::{
     Cluster,

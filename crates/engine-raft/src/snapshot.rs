@@ -1,4 +1,4 @@
-//! The state machine as openraft sees it, and snapshots: the whole state for a node that the log no longer reaches.
+//! openraft's state machine interface, and snapshot transfer to a node that is too far behind for the log.
 //!
 //! Nothing is built ahead. The leader sends the pages of a view; the receiver writes them beside its old state and swaps the two
 //! with one checkpoint.

@@ -1,4 +1,4 @@
-//! What it adds to reach the store through another process: each operation here and over the socket, in turns.
+//! Benchmark of the latency that the socket adds: each operation runs in-process and through another process, alternately.
 //!
 //! ```text
 //! cargo run --release -p outrigger-engine-remote --example latency

@@ -1,5 +1,5 @@
-//! How much of anything one side of a connection makes the other side keep. What a transaction or a page may hold is the
-//! contract's business (`keyspace::limits`); these follow from it.
+//! Limits on what one end of a connection can make the other buffer. They follow from the limits on transactions and pages
+//! (`keyspace::limits`).
 
 use outrigger_keyspace::limits;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a client on another host may ask the holder of a folder for.
+//! Request filter for clients on other hosts: what they may ask of the holder of a folder.
 
 use crate::{
     limits::FRAME_BYTES_MAX,

@@ -1,4 +1,4 @@
-//! The two directions of a connection: one brings frames, the other one takes them.
+//! Framed reading and writing on a Unix socket connection.
 //!
 //! Each is registered with the runtime by itself, the outgoing one only while the socket is full. A socket that is registered for
 //! both is also woken when the other side has *read*: twice per exchange, for nothing, in the middle of it.

@@ -1,4 +1,4 @@
-//! What do the sequencer and the watch registry cost per commit, and a watch per range?
+//! Benchmark of the sequencer and the watch registry per commit, and of a watch per range.
 //!
 //! ```text
 //! cargo run --release -p outrigger-keyspace --example sequence_rate

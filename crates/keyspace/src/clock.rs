@@ -1,4 +1,4 @@
-//! What time it is for a store: the wall clock's, but never earlier than it was.
+//! A store's monotonic clock: it follows the wall clock, but never goes back.
 //!
 //! ```text
 //!   wall clock   10:29  10:30 | set back: 9:30   9:40   9:50 ...          19:30

@@ -1,4 +1,4 @@
-//! What is committed, and how that is answered.
+//! Transactions and their writes, and the result and errors of a commit.
 
 use crate::{KeyRange, limits};
 use bytes::Bytes;

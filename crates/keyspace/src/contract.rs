@@ -1,4 +1,5 @@
-//! The contract between the blocks above and the engines below. Nine methods; everything else is a pattern over them.
+//! The [`KeySpace`] and [`Snapshot`] traits: the interface between blocks and engines. All else is built on its nine
+//! methods.
 
 use crate::{
     commit::{CommitError, Committed, Transaction},

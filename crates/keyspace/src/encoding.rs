@@ -1,4 +1,4 @@
-//! Keys are tuples; their encoding keeps the order of the tuples.
+//! Order-preserving encoding of tuples as keys.
 //!
 //! | part | bytes |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! What a store did not do, in the few words that matter to the caller.
+//! [`StoreFault`]: read and commit errors, reduced to the few cases that a caller handles differently.
 //!
 //! A block has refusals of its own, and one variant for this. So the difference between "nothing happened", "it is not known" and "look
 //! at the disk" is drawn here once, for all blocks.

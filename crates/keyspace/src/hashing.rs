@@ -1,5 +1,4 @@
-//! A fast hash for tables whose keys are keys of the map: xxh3, seeded anew for each table, so that users cannot
-//! aim for a crowded place.
+//! A fast hasher for hash tables of keys: xxh3, seeded anew for each table, so that clients cannot force collisions.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

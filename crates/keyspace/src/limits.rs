@@ -1,4 +1,4 @@
-//! The bounds of the contract, the same for every engine, so that what works on a laptop works on a cluster.
+//! Limits of the key space, the same for every engine, so that what works on a laptop works on a cluster.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! The reference engine: everything in memory, gone when the process is. For tests, simulations and components that are
-//! meant to forget.
+//! The in-memory reference engine: nothing outlives the process. For tests, simulations and in-memory components.
 //!
 //! The map is persistent in the functional sense: a snapshot is a cheap clone that later commits do not change. Since
 //! nothing is written anywhere, a commit is sequenced and applied under one lock, and visible when the lock is let go.

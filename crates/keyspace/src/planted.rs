@@ -1,5 +1,5 @@
-//! Planted bugs: mistakes that an engine's author could make, behind a switch that only tests can throw, to prove that
-//! the exam and the history checkers find them.
+//! Planted bugs (mutation testing): deliberate mistakes that only tests can switch on, to show that the conformance tests
+//! and the history checkers find them.
 //!
 //! Where a bug would be, the code asks [`is`]. Without the feature `planted` (and outside this crate's own tests) the
 //! answer is a constant `false` and nothing of it is left. With it, a bug is planted for one thread and for as long as

@@ -1,5 +1,4 @@
-//! What a node of a cluster asks of its storage: a log of records that the storage does not interpret, and a map that plans
-//! are applied to.
+//! The storage interface of a cluster's node: a log of opaque records, and a map that plans are applied to.
 //!
 //! The storage starts nothing by itself. Methods that return [`io::Result`] wait for the disk; after an error nothing more is
 //! written. A checkpoint names a position in the log: after a restart the map is that of the last checkpoint, and the records

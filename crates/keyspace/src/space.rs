@@ -1,4 +1,4 @@
-//! A key space with a clock: what every block holds, and the loop that retries conflicts.
+//! [`Space`], the handle that every block holds: a key space with a clock, and transactions that retry on conflict.
 //!
 //! `transact` runs a closure against one snapshot, remembers what it read and what it wants written, and commits. When
 //! another one changed what it read, it runs again on a fresh snapshot, within the caller's deadline.

@@ -1,4 +1,4 @@
-//! A table: a numbered region of the key space whose keys are tuples and whose values are records.
+//! Typed tables: numbered regions of the key space whose keys are tuples and whose values are records.
 //!
 //! Each block declares its tables once, in its `keys.rs`. A number, once used, is never used for anything else.
 

@@ -1,4 +1,4 @@
-//! Which watch waits for which range: the registry behind [`crate::KeySpace::watch`], shared by all engines.
+//! The watch registry behind [`crate::KeySpace::watch`], shared by all engines: which watch waits for which range.
 //!
 //! ```text
 //!   notify(keys, clears)  1. which cells does it touch, and as of which revision?   2. raise each once, and wake

@@ -1,4 +1,4 @@
-//! The lines that the reference's CLI prints, word for word and on the streams where tutorials and scripts look for them.
+//! The lines that Dapr's CLI prints, word for word and on the streams where tutorials and scripts look for them.
 //!
 //! Printed only under its name; what people read besides them goes to standard error.
 

@@ -1,4 +1,4 @@
-//! A runtime inside another Rust program, in place of one beside it.
+//! Embeds a runtime in another Rust program, instead of running it as a sidecar.
 
 use crate::{
     failure::Failure,

@@ -1,4 +1,4 @@
-//! From a command line or a run file to what is to be started: the node, its apps, their processes. Data only.
+//! The launch plan, built from a command line or a run file: the node, its apps and their processes. Data only.
 
 use crate::{
     failure::{Exit, Failure},

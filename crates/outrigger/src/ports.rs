@@ -1,4 +1,4 @@
-//! Sockets to listen on. A taken port is either an error that names its holder, or a reason to take the next one.
+//! Binds listening ports. A port in use is either an error that names its holder, or a reason to take the next one.
 
 use crate::{
     failure::{Exit, Failure},

@@ -1,4 +1,4 @@
-//! Who listens where, asked of Linux's `/proc`.
+//! Reads Linux's `/proc`: which process listens on which port, and process trees.
 //!
 //! Two questions of people who start things: "which process holds the port I wanted?" and "on which port did the app I
 //! started begin to listen?". Where there is no `/proc` both have no answer, and the callers get along without.

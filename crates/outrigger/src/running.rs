@@ -1,4 +1,4 @@
-//! Which runtimes run on this machine, for `list`, `stop` and commands that need a port.
+//! Discovery of the runtimes that run on this machine, for `list`, `stop` and commands that need a port.
 //!
 //! Every runtime keeps one small file with its apps and ports; each reader of the folder removes files whose process is
 //! gone. A file names the start time of its process beside the id, because ids are reused.

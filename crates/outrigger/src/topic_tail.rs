@@ -1,4 +1,4 @@
-//! What `topic tail` asks a running runtime, which no app would ask.
+//! The runtime's command socket, through which `topic tail` streams the messages of a topic.
 //!
 //! It goes over the HTTP socket for other processes, by a link beside the file that announces the runtime; a runtime that
 //! shares no data folder listens there itself. On the upgraded connection one JSON line is the question; the answers are

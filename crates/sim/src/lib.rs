@@ -1,4 +1,4 @@
-//! # Sim: worlds that a test owns
+//! # Deterministic simulation for tests: clocks, disks and networks
 //!
 //! | what | for |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Random streams: each has a name, and follows from the seed and that name alone.
+//! Named random streams, each derived from the seed and its name alone.
 //!
 //! A number more drawn from one of them moves none of the others. So a fault more in a run leaves the network, the
 //! schedule and the work as they were, and what a seed shows stays comparable while the code changes.

@@ -1,4 +1,4 @@
-//! The crate table of `ARCHITECTURE.md` against what the manifests really say.
+//! Checks the crate table of `ARCHITECTURE.md` against the dependencies in the manifests.
 //!
 //! The table is the design; `cargo metadata` is the fact. A crate in only one of them, an arrow that does not point
 //! down, or an engine known to anyone but the binary is a finding.

@@ -1,4 +1,4 @@
-//! Links between the pages of this tree: a page that moved leaves none behind that lead nowhere.
+//! Checks for broken links between the Markdown pages of this tree.
 
 use super::Source;
 use std::path::{Component, Path, PathBuf};

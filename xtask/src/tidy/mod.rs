@@ -1,4 +1,4 @@
-//! Rules that need no compiler, checked in seconds. A rule without a tool is a wish.
+//! `cargo xtask tidy`: checks of the project's rules that need no compiler and take seconds.
 //!
 //! Each rule is a function from what it looks at to findings; a finding names the file, the line where it can, and what
 //! to do. All rules run before the verdict, so that one run shows everything.

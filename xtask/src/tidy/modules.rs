@@ -1,4 +1,4 @@
-//! Files that nobody includes: a test file without its `mod` line passes by never running.
+//! Finds Rust files that no `mod` line includes: such a test file passes by never running.
 
 use super::Source;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Rules about single files: heads, names, sizes and forms that hide mistakes.
+//! Checks of single files: heads, names, sizes and forms that hide mistakes.
 
 use super::Source;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The manifest of a backup: which parts there are, and what each leads to. A text, so that a person can read it.
+//! The manifest of a backup: a human-readable list of its parts, and the commit that each leads to.
 //!
 //! ```text
 //! outrigger-backup 1 <store id>

@@ -1,5 +1,4 @@
-//! Backups: a folder that holds the map as it was, and everything committed since, so that it can be restored to any
-//! commit in between.
+//! Full and incremental backups with point-in-time restore: a folder with a snapshot of the map and every commit since.
 //!
 //! ```text
 //!   first backup    rows at 1,000

@@ -1,4 +1,4 @@
-//! A part of a backup: records in checksummed chunks, written once and never changed.
+//! A part of a backup: an immutable file of records in checksummed chunks.
 //!
 //! ```text
 //!   chunk   length (4)  checksum (8)  records, each: length (4) bytes          numbers are little-endian

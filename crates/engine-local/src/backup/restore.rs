@@ -1,4 +1,4 @@
-//! Making a store of a backup, as it was after any commit that the backup holds.
+//! Point-in-time restore: creates a store from a backup, as of any commit that the backup holds.
 
 use super::{
     BackupError,

@@ -1,4 +1,4 @@
-//! Taking a backup: the first one whole, the next ones only what is new.
+//! Taking a backup: the first one is full, later ones are incremental.
 
 use super::{
     BackupError,

@@ -1,4 +1,4 @@
-//! Reading everything that a folder holds, store or backup, and comparing it with every checksum.
+//! Verification of a store or backup: reads the whole folder and checks every checksum.
 
 use super::{
     BackupError,

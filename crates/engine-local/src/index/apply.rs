@@ -1,4 +1,4 @@
-//! A layer becomes the newest run: one sequential write, then a new manifest.
+//! Flushes a layer (memtable) to the index as the newest sorted run: one sequential write, then a new manifest.
 //!
 //! Deleted keys that lie next to each other in the index become one extent on the way ([`Widening`]). Without that, a reader that
 //! reads the head of a queue would walk over everything that was ever taken from it and not merged yet.

@@ -1,4 +1,4 @@
-//! A block: a few neighbouring cells of a run, read and checked as one piece.
+//! Data block of a table: a few adjacent cells, read and checksummed as a unit.
 //!
 //! ```text
 //!   cell .. cell | where each cell begins (4 bytes each) | how many (4 bytes)

@@ -1,5 +1,5 @@
-//! What readers have in common. The bound on memory: which tables' maps and filters are kept, the least recently used let go
-//! first, and which blocks. And how much scans have read, which tells when runs are worth folding.
+//! Block cache shared by all readers: bounds the memory of blocks, and of tables' block maps and Bloom filters (least
+//! recently used first). Also counts how much scans have read, which tells when runs are worth merging.
 //!
 //! A block is kept in the one place that its name comes to, until another one needs that: nothing to be counted, nothing to wait
 //! for. What is read again and again stays, mostly; what was displaced is read once more.

@@ -1,4 +1,4 @@
-//! What a run says about keys: a row, or an extent of keys that are gone.
+//! Cells, the entries of a sorted run: a row, or an extent of deleted keys (a range tombstone).
 //!
 //! Two families of keys share every run. One leading byte tells them apart, so that the rows of each lie together:
 //!

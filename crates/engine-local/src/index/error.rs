@@ -1,4 +1,4 @@
-//! Why the index cannot be opened or brought up to date.
+//! Errors of opening and updating the index.
 
 use outrigger_keyspace::ReadError;
 use std::io;

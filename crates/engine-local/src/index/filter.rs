@@ -1,4 +1,4 @@
-//! Which keys a table may hold: a Bloom filter whose bits for one key lie in one line of the processor's cache.
+//! A table's Bloom filter, blocked so that the bits of one key lie in one cache line.
 //!
 //! It answers "certainly not" for all but about one in a hundred of the keys that are not there, so that a lookup reads
 //! from the runs that hold the key and hardly from any other.

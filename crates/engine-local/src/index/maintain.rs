@@ -1,4 +1,4 @@
-//! Keeping the index small and quick to read: runs are merged, in steps that fit between two layers.
+//! Compaction: merges runs to keep the index small and fast to read, in steps that fit between two layer flushes.
 //!
 //! Two rules decide. When too many runs lie above the base, or scans have read more in them than folding would, a few
 //! neighbours are folded into one: those that cost least for each run that is then less. When what runs hide in older ones comes near what there is to be seen, or folding would mean

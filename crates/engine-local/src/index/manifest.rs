@@ -1,5 +1,5 @@
-//! The manifest: which tables make up the index, and up to where in the log it holds everything. It is the file `index`,
-//! small, written anew for every change and put in place by a rename, so it is always whole: the old one or the new one.
+//! The index's manifest: its tables, and the log position up to which it is complete. It is the small file `index`,
+//! rewritten for every change and replaced atomically by a rename.
 //!
 //! Format 2 is format 1 with values that stand apart; the former is read, too.
 //!

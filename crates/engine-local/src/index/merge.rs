@@ -1,4 +1,4 @@
-//! Several runs read as one.
+//! K-way merge of several sorted runs, for scans and for compaction.
 //!
 //! [`Merged`] yields the rows to be seen, in either direction. Where a run has an extent of keys that are gone, older runs
 //! are moved past it in one step, so hiding many rows costs a reader nothing. [`Folding`] yields the cells of one run that

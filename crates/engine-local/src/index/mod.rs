@@ -1,4 +1,4 @@
-//! The index: the map on disk, for what the layers in memory do not hold.
+//! The index: a log-structured merge tree (LSM tree) on disk, for the data that the layers in memory do not hold.
 //!
 //! ```text
 //!   layer --apply--> run   newest          each run: cells in order, in immutable files with filters

@@ -1,4 +1,4 @@
-//! Replacing everything in the index: the new files are written beside the old ones, and one manifest swaps them.
+//! Atomic replacement of the whole index: the new files are written beside the old ones, and one manifest swaps them.
 
 use super::{Checkpoint, Index, IndexError, apply::Paced, run::Run, table::Table, values::Values};
 use crate::layer::Layer;

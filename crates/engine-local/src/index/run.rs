@@ -1,5 +1,5 @@
-//! A run: cells in order, in one table or several that lie side by side. Runs lie on top of each other; what a newer one
-//! says about a key hides what older ones say.
+//! A sorted run and its cursor: ordered cells in one or more non-overlapping tables. A newer run's entry for a key hides
+//! those of older runs.
 //!
 //! A run may begin at a key (`from`): what it says about keys before that has been taken over by an older run and is not
 //! looked at any more. That is how a large merge goes forward in steps ([`super::merge`]).

@@ -1,4 +1,4 @@
-//! A table: one immutable file of a run, and how it is read.
+//! A table (SSTable): one immutable file of a sorted run, and its reader.
 //!
 //! ```text
 //!   head (32 bytes) | block .. block | map of the blocks | filter

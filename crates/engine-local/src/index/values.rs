@@ -1,4 +1,4 @@
-//! Large values stand apart: in files of their own, which merges refer to and do not copy.
+//! Key-value separation: large values are stored in value files, which compaction refers to and does not copy.
 //!
 //! ```text
 //!   head (32 bytes) | value .. value          each as it was put, one right after the other

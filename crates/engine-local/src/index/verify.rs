@@ -1,4 +1,4 @@
-//! Reading everything, for `verify` and for tests: every file, block, cell and checksum.
+//! Integrity check of the index, for `verify` and for tests: every file, block, cell and checksum.
 
 use super::{
     Checkpoint, Index, IndexError, IndexOptions, IndexView,

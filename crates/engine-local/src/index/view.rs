@@ -1,4 +1,4 @@
-//! The index at one instant: immutable, read by any number of threads, valid for as long as it is held.
+//! An immutable snapshot of the index: read by any number of threads, valid for as long as it is held.
 
 use super::{
     Checkpoint,

@@ -1,4 +1,4 @@
-//! Writing a table: cells in order, streamed into a new file.
+//! Table (SSTable) writer: streams ordered cells into a new file.
 //!
 //! Nothing refers to the file before the manifest does, so it may be torn in any way until [`Writer::finish`] has synced
 //! it. It is synced now and then on the way: otherwise the last sync would have to write everything at once, and the log's

@@ -1,4 +1,4 @@
-//! Why a log cannot be read. Each says where, and what can be done.
+//! Errors of reading the write-ahead log. Each names the position and a remedy.
 
 use crate::record::Malformed;
 use std::io;

@@ -1,4 +1,4 @@
-//! One write of the log: a header of 40 bytes, the payload, zeros up to the next multiple of eight.
+//! A frame, one write to the log: a header of 40 bytes, the payload, zeros up to the next multiple of eight.
 //!
 //! ```text
 //!    0  checksum   8   xxh3-64 of everything after it, seeded with `previous` xor the segment's salt

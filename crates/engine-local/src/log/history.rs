@@ -1,4 +1,4 @@
-//! What is retained of the log, for backups, point in time and verification.
+//! Retention and reading of old log segments, for backups, point-in-time restore and verification.
 
 use super::{
     LogError, Position,

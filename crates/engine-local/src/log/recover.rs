@@ -1,4 +1,4 @@
-//! Reading the log back after whatever has happened.
+//! Crash recovery of the write-ahead log: replay, truncation of a torn tail, and detection of corruption.
 //!
 //! From the index's checkpoint on, every frame that chains on the one before is taken; the question is what to make of the
 //! place where that ends.

@@ -1,4 +1,4 @@
-//! One file of the log: its name, its header, how it comes to be and how it is read.
+//! A log segment file: its name, header, preallocation, reuse and reader.
 //!
 //! The header fills the first 4 KiB of the file, so that no write of a frame touches the sector it stands in:
 //!

@@ -1,5 +1,4 @@
-//! The supply of segments: which there are, which are ready to be written to, which may be used again, and who makes the
-//! next one.
+//! The pool of log segments: which exist, which are preallocated, which may be recycled, and which thread creates the next.
 //!
 //! Zero-filling 16 MiB takes longer than a hundred commits, so it is done ahead of need, by a thread that is there only
 //! meanwhile or, for a simulator, in the call that finds it is time. Segments before the last checkpoint become new ones: their blocks are

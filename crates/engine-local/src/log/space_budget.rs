@@ -1,4 +1,4 @@
-//! How much may still be decided on without the log meeting a full disk.
+//! Disk space accounting of the log: how many more bytes may be accepted before it would meet a full disk.
 //!
 //! A log that needs a segment and finds no room for it has to end: what was decided rests on what cannot be written. So
 //! the committer asks first. What is *promised* is decided and not in the log yet; it and what is about to be decided

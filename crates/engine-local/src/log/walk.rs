@@ -1,4 +1,4 @@
-//! Going along the chain of frames, and searching the bytes behind its end for frames that are not part of it.
+//! Iterates over the log's chain of frames, and searches the bytes after its end for frames that are not part of it.
 
 use super::{
     LogError, Position,

@@ -1,5 +1,5 @@
-//! A commit over a connection that may break. It has an id, so that it can be sent again: the process that holds the folder by
-//! then knows whether it was committed.
+//! Idempotent commits over a connection that may break. Each has an id, so that it can be resent: the process that holds
+//! the folder by then knows whether it was committed.
 
 use super::{Follower, NoAnswer, Route};
 use crate::{

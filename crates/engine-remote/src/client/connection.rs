@@ -1,4 +1,4 @@
-//! One connection to the process that holds the folder, shared by all callers of this process.
+//! One multiplexed connection to the process that holds the folder, shared by all callers of this process.
 //!
 //! A caller writes its request to the socket itself. The connection's task hands each answer to the caller that waits for it and
 //! sends heartbeats: once a second while there are calls, and more seldom while there are none.

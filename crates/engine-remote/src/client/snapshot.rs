@@ -1,4 +1,4 @@
-//! A snapshot that costs nothing until it is read from.
+//! A lazy remote snapshot: it costs nothing until its first read.
 //!
 //! The first read carries the level along and pins the snapshot on the holder, so taking a snapshot and reading a key is one
 //! round trip. It is taken later than it was asked for, which every level allows. A pinned snapshot dies with its holder: reads

@@ -1,5 +1,4 @@
-//! What a follower knows of its engine without asking: the newest revision and time it has heard of, the last status, and the
-//! standing watches.
+//! A follower's cached state: the newest revision and time it has received, the last status, and its registered watches.
 //!
 //! Every number here is a lower bound that only grows, across holders too, since revisions and times do.
 

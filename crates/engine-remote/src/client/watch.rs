@@ -1,5 +1,4 @@
-//! A watch over whatever there is between it and its engine: a connection, a gap, another connection, and in the end perhaps the
-//! engine itself, when this process has become the holder.
+//! A watch that survives reconnects and failover, also when this process becomes the holder and has the engine itself.
 
 use super::{Engine, Follower, Route};
 use crate::server::revision_of;

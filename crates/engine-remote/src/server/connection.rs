@@ -1,4 +1,4 @@
-//! One client's connection: requests are begun as they come, and answered in the order in which the engine is done with them.
+//! Serves one client connection: requests start as they arrive, and are answered in order of completion.
 
 use super::{
     snapshots::{self, Snapshots},

@@ -1,4 +1,4 @@
-//! The holder's side: an engine, offered to the other processes of this user.
+//! The server, run by the holder of a folder: offers its engine to the other processes of this user.
 //!
 //! One task per connection reads requests, has the engine answer them and writes the answers. A client that is slow to read is
 //! not read from: it costs what its limits allow.

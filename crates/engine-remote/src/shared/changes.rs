@@ -1,4 +1,4 @@
-//! What changes among the processes of a folder.
+//! Notifications of changes among the processes that share a data folder.
 
 use super::Shared;
 use crate::client::Engine;

@@ -1,4 +1,4 @@
-//! Why a folder could not be shared.
+//! Errors of opening or joining a shared data folder.
 
 use crate::wire;
 

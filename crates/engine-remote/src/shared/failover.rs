@@ -1,4 +1,4 @@
-//! Sees to it that there is a way to the engine: a connection to the process that holds the folder, or the engine itself.
+//! Failover: the task that keeps a connection to the holder of the folder, or takes over and opens the engine itself.
 //!
 //! One task per process. While it follows, it receives; when the connection ends, it tries again and again, some fifty times a
 //! second: does a process serve the folder? May this one hold it? The engine's lock on the folder answers the second question, to

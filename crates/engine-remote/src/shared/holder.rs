@@ -1,4 +1,4 @@
-//! Holding the folder: the engine is in this process, which serves the others.
+//! The holder's role: this process runs the engine and serves the others.
 
 use super::failover::Task;
 use crate::{server::Server, socket_path::SocketPath};

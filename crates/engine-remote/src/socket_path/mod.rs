@@ -1,4 +1,4 @@
-//! The path of a Unix socket: the processes of one data folder meet at one in the folder itself, whose permissions protect it.
+//! Unix socket paths: the processes of a data folder use a socket in the folder itself, whose permissions protect it.
 //!
 //! Such a path has at most 107 bytes on Linux, and data folders lie deeper than that. A longer one is reached through
 //! `/proc/self/fd/<folder>`, which names the folder by a handle.

@@ -1,5 +1,6 @@
-//! Notices that a socket was removed from its folder: the kernel tells. Where it does not (another system, no watches left, a
-//! file system without), the folder is looked at every two seconds. Processes that do not find a socket try for longer than that.
+//! Detects that a socket file was removed, by inotify. Where that is not available (another system, no watches left, a file
+//! system without it), the folder is polled every two seconds. Processes that do not find a socket retry for longer than
+//! that.
 
 use super::SocketPath;
 use outrigger_kernel::World;

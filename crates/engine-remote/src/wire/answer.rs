@@ -1,4 +1,4 @@
-//! What a server says: answers, each with the id of its request, and news that were not asked for.
+//! Server messages: responses, each with the id of its request, and unsolicited notifications.
 
 use outrigger_kernel::Wall;
 use outrigger_keyspace::wire::{Malformed, Reader, Wire, layout};

@@ -1,4 +1,4 @@
-//! Frames: a length, and that many bytes.
+//! Length-prefixed framing.
 
 use super::Malformed;
 use crate::limits::FRAME_BYTES_MAX;

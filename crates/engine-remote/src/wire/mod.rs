@@ -1,4 +1,4 @@
-//! What goes over the socket.
+//! The wire protocol between the processes that share a data folder.
 //!
 //! Both sides begin with eight letters and the version of the protocol, in 12 bytes that no version will ever change; a
 //! server that speaks another version says so and hangs up. After that everything is a frame: its length in 4 bytes, little

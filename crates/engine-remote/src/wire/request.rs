@@ -1,4 +1,4 @@
-//! What a client asks for.
+//! Client requests of the wire protocol.
 
 use crate::limits::MANY_KEYS_MAX;
 use bytes::Bytes;

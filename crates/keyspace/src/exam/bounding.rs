@@ -1,4 +1,4 @@
-//! Bounds: going over one is an error that names it, and changes nothing.
+//! Conformance tests of limits: exceeding one is an error that names it, and changes nothing.
 
 use super::room::{Room, key, put};
 use crate::{

@@ -1,4 +1,5 @@
-//! Range deletes: one step however much they take, for readers of gaps too, and nothing comes back.
+//! Conformance tests of range deletes: one step whatever their size, a conflict for readers of gaps too, and no key comes
+//! back.
 
 use super::room::{Room, add, counter, delete, key, keys, put, put_until};
 use crate::{CommitError, Direction, KeyRange, Snapshot, Transaction, Write};

@@ -1,4 +1,4 @@
-//! Conflicts: a commit is accepted if and only if nothing it read has changed since it read it.
+//! Conformance tests of conflicts: a commit is accepted if and only if nothing it read has changed since it read it.
 
 use super::room::{Room, add, delete, key, put};
 use crate::{

@@ -1,4 +1,5 @@
-//! Expiry: time enters a commit as data, and a due key is absent for everyone from the same revision on.
+//! Conformance tests of expiry: time enters a commit as data, and a due key is absent for all readers from the same
+//! revision on.
 
 use super::room::{Room, add, counter, key, keys, put, put_until};
 use crate::{CommitError, Direction, KeyRange, Level, Transaction, Write};

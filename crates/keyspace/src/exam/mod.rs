@@ -1,4 +1,4 @@
-//! # The exam: what every engine must pass to call itself a key space
+//! # Conformance tests that every key space engine must pass
 //!
 //! An engine's author hands in a way to open fresh engines and runs [`Examiner::sit`]; every exercise gets an engine of
 //! its own and panics with a sentence when a promise of the contract is broken.

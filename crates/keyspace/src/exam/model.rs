@@ -1,4 +1,5 @@
-//! The contract written down as naively as possible: a map, and for every key and every cleared range a number that says when it changed.
+//! The reference model of the key space, as simple as possible: a map, and for every key and every cleared range the
+//! revision of its last change.
 //!
 //! It shares no code with the sequencer on purpose. What it costs does not matter; that it is obviously right does.
 

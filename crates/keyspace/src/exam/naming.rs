@@ -1,4 +1,4 @@
-//! Named commits: sent again, they are answered as the first time and change nothing.
+//! Conformance tests of idempotent commits: resent under the same id, they get the same answer and change nothing.
 
 use super::room::{Room, add, counter, key, keys, put, stamped};
 use crate::{

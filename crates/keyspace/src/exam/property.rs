@@ -1,4 +1,4 @@
-//! Random sequences of everything, against the naive model. What fails is shrunk to the shortest sequence that fails.
+//! Property test: random sequences of all operations against the reference model. A failing sequence is shrunk.
 
 use super::{
     Examiner,

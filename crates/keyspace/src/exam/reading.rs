@@ -1,4 +1,4 @@
-//! Reading: what was put is found, in order, in bounded pages, and a snapshot stays what it was.
+//! Conformance tests of reads: what was put is found, in order, in bounded pages, and a snapshot never changes.
 
 use super::room::{Room, delete, key, keys, put};
 use crate::{

@@ -1,4 +1,4 @@
-//! Relaxed commits promise less about power cuts, and nothing less about anything else.
+//! Conformance tests of relaxed durability: it weakens the guarantee after a power cut, and no other.
 
 use super::room::{Room, add, counter, key, keys, put};
 use crate::{CommitError, Durability, KeyRange, Level, Space, Transaction, Write};

@@ -1,4 +1,4 @@
-//! Where an exercise takes place: a fresh engine, a clock under the exercise's control, and short words for long calls.
+//! The conformance test runner and its fixture: a fresh engine, a manual clock, and shorthands for common calls.
 
 use super::EXERCISES;
 use crate::{

@@ -1,4 +1,4 @@
-//! Watching: a change is never missed, however it falls between the calls; and a wake-up finds what it tells of.
+//! Conformance tests of watches: no change is missed, whatever the timing, and a change is visible when its watch wakes.
 
 use super::room::{Room, add, delete, put, stamped};
 use crate::{KeyRange, Level, Watch, Write};

@@ -1,4 +1,4 @@
-//! Writing: the order inside a transaction, range deletes, stamps, counters, revisions and times.
+//! Conformance tests of writes: the order inside a transaction, range deletes, stamps, counters, revisions and times.
 
 use super::room::{Room, add, counter, delete, key, keys, put, stamped};
 use crate::{Direction, KeyRange, ReadError, Stamp, Write};

@@ -1,4 +1,4 @@
-//! Bounds a transaction must keep before anything else is asked of it.
+//! Size limits of a transaction, checked before anything else.
 
 use crate::{CommitError, KeyRange, Stamp, Transaction, Write, limits};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! From writes, which say what is wanted, to a plan's clears and changes, which say what becomes of each key.
+//! Expands a transaction's writes into a plan: the cleared ranges, and the resulting change of each key.
 //!
 //! Writes apply in order and see the ones before them, so the work is done on a small overlay of the newest state; what
 //! stands in the overlay at the end is the plan's changes. A range delete takes what stands in the overlay and is noted:

@@ -1,4 +1,4 @@
-//! Which key expires when: an ordered index by time, and the way back from a key to its time.
+//! The expiry (TTL) index: keys ordered by expiry time, and the time of each key.
 //!
 //! An entry is a reason to look, not a fact: what a clear took with it still stands here until its time comes, and a
 //! store that restores entries may restore some that are overtaken. So before an entry is acted on, the newest state is read,

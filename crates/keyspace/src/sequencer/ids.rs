@@ -1,4 +1,4 @@
-//! The names of recent commits and how they were answered.
+//! Deduplication of commits: the ids of recent commits, with their results.
 
 use crate::{
     CommitId, Committed,

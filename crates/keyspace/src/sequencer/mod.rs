@@ -1,5 +1,5 @@
-//! The sequencer: a pure machine that decides, for every engine alike, whether a transaction is accepted, which
-//! revision and time it gets, and what it changes.
+//! The sequencer: optimistic concurrency control as a pure state machine, shared by all engines. It decides whether a
+//! transaction is accepted, which revision and time it gets, and what it changes.
 //!
 //! ```text
 //!   advance(now) -- time moves --> Plan: what is due becomes absent                 \  an engine writes plans down

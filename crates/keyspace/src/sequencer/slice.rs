@@ -1,4 +1,4 @@
-//! A run of writes in the order they were made: one piece of the [`super::window::Window`].
+//! A slice of the conflict [`super::window::Window`]: consecutive writes in commit order.
 //!
 //! Keys lie end to end in one buffer, so that noting one costs a copy of its bytes and walking them is fast.
 

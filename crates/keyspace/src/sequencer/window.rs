@@ -1,4 +1,4 @@
-//! The last seconds of writes: what conflict detection looks at.
+//! The conflict window: the writes of the last seconds, against which a transaction's reads are checked.
 //!
 //! ```text
 //!   points: hash of a key -> the revision that last wrote it        is this key newer than my read?  one look

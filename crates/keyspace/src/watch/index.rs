@@ -1,4 +1,4 @@
-//! The watches of an engine, found by key. One cell per watched range; see the head of [`super`].
+//! Index of an engine's watches by key, with one cell per watched range; see the head of [`super`].
 
 use super::slot::Slot;
 use crate::{KeyRange, hashing::Hashing};

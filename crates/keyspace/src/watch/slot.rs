@@ -1,4 +1,4 @@
-//! Where one watch is told: a number that only grows, and whom to wake when it has.
+//! The notification slot of one watch: a revision that only grows, and the waker to call when it does.
 
 use crate::planted::{self, Bug};
 use futures_util::task::AtomicWaker;

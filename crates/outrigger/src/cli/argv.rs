@@ -1,4 +1,5 @@
-//! Before clap sees the line: the name we were started under, flags with one dash, and flags after the app's command.
+//! Rewrites the command line before clap parses it: the program's name, flags with one dash, and flags after the app's
+//! command.
 
 use crate::settings::catalogue::{CATALOGUE, Setting, Shape};
 use std::{ffi::OsString, path::Path};

@@ -1,4 +1,4 @@
-//! Words of the reference's CLI for what is not needed here: each has an answer.
+//! Commands of Dapr's CLI that Outrigger does not need: each prints an explanation.
 
 use super::{Outcome, output};
 use std::process::ExitCode;

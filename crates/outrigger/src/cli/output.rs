@@ -1,4 +1,4 @@
-//! Answers on stdout, in the form asked for; failures on stderr.
+//! Output of commands: results on stdout in the requested format, failures on stderr.
 
 use super::table;
 use clap::ValueEnum;

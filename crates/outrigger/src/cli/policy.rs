@@ -1,5 +1,5 @@
-//! `outrigger policy`: what stands between a call and its target, in order, and where each part comes from; how it stands
-//! in a running runtime; and what an operator makes of it there.
+//! `outrigger policy`: the resiliency policies of a target, in order and with their origins; their state in a running
+//! runtime; and an operator's overrides there.
 
 use super::{
     Context, Outcome,

@@ -1,4 +1,4 @@
-//! What running runtimes know of each other: asked of each of them, for `list` and `doctor`.
+//! Queries each running runtime for its view of the registry, for `list` and `doctor`.
 
 use super::{Context, output::items, target::PortArgs};
 use crate::running::Running;

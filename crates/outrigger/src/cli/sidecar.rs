@@ -1,4 +1,4 @@
-//! `outrigger sidecar`: the runtime alone. Its flags, log lines and manners are those of `daprd`.
+//! `outrigger sidecar`: the runtime alone. Its flags, log lines and behaviour are those of `daprd`.
 
 use super::{Context, Name, Outcome, output};
 use crate::{

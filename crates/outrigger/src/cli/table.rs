@@ -1,4 +1,4 @@
-//! Rows in columns that fit the terminal: a text that is too long goes on in the next line of its column.
+//! Table layout for the terminal: text that is too long wraps within its column.
 
 use std::io::{IsTerminal, stdout};
 

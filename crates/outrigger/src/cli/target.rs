@@ -1,4 +1,4 @@
-//! Which runtime a command talks to, and data given on its line.
+//! Selects the runtime that a command talks to, and reads data given on the command line.
 
 use super::Context;
 use crate::{

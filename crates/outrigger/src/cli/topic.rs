@@ -1,5 +1,5 @@
-//! `outrigger topic`: what topics there are, how groups fare, and where they go on; `tail` shows events, those that are there
-//! and those that come.
+//! `outrigger topic`: lists topics, shows the state of consumer groups and moves their cursors; `tail` prints stored and
+//! new events.
 
 use super::{
     Context, Outcome,

@@ -1,4 +1,4 @@
-//! `outrigger workflow`: instances of workflows: which there are, what happened to them, and steering them.
+//! `outrigger workflow`: lists workflow instances, shows their history, and controls them.
 
 use super::{
     Context, Outcome,

@@ -1,5 +1,5 @@
-//! The configuration and the flags in a data folder that no runtime uses yet: what the first one is to find. Requests are
-//! answered as that one would, without a port.
+//! Offline access to the configuration and flags in a data folder that no runtime uses yet. Requests are answered
+//! in-process, as a runtime would answer them.
 
 use crate::{failure::Failure, node};
 use bytes::Bytes;

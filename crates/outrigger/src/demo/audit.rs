@@ -1,4 +1,4 @@
-//! Counts what the demo promised against what is in the store.
+//! The demo's audit: checks its guarantees against what is in the store.
 //!
 //! - every accepted order is there, and shipped, or cancelled if it could not be paid: nothing was lost;
 //! - a cancelled order is not charged and holds no stock;

@@ -1,5 +1,5 @@
-//! Orders at a steady rate, each repeated until it is accepted, each followed until it is shipped or
-//! cancelled.
+//! The demo's load generator: sends orders at a constant rate, retries each until it is accepted, and tracks it until it is
+//! shipped or cancelled.
 //!
 //! The rate is open-loop: an order is sent when its time has come, whether or not earlier ones were answered. At most
 //! [`UNDER_WAY_MAX`] are under way at once; what would go beyond is counted as skipped, never queued.

@@ -1,4 +1,4 @@
-//! `outrigger demo`: an order system that is shot at while it works, and an audit that counts the losses.
+//! `outrigger demo`: an order system whose processes are killed while it works, and an audit that counts the losses.
 //!
 //! Five small services ([`services`]) run under a runtime of their own, started as a child process ([`runtime`]) so that
 //! it can be killed with `kill -9` like anything else. Orders come at a steady rate ([`load`]); a screen shows what

@@ -1,4 +1,4 @@
-//! The runtime under fire: a child process running `outrigger run -f` over a folder of the demo's own.
+//! The runtime that the demo kills and restarts: a child process running `outrigger run -f` over the demo's own folder.
 
 use super::services;
 use crate::{client::Client, supervise::SHIM};

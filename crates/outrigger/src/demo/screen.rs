@@ -1,4 +1,4 @@
-//! What the demo shows: a few lines redrawn in place on a terminal, one line a second anywhere else.
+//! The demo's display: a few lines redrawn in place on a terminal, one line a second anywhere else.
 
 use super::{DemoArgs, load::Figures};
 use outrigger_kernel::World;

@@ -1,4 +1,4 @@
-//! The little HTTP that the demo's services need: the Dapr API of their runtime, and a server for their handlers.
+//! Minimal HTTP for the demo's services: a client of their runtime's Dapr API, and a server for their handlers.
 //!
 //! The services use nothing of Outrigger but its HTTP API, as a service in any other language would.
 

@@ -1,4 +1,4 @@
-//! How a command fails: what, where, why, what to do, a stable code and an exit code.
+//! Error reports of commands: what, where, why, what to do, a stable code and an exit code.
 //!
 //! Every failure that a user can cause has a code `OUTR-nnnn` with a page in the binary (`outrigger explain`). Codes are
 //! never reused for another meaning.

@@ -1,4 +1,4 @@
-//! The page of every code: what leads to it and what to do. Shown by `outrigger explain` and in the reference.
+//! The help page of every error code of the binary: cause and remedy. Shown by `outrigger explain` and in the reference.
 
 use outrigger_resources::codes::{self, Code};
 

@@ -1,4 +1,4 @@
-//! What `run` shows first: where things are and what to do next.
+//! The startup banner of `run`: where things are and what to do next.
 
 use super::Options;
 use crate::{

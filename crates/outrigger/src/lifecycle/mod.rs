@@ -1,4 +1,5 @@
-//! A runtime from first line to last: in which order everything starts ([`start`]) and stops ([`Runtime::stop`]).
+//! Startup and graceful shutdown of a runtime: the order in which everything starts ([`start`]) and stops
+//! ([`Runtime::stop`]).
 //!
 //! ```text
 //!   store open -> ports serve -> identities -> registry -> apps started -> app ports found -> ready

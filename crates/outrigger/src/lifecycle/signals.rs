@@ -1,4 +1,4 @@
-//! Signals: end, end at once, reload.
+//! Signal handling: graceful shutdown, immediate exit, reload.
 
 use crate::failure::{Exit, Failure};
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -1,4 +1,4 @@
-//! What an app is started with: its variables, and where its output goes.
+//! The environment variables that an app is started with, and where its output goes.
 
 use super::Options;
 use crate::{

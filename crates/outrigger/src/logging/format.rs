@@ -1,4 +1,4 @@
-//! One event in, one line out.
+//! Formats a log event as one line of text or JSON.
 
 use super::{LogSettings, Shape};
 use outrigger_kernel::{Wall, World};

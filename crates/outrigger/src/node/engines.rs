@@ -1,4 +1,4 @@
-//! The engines of a node, and the brokers on them.
+//! Opens a node's storage engines, and the brokers on them.
 //!
 //! The durable one belongs to the data folder and not to this process: whichever process holds the folder has the engine
 //! open, the others reach it through that one, and when it goes the next takes over ([`Shared`]). A runtime whose

@@ -1,4 +1,4 @@
-//! Everything that is served for one app, bound before anything is: so a taken port stops the start cleanly.
+//! The listeners of one app, all bound before any is served, so that a port in use stops the start cleanly.
 
 use crate::{
     failure::{Exit, Failure},

@@ -44,7 +44,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_api::{
-    BodyMemory, HostStanding, RegisteredNode, RegistryView, Shutdown,
+    BodyMemory, HostStatus, RegisteredNode, RegistryView, Shutdown,
     metrics::{Metrics, NodesReport, StoreReport},
     trace::{NoTelemetry, TelemetrySink},
 };
@@ -295,7 +295,7 @@ impl Node {
     }
 
     /// The hosts whose apps are called from here.
-    fn hosts(&self) -> Vec<HostStanding> {
+    fn hosts(&self) -> Vec<HostStatus> {
         self.identities.get().map(|identities| identities.standings()).unwrap_or_default()
     }
 

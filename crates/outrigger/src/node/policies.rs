@@ -1,4 +1,4 @@
-//! Resiliency resources into policies: which named parts apply to which app or component.
+//! Builds policies from resiliency resources: which named parts apply to which app or component.
 //!
 //! A target names its parts. One that no resource names has those whose names stand for a default, the most specific first.
 //! Which name was chosen, and where it stands, is kept, so that `policy explain` can say it.

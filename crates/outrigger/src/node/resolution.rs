@@ -1,4 +1,4 @@
-//! `nameResolution` of the configuration: where apps are looked for that this machine does not have.
+//! Name resolution (`nameResolution` of the configuration): where apps are looked up that do not run on this machine.
 //!
 //! | component | apps are found |
 //! |---|---|

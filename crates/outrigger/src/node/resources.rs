@@ -1,4 +1,4 @@
-//! Resources of an app: which files, what is in them, and the defaults where there are none.
+//! Finds and loads an app's resource files, with default components where there are none.
 
 use crate::{
     failure::{Exit, Failure},

@@ -1,4 +1,4 @@
-//! The runtime beside one app: its ports, its API, its components, the way to the app.
+//! The sidecar of one app: its ports, its API, its components and the channel to the app.
 
 use super::{
     Node, Notice,

@@ -1,4 +1,4 @@
-//! What one app wants of the runtime beside it.
+//! The settings of one app's sidecar.
 
 use super::{Environment, Layers};
 use crate::failure::{Exit, Failure};
@@ -152,7 +152,7 @@ fn api(layers: &Layers) -> Settings {
         // The reference's bound of 4 KiB is one line of its buffer; ours is the whole head, so it is never below this.
         max_header_bytes: header.max(64 * 1024),
         call_timeout: layers.duration("calls.timeout").unwrap_or(Duration::MAX),
-        stream_silence: layers.duration("calls.stream-silence").unwrap_or(Duration::MAX),
+        stream_idle_timeout: layers.duration("calls.stream-silence").unwrap_or(Duration::MAX),
         allowed_origins: origins.map(ToOwned::to_owned).collect(),
         log_requests: layers.switch("api.logging"),
         ask_for_subscriptions: !layers
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn calls_have_no_limit_unless_one_is_set() {
         let app = AppSettings::read(&Layers::default(), "a", false).unwrap();
-        let times = (app.api.call_timeout, app.api.stream_silence);
+        let times = (app.api.call_timeout, app.api.stream_idle_timeout);
         assert_eq!(times, (std::time::Duration::MAX, std::time::Duration::MAX));
         let app = AppSettings::read(&with(&[("calls.timeout", "1500ms")]), "a", false).unwrap();
         assert_eq!(app.api.call_timeout.as_millis(), 1500);

@@ -1,4 +1,4 @@
-//! Every setting once: its key in files, its flag, its variables, its default and its meaning.
+//! The catalogue of all settings, each defined once: its key in files, flag, variables, default and meaning.
 //!
 //! From this one table come the flags of `run` and `sidecar`, the keys of `outrigger.yaml`, the variables
 //! `OUTRIGGER__SECTION__NAME`, the output of `outrigger config` and the reference page. Adding a setting is adding a row.

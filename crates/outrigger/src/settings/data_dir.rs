@@ -1,4 +1,4 @@
-//! Which folder keeps everything: the one named, else one per user, so that two terminals anywhere are one system.
+//! Chooses the data folder: the one named, else one per user, so that runtimes started in any two terminals share it.
 
 use super::Environment;
 use crate::failure::{Exit, Failure};

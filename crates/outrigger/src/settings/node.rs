@@ -1,4 +1,4 @@
-//! What all apps of one process share.
+//! The settings that all apps of one process share.
 
 use super::{
     Environment, Layers,

@@ -1,4 +1,4 @@
-//! What values of settings must look like. How they are spelt is the same as everywhere: [`spellings`].
+//! Validation and parsing of setting values. They are spelt as everywhere else: [`spellings`].
 
 use super::catalogue::{Setting, Shape};
 use outrigger_resources::spellings;

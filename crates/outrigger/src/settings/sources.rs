@@ -1,4 +1,4 @@
-//! The two layers that are not flags: a settings file and the environment.
+//! Reads settings from the settings file and from environment variables.
 
 use super::{
     Layers, Origin,

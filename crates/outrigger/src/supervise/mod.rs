@@ -1,4 +1,4 @@
-//! Apps as child processes: started, listened to, waited for, stopped.
+//! Supervision of apps as child processes: start, log forwarding, readiness and stop.
 //!
 //! ```text
 //!   start -> running -> ended -> (restart after a pause, or report)

@@ -1,5 +1,5 @@
-//! As process 1 of a container this program inherits the processes that others leave behind, and has to wait for them: one
-//! that has ended and was not waited for keeps its place in the table of processes.
+//! Reaps zombie processes: as process 1 of a container this program inherits orphans, and one that has ended stays in the
+//! process table until it is waited for.
 
 use crate::procfs;
 use nix::{

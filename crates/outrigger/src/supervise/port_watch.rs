@@ -1,5 +1,5 @@
-//! When is an app ready, and on which port? Known ports are tried until they take a connection; unknown ones are found
-//! by looking which ports the app's processes listen on.
+//! Detects when an app is ready, and on which port. A known port is polled until it accepts a connection; an unknown one is
+//! found among the ports that the app's processes listen on.
 
 use crate::procfs::{self, Glimpse};
 use outrigger_kernel::{Mono, World};

@@ -1,4 +1,4 @@
-//! One child process and everything it starts.
+//! Starts, waits for and stops one child process with its process group.
 
 use super::{
     SHIM,

@@ -1,4 +1,4 @@
-//! The moment between fork and exec, without unsafe code.
+//! An exec shim: sets up a child process between fork and exec, without unsafe code.
 //!
 //! "Send me SIGTERM when my parent dies" can only be said by the child itself, after the fork. Saying it in a hook of the
 //! parent would need unsafe code, so the child is this binary first: it says it, and becomes the command.

@@ -1,4 +1,4 @@
-//! Where spans go, and how many: by the variables of OpenTelemetry, which win, or by `tracing` of a Configuration.
+//! Trace export targets and sampling: from OpenTelemetry's variables, which win, or from `tracing` of a Configuration.
 
 use crate::settings::Environment;
 use outrigger_api::trace::Sampling;

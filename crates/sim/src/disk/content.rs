@@ -1,4 +1,4 @@
-//! The bytes of one file: pages shared between copies, holes for what was never written.
+//! The sparse content of a simulated file: copy-on-write pages, and holes for what was never written.
 
 use super::PAGE_BYTES;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The disk and its open files as the code under test sees them.
+//! [`SimDisk`] and its open files: the disk interface as the code under test sees it.
 
 use super::{
     draw,

@@ -1,4 +1,4 @@
-//! A disk that a test owns: it keeps the weak promises of [`outrigger_kernel::disk`] and breaks everything else.
+//! A simulated disk with fault injection: it keeps the weak guarantees of [`outrigger_kernel::disk`] and no others.
 //!
 //! ```text
 //!   SimDisk --write, sync, rename ..--> State  current: what reads see          durable: what a power cut leaves

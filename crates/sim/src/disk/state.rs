@@ -1,4 +1,4 @@
-//! What is on the disk and what is only on its way there.
+//! The simulated disk's state: durable content, and changes that are not synced yet.
 
 use super::{
     SECTOR_BYTES,

@@ -1,4 +1,4 @@
-//! Which of the pending changes a power cut leaves.
+//! Which unsynced changes survive a simulated power cut.
 
 use super::{PAGE_BYTES, SECTOR_BYTES, draw};
 

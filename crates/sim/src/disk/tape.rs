@@ -1,4 +1,4 @@
-//! Everything that happened to a disk, step by step, so that a crash can be put after any of them.
+//! A recording of every step of a simulated disk, so that a crash can be simulated after any of them.
 
 use super::{
     SimDisk,

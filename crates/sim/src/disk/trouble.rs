@@ -1,4 +1,4 @@
-//! What can go wrong while the power is on: which operation it befalls, and how.
+//! Injected I/O faults: which operation fails, and how.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The clocks of a node: they run a little too fast or too slow, and the wall clock jumps.
+//! A simulated node's clocks, with drift and jumps of the wall clock.
 
 use outrigger_kernel::{Mono, Wall};
 

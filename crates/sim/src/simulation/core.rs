@@ -1,4 +1,4 @@
-//! What runs, what will happen when, and in which order: the executor itself.
+//! The deterministic executor: tasks, timers and messages, and the order in which they run.
 //!
 //! ```text
 //!   wakers --> woken --gather--> ready (sorted) --pick by the schedule's stream--> poll, without the lock

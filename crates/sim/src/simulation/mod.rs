@@ -1,4 +1,4 @@
-//! Several nodes on one thread, in a time, a network and an order that follow from one number.
+//! Deterministic simulation of several nodes on one thread: time, network and scheduling follow from one seed.
 //!
 //! ```text
 //!   Simulation --node("a")--> Node: pause, go_on, kill, start, jump_wall, set_drift

@@ -1,4 +1,4 @@
-//! The network: a directed link between every two nodes, each as bad as it is told to be.
+//! The simulated network: a directed link between every two nodes, with loss, duplication, delay and partitions.
 
 use super::{Node, core::Core};
 use crate::random::Stream;

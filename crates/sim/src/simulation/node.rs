@@ -1,4 +1,4 @@
-//! Nodes and their processes: who is paused, killed and started again, and what a process sees of the world.
+//! Simulated nodes and their processes: pause, kill and restart, and the `World` that a process sees.
 
 use super::core::Core;
 use outrigger_kernel::{BoxFuture, Mono, TaskHandle, Wall, World};

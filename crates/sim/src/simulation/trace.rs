@@ -1,4 +1,4 @@
-//! What happened in a run: a number that follows from all of it, and lines to read.
+//! The trace of a simulation run: a hash of all events, and readable lines.
 
 use crate::random::mix;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The judge who knows nothing of the engine: finds isolation anomalies in transactions over lists that only grow.
+//! Black-box list-append checker: finds isolation anomalies in transactions over lists that only grow.
 //!
 //! A list that is read whole tells the order of all appends to it before. From that follow edges between transactions:
 //! *ww* (appended right before), *wr* (read what the other appended), *rw* (read what was there before the other

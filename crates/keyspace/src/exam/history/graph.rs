@@ -1,4 +1,4 @@
-//! Edges between transactions, and the cycles among them.
+//! The dependency graph of transactions, and cycle detection in it.
 //!
 //! Strongly connected components are found with Tarjan's algorithm (1972), written without recursion because histories
 //! are longer than stacks are deep. It runs once per set of edges, from the fewest to all, so that a cycle is named

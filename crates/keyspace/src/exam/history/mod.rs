@@ -1,4 +1,4 @@
-//! Histories: what concurrent clients saw, judged afterwards.
+//! Serializability checks of histories: what concurrent clients observed is recorded, and checked afterwards.
 //!
 //! ```text
 //!   record   clients run transactions at once and write down what they read, wrote and were told, and when

@@ -1,4 +1,4 @@
-//! Clients that run at once and write down what they saw.
+//! Records a history: concurrent clients run transactions and log what they observe.
 //!
 //! They yield between reading and committing, so that even an engine that never waits has its transactions overlap.
 

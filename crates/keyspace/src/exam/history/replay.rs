@@ -1,4 +1,4 @@
-//! The judge who knows revisions: replays commits in revision order on the naive model.
+//! Replay checker: replays a history's commits in revision order on the reference model.
 //!
 //! Every read must equal the model at the revision it was read at, and, for a transaction that was committed, still at
 //! the revision just before its own: that is serializability, with the revisions as witness. And revisions must agree

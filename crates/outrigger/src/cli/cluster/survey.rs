@@ -1,4 +1,4 @@
-//! What all nodes of a cluster say of themselves, and what is wrong with them: for `cluster status` and `doctor`.
+//! Collects the status of all nodes of a cluster and diagnoses problems, for `cluster status` and `doctor`.
 
 use crate::{
     cli::Context,

@@ -1,4 +1,4 @@
-//! A command that runs while a lock is held.
+//! Runs a child command while a lock is held, and renews the lock meanwhile.
 //!
 //! ```text
 //!   in line --> HELD: command runs --ends--> released, and its exit code is ours

@@ -1,4 +1,4 @@
-//! What serves a component: decided from its type, its address and the mode, before anything is opened.
+//! Chooses a component's backend from its type, its address and the mode, before anything is opened.
 //!
 //! | type | `real` | `auto` | `embedded` |
 //! |---|---|---|---|

@@ -2,7 +2,7 @@
 
 use super::{Builder, backend::Backend, cron::Cron, no_connector};
 use crate::{failure::Failure, node::sidecar::kept_as};
-use outrigger_api::{BindingComponent, InputBinding, Policed};
+use outrigger_api::{BindingComponent, InputBinding, ComponentPolicy};
 use outrigger_bindings::{Binding, LocalFiles};
 use outrigger_connectors::bindings;
 use outrigger_jobs::Jobs;
@@ -46,7 +46,7 @@ impl Builder<'_> {
         let (output, input) = (output.filter(|_| has("output")), input.filter(|_| has("input")));
         let policy = |direction| {
             let policy = self.policies.component(name, ComponentBlock::Binding, direction)?;
-            Ok::<_, Failure>(Policed::seeded(policy, self.node.world.random()))
+            Ok::<_, Failure>(ComponentPolicy::seeded(policy, self.node.world.random()))
         };
         let (outbound, inbound) = (policy(Direction::Outbound)?, policy(Direction::Inbound)?);
         let route = settings.text("route").unwrap_or(name).to_owned();

@@ -1,4 +1,4 @@
-//! `bindings.cron`: a clock that calls the app, by a [schedule](Schedule).
+//! `bindings.cron`: an input binding that calls the app on a [schedule](Schedule).
 //!
 //! It is a [job](outrigger_jobs) of its own: of several instances of an app one is called, and `@every 24h` comes after a day also
 //! when the runtime was started again in between.
@@ -6,7 +6,7 @@
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use jiff::Timestamp;
 use outrigger_bindings::{Event, Handler, Input, Metadata};
-use outrigger_jobs::{Failing, Job, JobError, Jobs, Missed, NewJob, Refusal};
+use outrigger_jobs::{FailurePolicy, Job, JobError, Jobs, Missed, NewJob, CallFailure};
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_resources::spellings::Schedule;
 use std::{future::ready, sync::Arc, time::Duration};
@@ -47,7 +47,7 @@ impl Cron {
         }
         let job = NewJob {
             schedule: Some(self.schedule.clone()),
-            failing: Some(Failing { retries: Some(0), pause_ms: 0 }),
+            failure_policy: Some(FailurePolicy { retries: Some(0), pause_ms: 0 }),
             missed: Some(Missed::None),
             ..NewJob::default()
         };
@@ -97,7 +97,7 @@ impl Input for Cron {
 struct Ticks(mpsc::Sender<()>);
 
 impl outrigger_jobs::Handler for Ticks {
-    fn call<'a>(&'a self, _: &'a str, _: &'a Job) -> BoxFuture<'a, Result<(), Refusal>> {
+    fn call<'a>(&'a self, _: &'a str, _: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
         if self.0.try_send(()).is_err() {
             tracing::warn!(
                 calls = CALLS_MAX,

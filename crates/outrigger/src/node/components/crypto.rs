@@ -1,11 +1,11 @@
-//! Sources of keys: a folder, or a set of keys that stands in the component, in a file, or at a URL.
+//! Cryptography components and their key sources: a folder, or a key set inline, in a file or at a URL.
 
 use super::Builder;
 use crate::failure::{Exit, Failure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{Request, StatusCode};
-use outrigger_api::{CryptoComponent, Policed};
+use outrigger_api::{CryptoComponent, ComponentPolicy};
 use outrigger_calls::{ServiceUrl, body};
 use outrigger_cryptography::{Fetch, KeyFolder, KeySet, Keys};
 use outrigger_resources::{Component, ComponentBlock, Direction, Issue, Settings, spellings};
@@ -28,7 +28,7 @@ impl Builder<'_> {
             )
         };
         let policy = self.policies.component(name, ComponentBlock::Crypto, Direction::Outbound)?;
-        let outbound = Policed::seeded(policy, self.node.world.random());
+        let outbound = ComponentPolicy::seeded(policy, self.node.world.random());
         let keys = CryptoComponent { name: name.as_str().into(), keys, outbound };
         self.built.crypto.insert(name.clone(), Arc::new(keys));
         Ok(Vec::new())

@@ -1,4 +1,4 @@
-//! Services outside: from a document to what can be called by its name.
+//! Builds named HTTP endpoints (external services) from their resource documents.
 
 use super::Builder;
 use crate::failure::{Exit, Failure};

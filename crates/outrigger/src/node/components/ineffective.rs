@@ -1,4 +1,4 @@
-//! What files say without any effect, because of what they name: their author must not count on it.
+//! Warnings about resources that have no effect because of what they name: policy targets, configurations and scopes.
 
 use crate::settings::app::AppSettings;
 use outrigger_resources::{

@@ -1,4 +1,4 @@
-//! From resource documents to the components an app may use: what serves each, with which settings, secrets and policies.
+//! Builds an app's components from resource documents: the backend of each, with its settings, secrets and policies.
 //!
 //! Secret stores come first, because the settings of the others may refer to them. A component of a type that is not there
 //! is left out, and calls to it say why. One with wrong settings ends the start, unless it says `ignoreErrors`; on a reload it
@@ -28,7 +28,7 @@ use crate::{
 use backend::{Asked, Backend};
 use outrigger_api::{
     CONFIGURATION_CAPABILITIES, Components, ConfigurationComponent, LOCK_CAPABILITIES,
-    LockComponent, Outbox, PUBSUB_CAPABILITIES, Policed, PubsubComponent, Registered,
+    LockComponent, Outbox, PUBSUB_CAPABILITIES, ComponentPolicy, PubsubComponent, Registered,
     STATE_CAPABILITIES, SecretComponent, StateComponent, middleware,
 };
 use outrigger_calls::{CallOptions, CallPolicy, CallerLimits, HttpEndpoint, Inbound};
@@ -403,7 +403,7 @@ impl Builder<'_> {
             prefix,
             outbox,
             ttl_default_seconds: settings.integer("ttlInSeconds", -1..=i64::from(u32::MAX))?,
-            outbound: Policed::seeded(outbound, self.node.world.random()),
+            outbound: ComponentPolicy::seeded(outbound, self.node.world.random()),
         };
         self.built.state.insert(name.clone(), Arc::new(state));
         if let Some(capabilities) = outside {
@@ -458,7 +458,7 @@ impl Builder<'_> {
             scopes: settings.topic_scopes()?,
             broker,
             consumer_group: settings.text("consumerID").unwrap_or(&self.app.id).to_owned(),
-            outbound: Policed::seeded(policy(Direction::Outbound)?, self.node.world.random()),
+            outbound: ComponentPolicy::seeded(policy(Direction::Outbound)?, self.node.world.random()),
             inbound: policy(Direction::Inbound)?,
             policies: self.policies.names(),
             max_in_flight: in_flight.or(usual).unwrap_or(IN_FLIGHT_DEFAULT),

@@ -1,14 +1,14 @@
-//! The outbox of a state store: to which topic its transactions publish, and by which way.
+//! The transactional outbox of a state store: the topic that its transactions publish to, and how the events get there.
 //!
 //! | state | topic | way |
 //! |---|---|---|
 //! | embedded | in the same store | the commit itself |
 //! | embedded | in another one, or in another system | a [`Relay`] in the state's store |
-//! | in another system | anywhere | a [`Courier`], by a key in that system |
+//! | in another system | anywhere | a [`OutboxPublisher`], by a key in that system |
 
 use super::{Builder, backend::Backend};
 use crate::failure::Failure;
-use outrigger_api::{Courier, Outbox};
+use outrigger_api::{OutboxPublisher, Outbox};
 use outrigger_events::{AnyBroker, Relay};
 use outrigger_resources::{Component, Settings};
 use outrigger_state::OutsideStore;
@@ -53,10 +53,10 @@ impl Builder<'_> {
             self.notices.push(format!(
                 "transactions on {name} fail: its outbox publishes to {pubsub}, and the app has no such broker"
             ));
-            return Ok(Outbox { pubsub, topic, relay: None, courier: None });
+            return Ok(Outbox { pubsub, topic, relay: None, publisher: None });
         };
         if backend == Backend::Outside {
-            return Ok(Outbox { pubsub, topic, relay: None, courier: None });
+            return Ok(Outbox { pubsub, topic, relay: None, publisher: None });
         }
         let space = self.node.engines.space(backend)?;
         let relay = match &broker {
@@ -68,7 +68,7 @@ impl Builder<'_> {
                 Some(relay.map_err(|error| super::unusable(component, &error))?)
             }
         };
-        Ok(Outbox { pubsub, topic, relay, courier: None })
+        Ok(Outbox { pubsub, topic, relay, publisher: None })
     }
 
     /// Has the events published that transactions write to a store of another system.
@@ -76,6 +76,6 @@ impl Builder<'_> {
         let Some(broker) = self.built.pubsub.get(&outbox.pubsub) else { return };
         let to = (broker.broker.clone(), outbox.topic.clone());
         let (store, world) = (Arc::clone(store), Arc::clone(&self.node.world));
-        outbox.courier = Some(Courier::start(store, to, &self.app.id, world));
+        outbox.publisher = Some(OutboxPublisher::start(store, to, &self.app.id, world));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Builder;
 use crate::failure::{Exit, Failure};
-use outrigger_api::middleware::{self, Means, Pipeline, Spec, TYPES};
+use outrigger_api::middleware::{self, MiddlewareContext, Pipeline, Spec, TYPES};
 use outrigger_resources::{Component, Handler};
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ impl Builder<'_> {
             specs.push(Spec { name: name.clone(), type_name: type_name.clone(), settings });
         }
         let outbound = Arc::clone(self.node.invoker.outbound());
-        let means = Means { world: Arc::clone(&self.node.world), outbound };
+        let means = MiddlewareContext { world: Arc::clone(&self.node.world), outbound };
         middleware::pipeline(specs, &means).map_err(|(index, why)| refused(&handlers[index], &why))
     }
 }

@@ -1,5 +1,5 @@
-//! What settings refer to and components are served by, asked for before any of them is made: secrets, which may be in a
-//! store elsewhere, and pluggable components.
+//! Resolves what components depend on before any is built: secret references, which may name an external store, and
+//! connections to pluggable components.
 
 use super::Builder;
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! What the topics of a broker keep of the events that every group has handled.
+//! Retention settings of a broker: what its topics keep of the events that every group has handled.
 
 use outrigger_events::KeepHandled;
 use outrigger_resources::{Issue, Settings, spellings};

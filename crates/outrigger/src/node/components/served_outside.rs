@@ -1,4 +1,4 @@
-//! Which components were served by the system that they name: remembered in the data folder, a line for each.
+//! Records which components were served by an external system: a file in the data folder with a line for each.
 //!
 //! Where nothing listens at a loopback address, a component is served from the embedded store. That must not happen to one
 //! whose data is in a Redis that is merely away.

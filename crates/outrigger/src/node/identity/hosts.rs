@@ -1,4 +1,4 @@
-//! Heartbeats with the hosts whose apps are called here: are they there, and what time is it?
+//! Heartbeats to the hosts whose apps are called from here: reachability and clock skew.
 //!
 //! ```text
 //!   a channel to an app of a host --watch_host--> asked every ten seconds, over the connection that calls take
@@ -12,7 +12,7 @@
 
 use super::Identities;
 use futures_util::{StreamExt, stream};
-use outrigger_api::HostStanding;
+use outrigger_api::HostStatus;
 use outrigger_calls::{AppChannel, CallError, Caller};
 use outrigger_coordination::nodes::{Exchange, Exchanges, Skew};
 use outrigger_kernel::{Deadline, Mono, logical::SKEW_ALLOWED};
@@ -47,8 +47,8 @@ struct Host {
 
 impl Hosts {
     /// What is known of each.
-    pub(super) fn standings(&self, now: Mono) -> Vec<HostStanding> {
-        let standing = |(place, host): (&String, &Host)| HostStanding {
+    pub(super) fn standings(&self, now: Mono) -> Vec<HostStatus> {
+        let standing = |(place, host): (&String, &Host)| HostStatus {
             place: place.clone(),
             silence: now.since(host.heard),
             skew: host.exchanges.skew(),

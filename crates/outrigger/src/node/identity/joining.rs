@@ -1,4 +1,4 @@
-//! Asking an authority on another host: the first time with a token, later with the certificate that it gave.
+//! Requests certificates from an authority on another host: first with a join token, later with the issued certificate.
 
 use http::{Method, Request, Uri};
 use outrigger_calls::{AppChannel, ClientTls, PeerAddress, body};

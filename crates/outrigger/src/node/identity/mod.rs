@@ -32,7 +32,7 @@ use crate::{
     settings::node::{DataPlace, IdentitySource},
 };
 use arc_swap::ArcSwap;
-use outrigger_api::{HostStanding, Listener, StoreRequests, serve_hosts};
+use outrigger_api::{HostStatus, Listener, StoreRequests, serve_hosts};
 use outrigger_calls::Relay;
 use outrigger_identity::{AuthoritySettings, STORE, SealKey, Workload};
 use outrigger_kernel::World;
@@ -68,7 +68,7 @@ impl Identities {
     }
 
     /// The hosts whose apps are called from here.
-    pub(super) fn standings(&self) -> Vec<HostStanding> {
+    pub(super) fn standings(&self) -> Vec<HostStatus> {
         self.hosts.standings(self.world.mono())
     }
 

@@ -1,4 +1,4 @@
-//! TLS with other hosts: which app answers to which server name, and how their apps are called as which of ours.
+//! Mutual TLS with other hosts: which app answers to which server name, and the channels on which our apps call theirs.
 
 use super::{Identities, renewal::roots_of, source::Source};
 use outrigger_api::{SniResolver, SniTarget};

@@ -1,6 +1,6 @@
-//! Certificates are followed by others in time: after two thirds of their life, and at once when the roots or the files
-//! that they come from change, or when a host starts that has joined an authority elsewhere, where they may have. What is in
-//! use stays in use until the next one is there.
+//! Certificate renewal: after two thirds of the lifetime, and at once when the roots or the source files change, or when a
+//! host starts that has joined an authority elsewhere, whose roots may have changed. A certificate stays in use until the
+//! next one is there.
 
 use super::{
     Identities, files,

@@ -1,5 +1,5 @@
-//! The key of the seal: a file in the data folder, beside the store and never in it, so that a backup of the store alone
-//! holds no usable key.
+//! The key that encrypts (seals) private keys at rest: a file in the data folder, beside the store and never in it, so that
+//! a backup of the store alone holds no usable key.
 
 use crate::{
     failure::{Exit, Failure},

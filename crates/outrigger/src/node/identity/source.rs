@@ -1,4 +1,4 @@
-//! Where the certificates of this process come from, and the first one of an app.
+//! The source of this process's certificates, and obtaining an app's first one.
 
 use super::{
     Identities,

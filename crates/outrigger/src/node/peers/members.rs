@@ -1,5 +1,5 @@
-//! The processes that share the data folder: the registry is compared with what this process knows whenever there is a
-//! reason to.
+//! Membership of the processes that share the data folder: reconciles this process's view with the registry whenever either
+//! may have changed.
 
 use super::{App, Heartbeats, Instance, Node, PeerProcesses, PeerSockets, Registry};
 use crate::node::Hold;

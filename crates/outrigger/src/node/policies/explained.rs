@@ -1,4 +1,4 @@
-//! What applies to a target, in words: each part in the order in which a call meets it, with where it comes from.
+//! The output of `policy explain`: each policy of a target in the order in which a call meets it, with its origin.
 
 use super::{Effective, Policies, RECONNECT, words};
 use crate::failure::Failure;

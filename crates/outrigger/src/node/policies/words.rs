@@ -1,4 +1,4 @@
-//! Caches, fallbacks and faults in words: what `policy explain` says of them.
+//! Descriptions of caches, fallbacks and fault injection for `policy explain`.
 
 use outrigger_calls::{
     CallerBulkhead, CallerRateLimit, FallbackSettings, FaultSettings, GrpcFallback,

@@ -1,4 +1,5 @@
-//! The hosts of a store: the one that has its data folder, or the nodes of a cluster. And which of them has a process.
+//! Finds the hosts of a remote store (the one with its data folder, or the nodes of a cluster), and the host that a process
+//! runs on.
 
 use super::{BASE, PROCESSES};
 use crate::settings::cluster::{Secret, host_and_port};

@@ -1,4 +1,4 @@
-//! The store of another host: a runtime here takes part in the data folder there as if it were a process of that host.
+//! Client of a remote store: a runtime here joins the data folder of another host as if it were a process of that host.
 //!
 //! ```text
 //!   this host                                             the other one

@@ -1,4 +1,4 @@
-//! The host that has the data folder: it answers runtimes of other hosts that use the folder too.
+//! Server of a remote store: the host with the data folder serves runtimes of other hosts that use it too.
 //!
 //! | request | leads to |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! What goes between two hosts that share a store: the bytes of connections as they are, and heartbeats as small records.
+//! Streams between two hosts that share a store: tunnelled connections, and heartbeats as small records.
 //!
 //! ```text
 //!   record = process (16 letters) ++ length (2 bytes, little endian) ++ heartbeat
