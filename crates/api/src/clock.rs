@@ -1,12 +1,12 @@
-//! Time as text: instants, and how long something is kept.
+//! Parsing and formatting of times: RFC 3339 timestamps and TTLs.
 
 use jiff::Timestamp;
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings;
 use std::time::Duration;
 
-/// RFC 3339 in UTC, with milliseconds where there are any: `2026-01-01T00:00:00Z`. What is later than such a text can say is
-/// told as the latest time it can.
+/// RFC 3339 in UTC, with milliseconds if there are any: `2026-01-01T00:00:00Z`. Times beyond the format's range are clamped
+/// to its maximum.
 pub(crate) fn rfc3339(time: Wall) -> String {
     let time = i64::try_from(time.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let time = time.unwrap_or(Timestamp::MAX);

@@ -11,7 +11,7 @@ use crate::{
     events::PubsubComponent,
     locks::LockComponent,
     middleware::Pipeline,
-    policies::{CallPolicies, Policed},
+    policies::{CallPolicies, ComponentPolicy},
     secrets::SecretComponent,
     state::StateComponent,
 };
@@ -45,14 +45,14 @@ pub struct Components {
     pub resiliencies: Vec<String>,
     /// Components that the files have and that are not served: why, by type and name.
     pub left_out: BTreeMap<(String, String), String>,
-    /// What requests to the HTTP API pass.
+    /// The middleware for requests to the HTTP API.
     pub http_pipeline: Option<Arc<Pipeline>>,
-    /// What calls to the app pass.
+    /// The middleware for calls to the app.
     pub app_pipeline: Option<Arc<Pipeline>>,
 }
 
 impl Components {
-    /// The same components with what the policies of `old` ones, whose place they take, remember.
+    /// Carries over the policy state of the `old` components that these replace.
     #[must_use]
     pub fn keeping(mut self, old: &Self) -> Self {
         self.calls = std::mem::take(&mut self.calls).keeping(&old.calls);
@@ -96,8 +96,8 @@ impl Components {
             .unwrap_or_default()
     }
 
-    /// What stands between the app and the component `name`, where calls to it have a policy.
-    pub(crate) fn outbound(&self, name: &str) -> Option<&Policed> {
+    /// The outbound policy of the component `name`, if its kind has one.
+    pub(crate) fn outbound(&self, name: &str) -> Option<&ComponentPolicy> {
         let state = self.state.get(name).map(|store| &store.outbound);
         let broker = || self.pubsub.get(name).map(|broker| &broker.outbound);
         let binding = || self.bindings.get(name).map(|binding| &binding.outbound);
@@ -119,11 +119,11 @@ pub struct Registered {
     pub capabilities: Vec<String>,
     /// Whether another system serves it.
     pub outside: bool,
-    /// Where that system takes connections, as far as it is known.
+    /// The addresses of that system, if known.
     pub addresses: Vec<HostPort>,
 }
 
-/// The store called `name` among all of one `kind`; the entries are for where there is none at all, and none of that name.
+/// The component called `name` of one `kind`. The two error entries are for "none configured" and "not found".
 pub(crate) fn find<T>(
     components: &Components,
     of_kind: impl Fn(&Components) -> &BTreeMap<String, Arc<T>>,

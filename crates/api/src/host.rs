@@ -1,4 +1,5 @@
-//! One app's side of the runtime: everything its two ports serve from.
+//! [`Host`]: the per-app state of the runtime (settings, components, subscriptions), from which its HTTP and gRPC ports are
+//! served.
 //!
 //! Built by the binary from [`HostParts`], then only read, apart from what is swapped whole (components, configuration) and
 //! what the blocks keep of it: health, metadata, subscriptions. A process that runs ten apps has ten hosts.
@@ -21,7 +22,9 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 use http::HeaderMap;
-use outrigger_calls::{AppChannel, CallPolicy, Directory, Forwarding, Gate, Invoker, Opaque};
+use outrigger_calls::{
+    AppChannel, CallPolicy, Directory, Forwarding, Invoker, Opaque, RequestFilter,
+};
 use outrigger_jobs::Jobs;
 use outrigger_kernel::World;
 use outrigger_resources::Configuration;
@@ -47,15 +50,15 @@ pub struct HostParts {
     pub invoker: Arc<Invoker>,
     /// What `Forwarded` headers say of this machine; `None` leaves them out.
     pub forwarding: Option<Forwarding>,
-    /// The way to the app; `None` for an app that only calls.
+    /// The channel to the app; `None` for an app that only calls.
     pub app: Option<Arc<AppChannel>>,
     /// Settings that do not change while it runs.
     pub settings: Settings,
     /// The configuration in force.
     pub configuration: Configuration,
-    /// Where numbers go.
+    /// The metrics recorder.
     pub metrics: AppMetrics,
-    /// Where spans go.
+    /// The sink for spans.
     pub telemetry: Arc<dyn TelemetrySink>,
     /// Called when the app asks for the runtime to end.
     pub on_shutdown: Box<dyn Fn(Shutdown) + Send + Sync>,
@@ -85,14 +88,14 @@ pub struct Settings {
     pub max_connections: usize,
     /// Most streams at once on one HTTP/2 connection.
     pub max_streams: u32,
-    /// How long a request may take that says nothing about it.
+    /// The timeout of a request that sets none.
     pub request_timeout: Duration,
-    /// How long an invocation that says nothing about its time may wait for an answer, and for the next piece of it;
-    /// [`Duration::MAX`] for as long as it takes.
+    /// For an invocation that sets no timeout: the wait for the response, and for each further chunk of it;
+    /// [`Duration::MAX`] for no limit.
     pub call_timeout: Duration,
-    /// How long calls that may be streams of messages (gRPC, server-sent events) may be silent.
-    pub stream_silence: Duration,
-    /// How long open connections may finish what they are at when the servers stop.
+    /// The idle timeout of calls that may be streams of messages (gRPC, server-sent events).
+    pub stream_idle_timeout: Duration,
+    /// How long open connections may take to finish their requests at shutdown.
     pub drain: Duration,
     /// The share of new traces that is recorded; the one thing here that may change.
     pub sampling_rate: SamplingRate,
@@ -119,7 +122,7 @@ impl Default for Settings {
             max_streams: 1_000,
             request_timeout: Duration::from_secs(60),
             call_timeout: Duration::MAX,
-            stream_silence: Duration::MAX,
+            stream_idle_timeout: Duration::MAX,
             drain: Duration::from_secs(5),
             sampling_rate: SamplingRate::new(0.0001),
             allowed_origins: Vec::new(),
@@ -140,7 +143,7 @@ impl Settings {
     }
 }
 
-/// Compares in a time that does not tell how much of a guess was right. The length may be learnt; it is no secret.
+/// Compares in constant time. The length may leak; it is no secret.
 fn same(given: &[u8], expected: &[u8]) -> bool {
     let difference = given.iter().zip(expected).fold(0, |all, (a, b)| all | (a ^ b));
     given.len() == expected.len() && std::hint::black_box(difference) == 0
@@ -193,7 +196,7 @@ impl Default for AppHealthCheck {
     }
 }
 
-/// One app's side of the runtime. Opaque, because the compiler would look through all of it for every handler.
+/// The runtime's state for one app. Opaque, because the compiler would look through all of it for every handler.
 pub struct Host(Opaque<HostState>);
 
 impl Deref for Host {
@@ -216,7 +219,7 @@ pub struct HostState {
     pub directory: Arc<Directory>,
     /// Makes the calls.
     pub invoker: Arc<Invoker>,
-    /// The way to the app.
+    /// The channel to the app.
     pub app: Option<Arc<AppChannel>>,
     /// Settings that do not change while it runs.
     pub settings: Settings,
@@ -224,19 +227,19 @@ pub struct HostState {
     pub components: ArcSwap<Components>,
     /// The configuration in force; swapped whole on reload.
     pub configuration: ArcSwap<Configuration>,
-    /// Where numbers go.
+    /// The metrics recorder.
     pub metrics: AppMetrics,
-    /// Where spans go.
+    /// The sink for spans.
     pub telemetry: Arc<dyn TelemetrySink>,
-    /// What the probes answer.
+    /// The readiness that probes report.
     pub health: Health,
     /// The subscriptions of the app.
     pub subscriptions: Subscriptions,
-    /// The groups out of which events are pulled.
+    /// The app's pull consumers.
     pub(crate) pullers: Pullers,
     /// The bindings that call the app.
     pub bindings: InputBindings,
-    /// What the app and the runtime say of the app.
+    /// The app's metadata attributes.
     pub metadata: AppMetadata,
     /// The workflows of the app, where there is a store for them.
     pub workflows: OnceLock<Workflows>,
@@ -250,13 +253,13 @@ pub struct HostState {
     pub(crate) feeds: Feeds,
     /// The app's identity towards the apps it calls.
     pub(crate) caller: CallerIdentity,
-    /// What stands in the envelopes of its events.
+    /// The default attributes of its CloudEvents envelopes.
     pub(crate) envelope_names: outrigger_events::envelope::Names,
     pub(crate) on_shutdown: Box<dyn Fn(Shutdown) + Send + Sync>,
 }
 
 impl Host {
-    /// Counts what stands before the app itself.
+    /// Records metrics for the app's inbound policy.
     pub fn watch_inbound(&self, policy: &CallPolicy) {
         policy.watch_with(|| {
             let names = &self.components.load().resiliencies;
@@ -316,7 +319,7 @@ impl Host {
         host
     }
 
-    /// Has metrics and traces told of workflows.
+    /// Connects the workflow engine to metrics and traces.
     pub fn watch_workflows(&self) {
         if let Some(workflows) = self.workflows.get() {
             workflows.observe(Box::new(Telemetry::of(self)));
@@ -327,7 +330,9 @@ impl Host {
     pub fn use_components(&self, components: Arc<Components>) {
         flags::connect(&components, &self.world);
         if let Some(app) = &self.app {
-            app.set_gate(components.app_pipeline.clone().map(|pipeline| pipeline as Arc<dyn Gate>));
+            app.set_request_filter(
+                components.app_pipeline.clone().map(|pipeline| pipeline as Arc<dyn RequestFilter>),
+            );
         }
         let before = self.components.swap(Arc::clone(&components));
         for component in &components.registered {

@@ -1,27 +1,27 @@
-//! # Api: the only crate that speaks the wire
+//! # Api: the HTTP and gRPC servers of the runtime
 //!
-//! HTTP and gRPC towards apps, the words that their SDKs know, one error map, metrics, traces. What the words mean is
-//! decided in the crates below; here a request is read, one of them is asked, and the answer written.
+//! HTTP and gRPC towards apps, the header and metadata names that their SDKs know, error codes, metrics, traces. The
+//! semantics are in the crates below; this crate parses a request, calls one of them, and writes the response.
 //!
 //! ```text
 //!   Listener -- serve_http -- server::http::handle --+
-//!            '- serve_grpc -- server::grpc::Front ---+-- a block's http.rs or grpc.rs -- its operation.rs
+//!            '- serve_grpc -- grpc::GrpcRouter ------+-- a block's http.rs or grpc.rs -- its operation.rs
 //!                                                    |
-//!   app <-- events::deliver (subscriptions) <--------+-- Host: one app's side of it all
+//!   app <-- events::deliver (subscriptions) <--------+-- Host: the state of one app
 //! ```
 //!
 //! | module | what |
 //! |---|---|
 //! | [`Host`], [`Components`] | what a port serves from; built by the binary |
 //! | `state`, `events`, `calls`, `locks`, `groups`, `configuration`, `flags`, `secrets`, `bindings`, `cryptography`, `workflow`, `jobs`, `schemas`, `metadata`, `policies`, `registry`, `health` | a block each: `operation.rs` is what it does, `http.rs` and `grpc.rs` translate and declare its routes and methods |
-//! | `server` | connections, limits, drain, and the way that all requests have in common |
+//! | `server` | connections, limits, drain, and the pipeline that all requests share |
 //! | [`middleware`] | what requests pass before they are served, where a configuration says so |
 //! | `events::deliver` | the app's subscriptions |
-//! | [`errors`] | every code, and how a fault is written |
-//! | `telemetry` | numbers, spans, the log line of a request |
+//! | [`errors`] | every error code, and how an error is rendered |
+//! | `telemetry` | metrics, spans, the access log |
 //!
 //! Invariants: every request is answered, with a stable code when it fails; nothing a client sends makes this panic,
-//! grow without bound or wait for ever; what a request wrote before it failed is nothing.
+//! grow without bound or wait for ever; a request that fails has written nothing.
 //!
 //! What it is not: a place for policy or storage. It holds no data but counters and the little that `metadata` shows.
 #![forbid(unsafe_code)]
@@ -64,12 +64,12 @@ pub use host::{AppConnection, AppHealthCheck, Host, HostParts, HostState, Settin
 pub use jobs::run_jobs;
 pub use locks::{LOCK_CAPABILITIES, LockComponent};
 pub use metadata::AppMetadata;
-pub use policies::{CallPolicies, Policed};
-pub use registry::{HostStanding, RegisteredNode, RegistryView};
+pub use policies::{CallPolicies, ComponentPolicy};
+pub use registry::{HostStatus, RegisteredNode, RegistryView};
 pub use secrets::SecretComponent;
 pub use server::{
     BodyMemory, Listener, SniResolver, SniTarget, StoreRequests, Surface, Upgrade, Upgrades,
     handle, serve_grpc, serve_hosts, serve_http, serve_metrics, serve_peers,
 };
-pub use state::{Courier, Outbox, STATE_CAPABILITIES, StateComponent};
+pub use state::{Outbox, OutboxPublisher, STATE_CAPABILITIES, StateComponent};
 pub use telemetry::{metrics, trace};

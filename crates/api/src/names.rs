@@ -1,6 +1,6 @@
-//! The foreign words of the wire, each in one place: headers, metadata keys, event types.
+//! Constants of the wire protocol: header names, metadata keys, media types, event types.
 //!
-//! The blocks below this crate never say these words; they get them as values from here.
+//! The crates below this one never spell these names; they get them as values from here.
 
 /// Header (and gRPC metadata) that carries the token a caller must know.
 pub const API_TOKEN: &str = "dapr-api-token";

@@ -1,4 +1,4 @@
-//! Parts of the API that are not served yet: each answers the error its clients expect of a runtime without it.
+//! Routes for APIs that are not implemented: each returns the error that clients expect of a runtime without that API.
 
 use crate::{
     components::Components,

@@ -1,9 +1,11 @@
-//! # Bindings: systems that an app calls by a component's name, and that call the app
+//! # Bindings: the interfaces of input and output bindings
 //!
-//! An [`Output`] binding does something elsewhere when the app asks: sends a mail, writes a file, runs a statement. An
-//! [`Input`] binding hands the app what happens elsewhere: a tick of a clock, a message in a queue. One component can be both.
+//! An [`Output`] binding acts on an external system when the app asks: sends a mail, writes a file, runs a statement. An
+//! [`Input`] binding delivers external events to the app: a tick of a clock, a message in a queue. One component can be
+//! both.
 //!
-//! What it is not: a way to reach the app. That, and the policies on it, are the caller's, which gives an input a [`Handler`].
+//! This crate does not call the app. That, and the policies on it, are up to the caller, which gives an input a
+//! [`Handler`].
 #![forbid(unsafe_code)]
 
 mod local_files;
@@ -14,30 +16,30 @@ use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What is said beside the data.
+/// Metadata.
 pub type Metadata = BTreeMap<String, String>;
 
-/// What an output binding is asked for.
+/// A request to an output binding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     /// One of [`Output::operations`].
     pub operation: String,
-    /// What it works on.
+    /// The payload.
     pub data: Bytes,
-    /// How to do it; keys are compared without regard to case.
+    /// Options; keys are compared without regard to case.
     pub metadata: Metadata,
 }
 
-/// What an output binding answers.
+/// The response of an output binding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
-    /// What came of it; `None` for nothing.
+    /// The result, if there is one.
     pub data: Option<Bytes>,
-    /// What is said beside it.
+    /// Metadata.
     pub metadata: Metadata,
 }
 
-/// Why an operation was not carried out, in words without secrets.
+/// Why an operation was not carried out, in a message without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BindingError {
     /// The request cannot be carried out as it is.
@@ -49,17 +51,17 @@ pub enum BindingError {
     /// The system refused, or whether it did it is not known.
     #[error("{0}")]
     Failed(String),
-    /// The system refused, and said more than why.
+    /// The system refused, and returned metadata with the reason.
     #[error("{reason}")]
     Refused {
         /// Why.
         reason: String,
-        /// What the app is told beside it.
+        /// Response metadata for the app.
         metadata: Metadata,
     },
 }
 
-/// A system that the app calls.
+/// An output binding: an external system that the app calls.
 pub trait Output: Send + Sync + 'static {
     /// The operations it has, such as `create`.
     fn operations(&self) -> Vec<&'static str>;
@@ -75,12 +77,12 @@ pub trait Output: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Response, BindingError>>;
 }
 
-/// Something that happened elsewhere.
+/// An event of an input binding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
-    /// What the app gets.
+    /// The payload.
     pub data: Bytes,
-    /// What is said beside it.
+    /// Metadata.
     pub metadata: Metadata,
 }
 
@@ -91,7 +93,7 @@ pub struct Topic {
     pub pubsub: String,
     /// The topic's name there.
     pub name: String,
-    /// What the data are.
+    /// The content type of the payload.
     pub content_type: String,
 }
 
@@ -114,13 +116,13 @@ pub trait Handler: Send + Sync + 'static {
     }
 }
 
-/// A system that calls the app.
+/// An input binding: an external system that calls the app.
 pub trait Input: Send + Sync + 'static {
-    /// Hands over what happens, until it is dropped. It comes back by itself after the system was away; it ends only with an
-    /// error that trying again cannot help, which is told to the user.
+    /// Delivers events to `handler` until the future is dropped, and reconnects by itself after an outage. It returns only
+    /// with a permanent error, which is shown to the user.
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String>;
 
-    /// Whether its events are all published, so that the app need not want them, nor be well.
+    /// Whether all its events are published to a topic, so that the app need not subscribe to them or be healthy.
     fn publishes(&self) -> bool {
         false
     }
@@ -129,9 +131,9 @@ pub trait Input: Send + Sync + 'static {
 /// A binding, ready for use.
 #[derive(Clone, Default)]
 pub struct Binding {
-    /// Where the app can call it.
+    /// The output side, if it has one.
     pub output: Option<Arc<dyn Output>>,
-    /// Where it can call the app.
+    /// The input side, if it has one.
     pub input: Option<Arc<dyn Input>>,
 }
 

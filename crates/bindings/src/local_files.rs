@@ -1,8 +1,8 @@
-//! Files in a folder of this machine: `create`, `get`, `delete` and `list`.
+//! The local storage output binding: `create`, `get`, `delete` and `list` of files in a folder.
 //!
-//! The invariant: whatever a request names, nothing outside of the folder is read, written or told. Names are followed one
-//! part at a time from the open folder, and links are read as if the folder were the whole disk, so `..` and links end at its
-//! top, and a link that is put there meanwhile is never followed by the system itself.
+//! The invariant: whatever a request names, nothing outside the folder is read, written or revealed. Paths are resolved one
+//! component at a time from the open folder, and symbolic links as if the folder were the file system's root. So `..` and
+//! links end at its top, and the operating system never follows a link that is created meanwhile.
 
 use crate::{BindingError, Metadata, Output, Request, Response};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -51,7 +51,7 @@ struct Root {
 }
 
 /// Something below the root: the folder it is in, its name there, and the whole way.
-struct Place {
+struct ResolvedPath {
     folder: OwnedFd,
     name: OsString,
     way: PathBuf,
@@ -156,7 +156,7 @@ impl Root {
     fn list(&self, name: &str) -> io::Result<Bytes> {
         let (mut files, mut folders) = (Vec::new(), vec![PathBuf::from(name)]);
         while let Some(folder) = folders.pop() {
-            let Place { folder: parent, name, way } =
+            let ResolvedPath { folder: parent, name, way } =
                 self.locate(&folder.to_string_lossy(), false)?;
             let opened = openat(&parent, name.as_os_str(), FOLDER, Mode::empty())?;
             for entry in Dir::from_fd(opened)?.iter() {
@@ -181,7 +181,7 @@ impl Root {
     }
 
     /// Follows `name` from the root; with `make`, folders on the way that are not there are made.
-    fn locate(&self, name: &str, make: bool) -> io::Result<Place> {
+    fn locate(&self, name: &str, make: bool) -> io::Result<ResolvedPath> {
         let mut left: VecDeque<OsString> = parts(Path::new(name)).collect();
         let (mut open, mut way, mut links) = (Vec::<OwnedFd>::new(), PathBuf::new(), 0);
         while let Some(part) = left.pop_front() {
@@ -212,7 +212,7 @@ impl Root {
             }
             way.push(&part);
             if left.is_empty() {
-                return Ok(Place { folder: here.try_clone()?, name: part, way });
+                return Ok(ResolvedPath { folder: here.try_clone()?, name: part, way });
             }
             if make
                 && let Err(error) = mkdirat(here, part.as_os_str(), Mode::from_bits_truncate(0o777))
@@ -224,11 +224,11 @@ impl Root {
             open.push(next);
         }
         let folder = open.pop().map_or_else(|| self.folder.try_clone(), Ok)?;
-        Ok(Place { folder, name: ".".into(), way })
+        Ok(ResolvedPath { folder, name: ".".into(), way })
     }
 }
 
-impl Place {
+impl ResolvedPath {
     /// Opens the file, which is neither a folder nor a device.
     fn open(&self, flags: OFlag) -> io::Result<File> {
         let mode = Mode::from_bits_truncate(0o666);

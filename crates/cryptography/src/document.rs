@@ -1,4 +1,4 @@
-//! The format of an encrypted document: a head in three lines of text, then segments.
+//! The format of an encrypted document: a header of three text lines, then authenticated segments.
 //!
 //! ```text
 //!   NAME OF THE FORMAT
@@ -73,7 +73,7 @@ struct Manifest {
 }
 
 /// Begins a document in the format `name`, whose own key is wrapped by `key`. `key_name` is what it says of the key that
-/// decrypts it; empty for nothing. Answers the head, and what encrypts the rest.
+/// decrypts it; empty for nothing. Returns the head, and what encrypts the rest.
 ///
 /// # Errors
 /// When the key cannot wrap another.
@@ -186,7 +186,7 @@ pub struct Segments {
     key: LessSafeKey,
     prefix: [u8; PREFIX_BYTES],
     number: u32,
-    /// What has come and is not yet turned.
+    /// Input that is not yet encrypted or decrypted.
     held: BytesMut,
     decrypts: bool,
 }
@@ -212,7 +212,8 @@ impl Segments {
         self.held.extend_from_slice(piece);
     }
 
-    /// The next segment, turned; `None` until more has come. What may be the last one is kept for [`Segments::finish`].
+    /// The next segment, encrypted or decrypted; `None` until there is more input. What may be the last one is kept for
+    /// [`Segments::finish`].
     ///
     /// # Errors
     /// [`CryptoError::Segment`] for one that is not authentic.
@@ -221,7 +222,7 @@ impl Segments {
         if self.held.len() <= length {
             return Ok(None);
         }
-        let turned = self.turn(length, false)?;
+        let turned = self.transform(length, false)?;
         self.number = self.number.checked_add(1).ok_or(CryptoError::TooLarge)?;
         Ok(Some(turned))
     }
@@ -233,11 +234,11 @@ impl Segments {
     pub fn finish(mut self) -> Result<Option<Bytes>, CryptoError> {
         match self.held.len() {
             0 => Ok(None),
-            length => self.turn(length, true).map(Some),
+            length => self.transform(length, true).map(Some),
         }
     }
 
-    fn turn(&mut self, length: usize, is_last: bool) -> Result<Bytes, CryptoError> {
+    fn transform(&mut self, length: usize, is_last: bool) -> Result<Bytes, CryptoError> {
         let mut nonce = [0; 12];
         nonce[..PREFIX_BYTES].copy_from_slice(&self.prefix);
         nonce[PREFIX_BYTES..11].copy_from_slice(&self.number.to_be_bytes());

@@ -1,4 +1,4 @@
-//! A folder of this machine with one key in each file, whose name is the key's.
+//! A key source that reads a local folder: one key per file, named after the key.
 
 use crate::{CryptoError, Key, Keys};
 use outrigger_kernel::BoxFuture;

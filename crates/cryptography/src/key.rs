@@ -1,4 +1,4 @@
-//! A key that wraps the keys of documents, and the forms that it is kept in: JWK, PEM, or plain bytes.
+//! Key-encryption keys (AES Key Wrap, RSA-OAEP), parsed from JWK, PEM or raw bytes.
 
 use crate::{CryptoError, rsa_der};
 use aws_lc_rs::{
@@ -25,7 +25,7 @@ pub enum Wrapping {
 }
 
 impl Wrapping {
-    /// The way called `name`, in any case: `AES` (`A256KW`) or `RSA` (`RSA-OAEP-256`).
+    /// The algorithm called `name`, in any case: `AES` (`A256KW`) or `RSA` (`RSA-OAEP-256`).
     ///
     /// # Errors
     /// [`CryptoError::Key`] for others.

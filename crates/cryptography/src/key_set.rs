@@ -1,4 +1,4 @@
-//! A JSON Web Key Set: keys in one document, found by their ids.
+//! A key source backed by a cached JSON Web Key Set (JWKS); keys are found by id.
 
 use crate::{CryptoError, Key, Keys, key::Jwk};
 use bytes::Bytes;
@@ -18,10 +18,10 @@ pub struct KeySet {
     fetch: Fetch,
     fresh_for: Duration,
     world: Arc<dyn World>,
-    known: Mutex<Option<Known>>,
+    known: Mutex<Option<CachedSet>>,
 }
 
-struct Known {
+struct CachedSet {
     keys: Vec<Jwk>,
     since: Mono,
     /// Why the last attempt failed.
@@ -34,7 +34,7 @@ struct Document {
 }
 
 impl KeySet {
-    /// The set that `fetch` gets, which is used for `fresh_for` before it is asked for again.
+    /// The key set that `fetch` returns, cached for `fresh_for`.
     #[must_use]
     pub fn new(fetch: Fetch, fresh_for: Duration, world: Arc<dyn World>) -> Self {
         Self { fetch, fresh_for, world, known: Mutex::default() }
@@ -50,7 +50,7 @@ impl KeySet {
 
     async fn key(&self, name: &str) -> Result<Key, CryptoError> {
         let mut known = self.known.lock().await;
-        let named = |known: &Known| known.keys.iter().find(|key| key.kid == name).cloned();
+        let named = |known: &CachedSet| known.keys.iter().find(|key| key.kid == name).cloned();
         let now = self.world.mono();
         let is_due = known.as_ref().is_none_or(|known| {
             let is_complete = known.failure.is_none() && named(known).is_some();
@@ -69,7 +69,7 @@ impl KeySet {
             if let Some(reason) = &failure {
                 tracing::warn!(reason, "a set of keys cannot be read");
             }
-            *known = Some(Known { keys, since: now, failure });
+            *known = Some(CachedSet { keys, since: now, failure });
         }
         let failure = known.as_ref().and_then(|known| known.failure.clone());
         match known.as_ref().and_then(named) {

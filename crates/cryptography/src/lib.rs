@@ -1,7 +1,7 @@
-//! # Cryptography: encryption and decryption with keys that the app never sees
+//! # Cryptography: envelope encryption with keys that the app never sees
 //!
-//! An app names a key; a source of [`Keys`] has it. The key only wraps the key of the one document, which is made for it, and
-//! that encrypts the document in segments of 64 KiB, each authenticated, so that documents of any size pass through little memory.
+//! An app names a key of a key source ([`Keys`]). That key only wraps a data key, which is generated for each document and
+//! encrypts it in authenticated segments of 64 KiB, so that documents of any size need little memory.
 //!
 //! ```text
 //!   Keys --> Key --wraps--> the document's key --> head, and Segments
@@ -27,7 +27,7 @@ pub use key_set::{Fetch, KeySet};
 
 use outrigger_kernel::BoxFuture;
 
-/// Where keys are.
+/// A source of keys.
 pub trait Keys: Send + Sync + 'static {
     /// The key called `name`.
     ///
@@ -36,7 +36,7 @@ pub trait Keys: Send + Sync + 'static {
     fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Key, CryptoError>>;
 }
 
-/// Why something was not encrypted or decrypted, in words without secrets.
+/// Why something was not encrypted or decrypted, in a message without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CryptoError {
     /// The key is not there, or cannot do what is asked.

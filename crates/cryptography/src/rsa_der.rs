@@ -1,4 +1,5 @@
-//! RSA keys in the one form that the library reads: DER as in PKCS #8 and X.509, made from their numbers or from PKCS #1.
+//! DER encoding of RSA keys as PKCS #8 and X.509, the only forms that the library reads, from their integers or from PKCS
+//! #1.
 
 /// The algorithm `rsaEncryption`, without parameters.
 const RSA: &[u8] =

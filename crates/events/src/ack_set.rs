@@ -1,4 +1,4 @@
-//! What a group is done with: a floor, and runs of messages above it.
+//! The set of messages that a consumer group has acknowledged: a floor (low watermark), and runs of messages above it.
 //!
 //! Messages are settled out of order: the third may be acknowledged while the first is still being handled. Everything
 //! up to the floor is settled; above it, neighbours that are settled form a run, and a run that reaches the floor

@@ -1,4 +1,4 @@
-//! The broker: topics of one name in one key space.
+//! The embedded broker: the topics of one pub/sub component in a key space, with publish and subscribe.
 
 use crate::{
     claim_check::{self, ClaimCheck, collector},

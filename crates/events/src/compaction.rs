@@ -1,4 +1,4 @@
-//! Compaction: of some topics the newest message of each key stays when the others go.
+//! Log compaction: a compacted topic keeps the newest message of each key when the others are deleted.
 //!
 //! ```text
 //!    deleted, but for the newest of each key | what some group needs, or is kept for a while

@@ -1,5 +1,5 @@
-//! What becomes of a message that is given up: it is published to the dead-letter topic, with notes on how it came
-//! there in its metadata, in the same commit that settles it for its group.
+//! Dead-lettering: a message that is given up is published to the dead-letter topic, with its origin and cause in its
+//! metadata, in the same commit that settles it for its group.
 //!
 //! A message that moves from one dead-letter topic to the next keeps only the notes of the last move.
 
@@ -112,7 +112,7 @@ impl Cause {
 
 /// Where a dead letter comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Story<'a> {
+pub(crate) struct Provenance<'a> {
     pub(crate) cause: Cause,
     pub(crate) reason: &'a str,
     pub(crate) topic: &'a str,
@@ -121,7 +121,7 @@ pub(crate) struct Story<'a> {
     pub(crate) attempts: u32,
 }
 
-impl Story<'_> {
+impl Provenance<'_> {
     /// Writes it into the metadata of a dead letter.
     pub(crate) fn note(&self, metadata: &mut BTreeMap<String, String>, now: Wall) {
         let notes = [
@@ -145,7 +145,7 @@ impl Story<'_> {
 }
 
 /// The stored form of the dead letter made of the stored message `value`.
-pub(crate) fn write(value: &Bytes, story: Story<'_>, now: Wall) -> Bytes {
+pub(crate) fn write(value: &Bytes, story: Provenance<'_>, now: Wall) -> Bytes {
     let mut letter = Message::decode_record(value.clone()).unwrap_or_else(|_| Message {
         data: value.clone(),
         content_type: "application/octet-stream".to_owned(),
@@ -171,7 +171,7 @@ pub(crate) fn clipped(reason: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::{CAUSE, Cause, NOTES_BYTES_MAX, REASON, Story, clipped, write};
+    use super::{CAUSE, Cause, NOTES_BYTES_MAX, Provenance, REASON, clipped, write};
     use crate::{
         limits::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, REASON_BYTES_MAX},
         tables::Message,
@@ -180,8 +180,15 @@ mod tests {
     use outrigger_kernel::Wall;
     use outrigger_keyspace::Record;
 
-    fn story<'a>(cause: Cause, reason: &'a str, name: &'a str) -> Story<'a> {
-        Story { cause, reason, topic: name, group: name, id: "0123456789abcdef0123", attempts: 3 }
+    fn story<'a>(cause: Cause, reason: &'a str, name: &'a str) -> Provenance<'a> {
+        Provenance {
+            cause,
+            reason,
+            topic: name,
+            group: name,
+            id: "0123456789abcdef0123",
+            attempts: 3,
+        }
     }
 
     #[test]

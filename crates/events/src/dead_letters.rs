@@ -1,4 +1,4 @@
-//! Dead letters as an operator handles them: looked through, put back for the group that gave them up, or discarded.
+//! Administration of dead letters: list, redrive to the original consumer group, and discard.
 //!
 //! ```text
 //!   dead-letter topic --redrive--> failed messages of the group (one commit for each batch)
@@ -76,7 +76,7 @@ pub struct Filter {
 
 /// Dead letters, and after which id to go on where there may be more.
 #[derive(Clone, Debug, Default)]
-pub struct Letters {
+pub struct DeadLetterPage {
     /// In the order in which they came.
     pub letters: Vec<DeadLetter>,
     /// For [`Filter::after`].
@@ -106,7 +106,7 @@ pub struct Moved {
     pub moved: usize,
     /// How many stay because their group is not there any more.
     pub stayed: usize,
-    /// As in [`Letters::next`].
+    /// As in [`DeadLetterPage::next`].
     pub next: Option<String>,
 }
 
@@ -171,14 +171,14 @@ impl Broker {
         topic: &str,
         filter: &Filter,
         limit: usize,
-    ) -> Result<Letters, DeadLetterError> {
+    ) -> Result<DeadLetterPage, DeadLetterError> {
         check_name("topic", topic)?;
         let stamp = |id: &String| parse_id(id).ok_or_else(|| DeadLetterError::NoId(id.clone()));
         let keys = TopicKeys::new(&self.shared.name, topic);
         let limit = limit.clamp(1, LETTERS_MAX);
         let snapshot = self.shared.space.snapshot(Level::Linearizable).await;
         let snapshot = snapshot.map_err(StoreError::from)?;
-        let mut found = Letters::default();
+        let mut found = DeadLetterPage::default();
         if !filter.ids.is_empty() {
             for id in filter.ids.iter().take(LETTERS_MAX) {
                 let key = stamped(&keys.messages, stamp(id)?);
@@ -226,7 +226,7 @@ impl Broker {
         limit: usize,
         fate: &Fate,
     ) -> Result<Moved, DeadLetterError> {
-        let Letters { letters, next } = self.dead_letters(topic, filter, limit).await?;
+        let DeadLetterPage { letters, next } = self.dead_letters(topic, filter, limit).await?;
         let keys = TopicKeys::new(&self.shared.name, topic);
         let mut done = Moved { next, ..Moved::default() };
         let mut rest = &letters[..];

@@ -1,4 +1,4 @@
-//! Why an operation did not happen, one type per operation. Every bound has its own case, which names it.
+//! Errors of this crate, one type per operation. Every limit has its own variant, which names it.
 
 use crate::limits;
 use outrigger_keyspace::{CommitError, Corrupt, ReadError, StoreFault, TransactError};

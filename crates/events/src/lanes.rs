@@ -1,4 +1,5 @@
-//! Lanes: messages of one key, which are handed out one after the other. Pure: no clock, no store.
+//! Ordering by key: a lane holds the messages of one key, which are delivered one after the other. Pure: no clock, no
+//! store.
 //!
 //! ```text
 //!   read, or due again --> held, in the order of the log --> next to be handed out --> handed out --+

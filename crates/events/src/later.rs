@@ -1,4 +1,4 @@
-//! Messages for later: they wait in a table ordered by time, and one commit moves them into their topics when they are due.
+//! Delayed messages: they wait in a table ordered by time, and one commit moves them into their topics when they are due.
 //!
 //! Every process that has the broker open looks at the first of them and sleeps until then. When several wake, their commits
 //! conflict, and those that come second find nothing left to move.

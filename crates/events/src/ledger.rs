@@ -1,4 +1,4 @@
-//! What a dispatcher knows about the messages of its group, and what it has to commit. Pure: no clock, no store.
+//! The ledger: the delivery state of a consumer group's messages, and the changes to commit. Pure: no clock, no store.
 //!
 //! ```text
 //!   log --read--> waiting --take--> in flight --+- acknowledged -> settled           (cursor)

@@ -17,7 +17,7 @@
 //!   of the topic, whatever fails or restarts. One that fails holds up those of its key and no others.
 //! - **Urgent first.** A message that is [urgent](NewMessage::urgent) goes before all that wait and are not.
 //! - **Once by id.** A message whose [id](NewMessage::once) the topic has seen within its time is not published again.
-//! - **Never early.** A message [for later](NewMessage::not_before) goes into its topic when its time has come.
+//! - **Never early.** A message [with a delay](NewMessage::not_before) goes into its topic when its time has come.
 //! - **All or nothing.** A bulk is one commit. With [`Broker::plan`] a publish is part of another block's commit.
 //! - **Nothing is given up silently.** What is given up goes to the dead-letter topic in the commit that settles it, so
 //!   it is never in both places nor in neither; without a dead-letter topic there is a warning with its id.
@@ -87,7 +87,9 @@ mod tables;
 
 pub use broker::{Broker, BrokerSettings, KeepHandled};
 pub use claim_check::{BlobError, BlobStore, ClaimCheck};
-pub use dead_letters::{DeadLetter, DeadLetterError, Fate, Filter, LETTERS_MAX, Letters, Moved};
+pub use dead_letters::{
+    DeadLetter, DeadLetterError, DeadLetterPage, Fate, Filter, LETTERS_MAX, Moved,
+};
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
 pub use member::{Connection, Peers, serve_member};
 pub use message::{Consumer, Delivery, NewMessage, Once, Verdict, deliver_until};

@@ -1,4 +1,4 @@
-//! The bounds of this block. Going over one is an error that names it and changes nothing.
+//! Size and count limits of this crate. Exceeding one is an error that names it and changes nothing.
 
 use outrigger_keyspace::limits::{TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
 

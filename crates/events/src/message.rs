@@ -1,4 +1,4 @@
-//! What goes in, what comes out, and what the consumer answers.
+//! Messages to publish, deliveries, verdicts (ack, retry, drop), and the [`Consumer`] trait.
 
 use crate::tables::Message;
 use bytes::Bytes;

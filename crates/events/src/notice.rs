@@ -1,7 +1,8 @@
-//! Notices: how a dispatcher hears of what was changed for its group beside it, in whatever process it runs.
+//! Notices: stored records that notify a dispatcher, in whichever process it runs, of changes that others made to its
+//! group.
 //!
-//! Who puts a message among the failed ones of a group, or takes its claim away, writes a notice in the same commit. The
-//! dispatcher watches for notices, acts, and deletes them with its next commit.
+//! A commit that adds to a group's failed messages, or revokes its claim, also writes a notice. The dispatcher watches for
+//! notices, acts, and deletes them with its next commit.
 
 use crate::{
     dispatch::store::Claimed,

@@ -1,4 +1,5 @@
-//! Messages with an id, of which a topic takes one within a time: a publisher that got no answer publishes again.
+//! Deduplication by message id (idempotent publish): within a time window a topic accepts one message per id, so a
+//! publisher that got no answer can retry.
 //!
 //! The id is a key that expires, written by the commit that has the message. It tells where the message is, so the second
 //! publish is answered as the first was. Publishes without ids read nothing, as before.

@@ -1,4 +1,4 @@
-//! Brokers of other systems, such as Kafka: what a connector offers, and one type for them and for our own.
+//! The interface that connectors implement for external brokers such as Kafka.
 //!
 //! A connector moves messages and remembers what the group is done with. Everything else is done here, the same for every
 //! system: how many messages are in flight, when a failed one is tried again, when it is given up and where it goes then.
@@ -84,7 +84,7 @@ pub trait OutsideBroker: Send + Sync + 'static {
         None
     }
 
-    /// Forgets a group that nobody reads as: its messages are not kept for it any more. Nothing, where the system sees to that.
+    /// Forgets a group that has no reader: its messages are not kept for it any more. Nothing, where the system sees to that.
     ///
     /// # Errors
     /// What went wrong, in words.

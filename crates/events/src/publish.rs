@@ -1,4 +1,4 @@
-//! Publishing: from messages to the writes of one commit.
+//! Publishing: validates messages and encodes them as the writes of one commit.
 //!
 //! A publish without message ids never reads. The key of a message ends with the stamp of its commit, which the engine fills in; the counter
 //! of published messages is added to, which conflicts with nothing. So any number of publishers can publish to one

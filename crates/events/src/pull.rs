@@ -1,4 +1,4 @@
-//! Pulling: a consumer that asks for messages when it has time for them, and says later what became of each.
+//! Pull consumers: receive messages under a lease, and settle each later by its receipt.
 //!
 //! ```text
 //!   receive --room for so many--> subscription --deliver--> lent: a receipt, and a lease
@@ -33,7 +33,7 @@ pub struct Puller {
     options: SubscribeOptions,
     /// By which its receipts are told from those of others.
     id: u64,
-    desk: Arc<Desk>,
+    leases: Arc<Leases>,
     joined: tokio::sync::Mutex<Option<Arc<SubscriptionHandle>>>,
 }
 
@@ -47,7 +47,7 @@ pub struct Pulled {
 }
 
 /// Lends messages, and waits for their verdicts.
-struct Desk {
+struct Leases {
     world: Arc<dyn World>,
     state: Mutex<State>,
 }
@@ -56,7 +56,7 @@ struct Desk {
 struct State {
     subscription: Weak<SubscriptionHandle>,
     lent: HashMap<u64, Lent>,
-    asking: VecDeque<Asked>,
+    asking: VecDeque<PendingReceive>,
     /// How many messages and questions there were.
     count: u64,
     last_used: Mono,
@@ -68,7 +68,7 @@ struct Lent {
 }
 
 /// A question that waits for messages.
-struct Asked {
+struct PendingReceive {
     number: u64,
     wants: usize,
     lease: Duration,
@@ -83,8 +83,8 @@ impl Puller {
         // How long a message may take is a matter of its lease.
         let options = SubscribeOptions { delivery_timeout: Some(Duration::MAX), ..options };
         let (id, joined) = (world.random(), tokio::sync::Mutex::default());
-        let desk = Arc::new(Desk { world, state: Mutex::default() });
-        Arc::new(Self { broker, options, id, desk, joined })
+        let leases = Arc::new(Leases { world, state: Mutex::default() });
+        Arc::new(Self { broker, options, id, leases, joined })
     }
 
     /// Up to `most` messages, each lent for `lease`. Waits for the first one until `due`.
@@ -97,8 +97,8 @@ impl Puller {
         lease: Duration,
         due: Deadline,
     ) -> Result<Vec<Pulled>, SubscribeError> {
-        let world = &*self.desk.world;
-        let mut asking = Asking::new(&self.desk, most, lease);
+        let world = &*self.leases.world;
+        let mut asking = ReceiveGuard::new(&self.leases, most, lease);
         let mut until = due;
         while asking.got.len() < most {
             let handle = self.subscription().await?;
@@ -129,9 +129,9 @@ impl Puller {
     /// Says what became of a message. Answers whether it was still lent.
     pub fn settle(&self, receipt: &str, verdict: Verdict) -> bool {
         let Some(number) = self.number(receipt) else { return false };
-        let mut state = self.desk.state();
+        let mut state = self.leases.state();
         let Some(lent) = state.lent.remove(&number) else { return false };
-        state.last_used = self.desk.world.mono();
+        state.last_used = self.leases.world.mono();
         state.make_room();
         lent.judge.send(verdict).is_ok()
     }
@@ -139,17 +139,17 @@ impl Puller {
     /// Lends a message for `lease` from now on. Answers whether it was still lent.
     pub fn extend(&self, receipt: &str, lease: Duration) -> bool {
         let Some(number) = self.number(receipt) else { return false };
-        let mut state = self.desk.state();
+        let mut state = self.leases.state();
         let lent = state.lent.get_mut(&number);
-        lent.map(|lent| lent.until = self.desk.world.mono().plus(lease)).is_some()
+        lent.map(|lent| lent.until = self.leases.world.mono().plus(lease)).is_some()
     }
 
     /// Whether nothing is lent or asked for, and has not been for a while.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        let state = self.desk.state();
+        let state = self.leases.state();
         let used = !state.lent.is_empty() || !state.asking.is_empty();
-        !used && state.last_used.plus(STAYS) <= self.desk.world.mono()
+        !used && state.last_used.plus(STAYS) <= self.leases.world.mono()
     }
 
     /// Which message a receipt of this puller stands for.
@@ -164,15 +164,15 @@ impl Puller {
         if let Some(handle) = joined.as_ref().filter(|handle| !handle.has_ended()) {
             return Ok(Arc::clone(handle));
         }
-        let consumer = Arc::clone(&self.desk) as Arc<dyn Consumer>;
+        let consumer = Arc::clone(&self.leases) as Arc<dyn Consumer>;
         let handle = Arc::new(self.broker.subscribe(self.options.clone(), consumer).await?);
         {
-            let mut state = self.desk.state();
+            let mut state = self.leases.state();
             state.subscription = Arc::downgrade(&handle);
             state.make_room();
         }
         if joined.replace(Arc::clone(&handle)).is_none() {
-            let (puller, world) = (Arc::downgrade(self), Arc::clone(&self.desk.world));
+            let (puller, world) = (Arc::downgrade(self), Arc::clone(&self.leases.world));
             let leaving = async move {
                 loop {
                     world.sleep(STAYS).await;
@@ -184,7 +184,7 @@ impl Puller {
                     }
                 }
             };
-            drop(self.desk.world.spawn("events pull", Box::pin(leaving)));
+            drop(self.leases.world.spawn("events pull", Box::pin(leaving)));
         }
         Ok(handle)
     }
@@ -207,7 +207,7 @@ impl State {
     }
 }
 
-impl Desk {
+impl Leases {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -230,7 +230,7 @@ impl Desk {
     /// Lends a message, and waits for what becomes of it.
     async fn judged(&self, delivery: Delivery) -> Verdict {
         let Some((number, mut judged)) = self.lend(delivery) else { return Verdict::Release };
-        let _returned = Returned { desk: self, number };
+        let _returned = Returned { leases: self, number };
         let lease = || {
             let until = self.state().lent.get(&number).map(|lent| lent.until);
             until.filter(|until| *until > self.world.mono())
@@ -244,7 +244,7 @@ impl Desk {
     }
 }
 
-impl Consumer for Desk {
+impl Consumer for Leases {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(join_all(batch.into_iter().map(|delivery| self.judged(delivery))))
     }
@@ -252,13 +252,13 @@ impl Consumer for Desk {
 
 /// A delivery that has ended, however it did: the message is not lent any more.
 struct Returned<'a> {
-    desk: &'a Desk,
+    leases: &'a Leases,
     number: u64,
 }
 
 impl Drop for Returned<'_> {
     fn drop(&mut self) {
-        let mut state = self.desk.state();
+        let mut state = self.leases.state();
         if state.lent.remove(&self.number).is_some() {
             state.make_room();
         }
@@ -266,23 +266,23 @@ impl Drop for Returned<'_> {
 }
 
 /// A question under way. What it was given and does not answer with, others get at once.
-struct Asking<'a> {
-    desk: &'a Desk,
+struct ReceiveGuard<'a> {
+    leases: &'a Leases,
     number: u64,
     answer: mpsc::Receiver<(u64, Delivery)>,
     got: Vec<(u64, Delivery)>,
 }
 
-impl<'a> Asking<'a> {
-    fn new(desk: &'a Desk, wants: usize, lease: Duration) -> Self {
+impl<'a> ReceiveGuard<'a> {
+    fn new(leases: &'a Leases, wants: usize, lease: Duration) -> Self {
         let (send, answer) = mpsc::channel(wants.max(1));
-        let mut state = desk.state();
+        let mut state = leases.state();
         state.count += 1;
         let number = state.count;
-        state.asking.push_back(Asked { number, wants, lease, answer: send });
+        state.asking.push_back(PendingReceive { number, wants, lease, answer: send });
         state.make_room();
         drop(state);
-        Self { desk, number, answer, got: Vec::new() }
+        Self { leases, number, answer, got: Vec::new() }
     }
 
     /// Takes no more messages. Answers those it has.
@@ -292,9 +292,9 @@ impl<'a> Asking<'a> {
     }
 
     fn end(&mut self) {
-        let mut state = self.desk.state();
+        let mut state = self.leases.state();
         state.asking.retain(|asked| asked.number != self.number);
-        state.last_used = self.desk.world.mono();
+        state.last_used = self.leases.world.mono();
         state.make_room();
         drop(state);
         while let Ok(lent) = self.answer.try_recv() {
@@ -303,10 +303,10 @@ impl<'a> Asking<'a> {
     }
 }
 
-impl Drop for Asking<'_> {
+impl Drop for ReceiveGuard<'_> {
     fn drop(&mut self) {
         self.end();
-        let mut state = self.desk.state();
+        let mut state = self.leases.state();
         let got = self.got.iter();
         let back: Vec<Lent> = got.filter_map(|(number, _)| state.lent.remove(number)).collect();
         state.make_room();

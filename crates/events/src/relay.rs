@@ -1,4 +1,4 @@
-//! A relay: messages that are committed here, with what they tell of, and published to another broker afterwards.
+//! The outbox relay: forwards messages that were committed here, together with other writes, to another broker.
 //!
 //! ```text
 //!   commit of another block ++ Relay::plan --> topic of ours --> the relay's group --> the other broker
@@ -58,7 +58,8 @@ impl Relay {
         let mut options = SubscribeOptions::new(topic, GROUP);
         options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
         options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
-        let onward = Onward { to, topic: topic.to_owned(), world, is_away: AtomicBool::new(false) };
+        let onward =
+            Forwarder { to, topic: topic.to_owned(), world, is_away: AtomicBool::new(false) };
         let _subscription = broker.subscribe(options, Arc::new(onward)).await?;
         Ok(Self { broker, topic: topic.to_owned(), _subscription })
     }
@@ -91,7 +92,7 @@ impl fmt::Debug for Relay {
 }
 
 /// Publishes what it is handed.
-struct Onward {
+struct Forwarder {
     to: AnyBroker,
     topic: String,
     world: Arc<dyn World>,
@@ -99,7 +100,7 @@ struct Onward {
     is_away: AtomicBool,
 }
 
-impl Consumer for Onward {
+impl Consumer for Forwarder {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
             let count = batch.len();

@@ -1,4 +1,4 @@
-//! What an operator does to a group while its consumers run: it is set to another place of its topic, or paused.
+//! Replay (moving a consumer group's cursor) and pausing of a group, while its consumers run.
 //!
 //! For another place, one commit sets the cursor and takes the claim away. A dispatcher that runs finds its claim gone and ends, whatever it
 //! had in hand is void, and its consumers subscribe again, from the new place on.

@@ -1,4 +1,4 @@
-//! Routes: which of an app's paths an event goes to.
+//! Routing rules: CEL conditions that choose the app's path for an event.
 //!
 //! Rules are looked at in order; the first whose condition holds names the path, and where none does the default is
 //! taken. A condition that cannot be evaluated (the event lacks the field it asks for) does not hold.

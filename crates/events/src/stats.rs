@@ -1,4 +1,4 @@
-//! Topics and groups as they are seen from outside: their figures, and forgetting a group.
+//! Statistics of topics and consumer groups (size, lag), and deleting a group.
 
 use crate::{
     broker::Shared,

@@ -1,4 +1,4 @@
-//! A consumer's place in a group: how it wants its messages, and the handle by which it pauses and leaves.
+//! The options of a subscription, and the handle by which a consumer pauses and leaves its group.
 
 use crate::dispatch::consumers::{Order, Orders, Subscriber};
 use outrigger_kernel::{Deadline, World, within};

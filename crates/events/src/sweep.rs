@@ -1,8 +1,8 @@
-//! The sweeper: deletes the front of a log once no group needs it, a bounded piece per commit.
+//! Retention: the sweeper deletes the front of a log once no group needs it, a bounded batch per commit.
 //!
 //! With groups, that is what every group is done with, after as long as it is to be kept for a replay. Without, it is what
 //! has been kept for the retention time. Of some topics [the newest message of each key](crate::compaction) stays. The
-//! record of what was deleted is part of each commit, so the next piece begins where the last one ended: the dead are
+//! record of what was deleted is part of each commit, so the next piece begins where the last one ended: deleted rows are
 //! never read again.
 //!
 //! A commit rests on the list of groups: one that registers at the same moment either sees the messages, or their
@@ -46,7 +46,7 @@ const REST: u32 = 9;
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
     topics: Mutex<BTreeSet<Arc<str>>>,
-    bell: Notify,
+    requested: Notify,
 }
 
 impl Sweep {
@@ -55,7 +55,7 @@ impl Sweep {
         let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
         if topics.insert(Arc::clone(topic)) {
             drop(topics);
-            self.bell.notify_one();
+            self.requested.notify_one();
         }
     }
 
@@ -78,7 +78,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 next_round = world.sleep(round);
                 left = Some(TOPICS.range(&(shared.name.to_string(),)));
             }
-            () = shared.sweep.bell.notified() => world.sleep(settings.sweep_pause).await,
+            () = shared.sweep.requested.notified() => world.sleep(settings.sweep_pause).await,
             () = &mut rest, if left.is_some() => {}
         }
         for topic in shared.sweep.take() {
@@ -145,7 +145,7 @@ async fn pieces(shared: &Shared, topic: &str) -> Result<(), StoreError> {
     let now = space.world().wall().0;
     let before = |kept| Wall(now.saturating_sub(millis(kept)));
     let handled = shared.kept_handled();
-    let kept = Kept {
+    let kept = Retained {
         unheard: before(shared.settings.retention),
         handled: Some(handled.time).filter(|time| !time.is_zero()).map(before),
         messages: handled.messages.unwrap_or(u64::MAX),
@@ -163,7 +163,7 @@ async fn pieces(shared: &Shared, topic: &str) -> Result<(), StoreError> {
 }
 
 /// What is kept though no group needs it.
-struct Kept {
+struct Retained {
     /// Of a topic without groups: what was published since then.
     unheard: Wall,
     /// Of one with groups: the same, or nothing.
@@ -186,7 +186,7 @@ async fn piece(
     tx: Tx,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Kept,
+    kept: &Retained,
 ) -> Result<bool, TransactError<StoreError>> {
     let groups = tx.scan(&keys.groups, usize::MAX, Direction::Forward).await?;
     if groups.more {
@@ -217,7 +217,7 @@ async fn next(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Kept,
+    kept: &Retained,
     groups: &[Entry],
     trim: &mut Trim,
 ) -> Result<(Vec<Write>, bool), StoreError> {
@@ -252,7 +252,7 @@ async fn unheard(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Kept,
+    kept: &Retained,
     trim: &mut Trim,
 ) -> Result<(Vec<Write>, bool), StoreError> {
     let range = keys.between(trim.floor.into(), None);
@@ -273,7 +273,7 @@ async fn handled(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Kept,
+    kept: &Retained,
     done: Stamp,
     trim: &mut Trim,
 ) -> Result<(Vec<Write>, bool), StoreError> {
@@ -327,7 +327,7 @@ async fn cut(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &Kept,
+    kept: &Retained,
     leaving: &[Entry],
     trim: &mut Trim,
 ) -> Result<Vec<Write>, StoreError> {

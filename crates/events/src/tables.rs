@@ -1,4 +1,5 @@
-//! What this block stores, and where. Numbers `0x0200` to `0x02ff` are its own; one that was used is never used again.
+//! The key space tables and records of this crate. It owns the table numbers `0x0200` to `0x02ff`; a number is never
+//! reused.
 //!
 //! | number | key | value |
 //! |---|---|---|

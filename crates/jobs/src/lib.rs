@@ -1,4 +1,4 @@
-//! # Jobs: calls of an app at set times
+//! # Jobs: a durable scheduler that calls an app at set times
 //!
 //! ```text
 //!   add, delete --> JOBS, DUE                         one process of the app at a time:
@@ -10,9 +10,9 @@
 //! |---|---|
 //! | `tables.rs` | the layout |
 //! | `operations.rs` | [`Jobs`]: adding, reading and removing jobs |
-//! | `runner.rs` | [`Jobs::run`]: who calls the app, and when |
+//! | `runner.rs` | [`Jobs::run`]: leader election and the scheduler loop |
 //!
-//! **What is promised.** A job whose time has come is called at least once, by one process, however many the app has; after a crash
+//! **Guarantees.** A job whose time has come is called at least once, by one process, however many the app has; after a crash
 //! during the call it is called again. What would have happened while no process of the app was there is made up for as the job
 //! says ([`Missed`]).
 #![forbid(unsafe_code)]
@@ -24,5 +24,5 @@ mod tables;
 mod tests;
 
 pub use operations::{JobError, Jobs, NewJob};
-pub use runner::{Handler, Refusal};
-pub use tables::{Failing, Job, Missed};
+pub use runner::{CallFailure, Handler};
+pub use tables::{FailurePolicy, Job, Missed};

@@ -1,6 +1,6 @@
 //! Adding, reading and removing jobs.
 
-use crate::tables::{DUE, Due, Failing, JOBS, Job, Missed};
+use crate::tables::{DUE, Due, FailurePolicy, JOBS, Job, Missed};
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError, Tx};
 use outrigger_resources::spellings::Schedule;
@@ -11,8 +11,8 @@ const NAME_BYTES_MAX: usize = 512;
 /// Most jobs that are listed.
 const LIST_MAX: usize = 10_000;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// What happens when the app fails, unless the job says otherwise.
-const FAILING: Failing = Failing { retries: Some(3), pause_ms: 1_000 };
+/// The default failure policy.
+const DEFAULT_FAILURE_POLICY: FailurePolicy = FailurePolicy { retries: Some(3), pause_ms: 1_000 };
 
 /// The jobs of one app. Cheap to clone.
 #[derive(Clone)]
@@ -24,11 +24,11 @@ pub struct Jobs {
 /// A job that is to be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewJob {
-    /// When it comes again; without one it comes once, when it is due.
+    /// The recurring schedule; without one the job runs once, when it is due.
     pub schedule: Option<String>,
-    /// When it comes first; by its schedule, if nothing is said.
+    /// The time of the first run; by default the first of its schedule.
     pub due: Option<Wall>,
-    /// How often at most.
+    /// The maximum number of runs.
     pub repeats: Option<u32>,
     /// When it ends.
     pub ends: Option<Wall>,
@@ -36,13 +36,13 @@ pub struct NewJob {
     pub data_type: String,
     /// What the app is given.
     pub data: Vec<u8>,
-    /// How often a call that failed is made again; 3 times after a second each, if nothing is said.
-    pub failing: Option<Failing>,
-    /// What is made up for of the times at which no process of the app was there.
+    /// How failed calls are retried; by default 3 times, a second apart.
+    pub failure_policy: Option<FailurePolicy>,
+    /// Which runs are caught up on that were missed while no process of the app was running.
     pub missed: Option<Missed>,
 }
 
-/// Why something could not be done with a job.
+/// The error of an operation on a job.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JobError {
     /// A name that no job can have.
@@ -51,7 +51,7 @@ pub enum JobError {
     /// It would never be due.
     #[error("the job has neither a schedule nor a time at which it is due")]
     Never,
-    /// The schedule is none.
+    /// The schedule is invalid.
     #[error("{schedule:?} is no schedule: {why}")]
     Schedule {
         /// What was given.
@@ -62,10 +62,10 @@ pub enum JobError {
     /// There is a job with that name.
     #[error("there is a job called {0:?}")]
     Exists(String),
-    /// There is none.
+    /// There is no job with that name.
     #[error("there is no job called {0:?}")]
     NotFound(String),
-    /// The store did not do it.
+    /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
 }
@@ -87,7 +87,7 @@ impl Jobs {
         (self.app.clone(), name.to_owned())
     }
 
-    /// Takes the place of a job in the order of what is due, or gives it up.
+    /// Writes a job and its entry in the index of due times.
     pub(crate) fn put(&self, tx: &Tx, name: &str, job: &Job) {
         tx.put(&JOBS, &self.key(name), job, None);
         tx.put(&DUE, &(self.app.clone(), job.next_ms, name.to_owned()), &Due {}, None);
@@ -98,7 +98,7 @@ impl Jobs {
         tx.delete(&DUE, &(self.app.clone(), job.next_ms, name.to_owned()));
     }
 
-    /// Adds a job, with `overwrite` in the place of one that has its name.
+    /// Adds a job; with `overwrite` it replaces one of the same name.
     ///
     /// # Errors
     /// See [`JobError`].
@@ -143,7 +143,7 @@ impl Jobs {
             next_ms: next.0,
             data_type: new.data_type,
             data: new.data,
-            failing: Some(new.failing.unwrap_or(FAILING)),
+            failure_policy: Some(new.failure_policy.unwrap_or(DEFAULT_FAILURE_POLICY)),
             missed: new.missed.unwrap_or(Missed::Once).into(),
         })
     }

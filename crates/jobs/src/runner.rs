@@ -1,7 +1,6 @@
-//! Who calls the app, and when.
+//! The scheduler loop: elects one process of the app, which calls the app for due jobs and reschedules them.
 //!
-//! The processes of an app elect one (a group with one slot), which looks at what is due. Without jobs there is no election, so
-//! apps without jobs cost nothing.
+//! The election is a group with one slot. Without jobs there is no election, so apps without jobs cost nothing.
 
 use crate::{
     operations::{JobError, Jobs},
@@ -17,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The name that the groups of jobs have in the store.
 const STORE: &str = "jobs";
-/// How long a process that falls silent stays the one that calls.
+/// The lease of the elected process.
 const LIFETIME: Duration = Duration::from_secs(4);
 /// The pause after the store did not do its part.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -29,23 +28,24 @@ const LATE: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
-/// Why an app did not do a job.
+/// Why the call of a job failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct CallFailure {
     /// Whether trying again is of no use.
     pub is_final: bool,
     /// The reason.
     pub why: String,
 }
 
-/// The app, as it is called for jobs.
+/// Calls the app for its jobs.
 pub trait Handler: Send + Sync + 'static {
     /// Calls the app for the job `name`.
-    fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), Refusal>>;
+    fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>>;
 }
 
 impl Jobs {
-    /// Has the app called for its jobs until `stop`, as far as no other process does. Another one goes on at once.
+    /// Calls the app for its jobs until `stop`, while this process is the elected one. After `stop` another takes over at
+    /// once.
     pub async fn run(&self, handler: Arc<dyn Handler>, stop: CancellationToken) {
         let (groups, world) = (Groups::new(self.space.clone(), STORE), self.space.world());
         let (high, low) = (world.random(), world.random());
@@ -185,16 +185,16 @@ impl Jobs {
         }
         let is_expired = job.ends_ms > 0 && job.next_ms > job.ends_ms;
         let is_late = world.wall().since(at) > LATE;
-        let failing = job.failing.unwrap_or_default();
-        let mut left = failing.retries;
+        let failure_policy = job.failure_policy.unwrap_or_default();
+        let mut left = failure_policy.retries;
         while !(is_expired || is_late && job.missed() == Missed::None) {
-            let Err(Refusal { is_final, why }) = handler.call(name, &job).await else { break };
+            let Err(CallFailure { is_final, why }) = handler.call(name, &job).await else { break };
             if is_final || left == Some(0) {
                 tracing::warn!(job = name, why, "the app did not do a job");
                 break;
             }
             left = left.map(|left| left - 1);
-            world.sleep(Duration::from_millis(failing.pause_ms)).await;
+            world.sleep(Duration::from_millis(failure_policy.pause_ms)).await;
             match self.get(name).await {
                 Ok(current) if current != job => return,
                 Err(JobError::NotFound(_)) => return,

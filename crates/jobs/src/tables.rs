@@ -1,4 +1,5 @@
-//! What this block stores, and where. Numbers `0x0700` to `0x07ff` are its own; one that was used is never used again.
+//! The key space tables and records of this crate. It owns the table numbers `0x0700` to `0x07ff`; a number is never
+//! reused.
 //!
 //! | number | key | value |
 //! |---|---|---|
@@ -10,10 +11,10 @@ use outrigger_keyspace::Table;
 pub(crate) const JOBS: Table<(String, String), Job> = Table::new(0x0700);
 pub(crate) const DUE: Table<(String, u64, String), Due> = Table::new(0x0701);
 
-/// A job as it stands. Times are milliseconds since 1970.
+/// A stored job. Times are milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Job {
-    /// When it comes again; empty for once.
+    /// The recurring schedule; empty for a job that runs once.
     #[prost(string, tag = "1")]
     pub schedule: String,
     /// How often it is called at most; 0 for no limit.
@@ -36,15 +37,15 @@ pub struct Job {
     pub data: Vec<u8>,
     /// What happens when the app fails.
     #[prost(message, optional, tag = "8")]
-    pub failing: Option<Failing>,
+    pub failure_policy: Option<FailurePolicy>,
     /// What happens when no process was there.
     #[prost(enumeration = "Missed", tag = "9")]
     pub missed: i32,
 }
 
-/// How often a call that failed is made again.
+/// How failed calls are retried.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Failing {
+pub struct FailurePolicy {
     /// How many more attempts there are; `None` for as many as it takes.
     #[prost(uint32, optional, tag = "1")]
     pub retries: Option<u32>,
@@ -53,7 +54,7 @@ pub struct Failing {
     pub pause_ms: u64,
 }
 
-/// What is made up for of the times at which no process of the app was there.
+/// Which runs are caught up on that were missed while no process of the app was running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Missed {

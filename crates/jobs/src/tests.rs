@@ -1,6 +1,6 @@
 //! Jobs on an engine in memory, under a clock that the test owns.
 
-use crate::{Failing, Handler, Job, JobError, Jobs, Missed, NewJob, Refusal};
+use crate::{CallFailure, FailurePolicy, Handler, Job, JobError, Jobs, Missed, NewJob};
 use outrigger_kernel::{BoxFuture, Wall, World};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_sim::SimWorld;
@@ -18,12 +18,12 @@ struct App {
 }
 
 impl Handler for App {
-    fn call<'a>(&'a self, name: &'a str, _: &'a Job) -> BoxFuture<'a, Result<(), Refusal>> {
+    fn call<'a>(&'a self, name: &'a str, _: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
         self.calls.lock().unwrap().push((name.to_owned(), self.world.wall().0 / 1_000));
         let (left, is_final) = &mut *self.fails.lock().unwrap();
         let fails = *left > 0;
         *left = left.saturating_sub(1);
-        let refusal = Refusal { is_final: *is_final, why: "no".to_owned() };
+        let refusal = CallFailure { is_final: *is_final, why: "no".to_owned() };
         Box::pin(std::future::ready(if fails { Err(refusal) } else { Ok(()) }))
     }
 }
@@ -111,8 +111,8 @@ async fn failures_are_tried_again_as_the_job_says() {
     setup.pass(20).await;
     assert_eq!(setup.calls(), [5, 6, 7]);
     *setup.app.fails.lock().unwrap() = (9, false);
-    let failing = Some(Failing { retries: Some(0), pause_ms: 0 });
-    setup.jobs.add("b", NewJob { failing, ..once.clone() }, false).await.unwrap();
+    let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
+    setup.jobs.add("b", NewJob { failure_policy, ..once.clone() }, false).await.unwrap();
     setup.pass(5).await;
     assert_eq!(setup.calls().len(), 1);
     *setup.app.fails.lock().unwrap() = (9, true);
@@ -146,9 +146,9 @@ async fn a_job_that_is_deleted_replaced_or_expired_is_not_called() {
     let setup = Setup::new();
     let _process = setup.process();
     *setup.app.fails.lock().unwrap() = (usize::MAX, false);
-    let failing = Some(Failing { retries: None, pause_ms: 1_000 });
+    let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 1_000 });
     for name in ["deleted", "replaced"] {
-        setup.jobs.add(name, NewJob { failing, ..every("@every 1s") }, false).await.unwrap();
+        setup.jobs.add(name, NewJob { failure_policy, ..every("@every 1s") }, false).await.unwrap();
     }
     let ends = Some(Wall((setup.start + 20) * 1_000));
     setup.jobs.add("expired", NewJob { ends, ..every("@every 30s") }, false).await.unwrap();

@@ -1,4 +1,4 @@
-//! # Proto: the words of the wire, in Rust
+//! # Proto: generated gRPC messages and services
 //!
 //! Messages, clients and servers generated from the `.proto` files beside this one. The field numbers are those that
 //! the Dapr SDKs speak; comments and wording are ours.

@@ -1,4 +1,4 @@
-//! Payloads, against schemas that are kept parsed. Topics without a schema cost a look into a map.
+//! Validates and upcasts payloads against a cache of parsed schemas. A topic without a schema costs one map lookup.
 
 use crate::{
     formats::Parsed,
@@ -15,20 +15,20 @@ use std::{
 };
 
 /// Beyond this many topics all are looked up anew.
-const KEPT_MAX: usize = 10_000;
+const CACHED_MAX: usize = 10_000;
 /// What the serializers of Confluent's clients put in front: a zero, and the id of the schema.
 const FRAME_BYTES: usize = 5;
 
 /// Checks payloads against the newest version of the subject `TOPIC-value`, where there is one.
 pub struct Checker {
     registry: Registry,
-    kept: Mutex<Kept>,
+    cache: Mutex<SubjectCache>,
 }
 
-struct Kept {
+struct SubjectCache {
     changes: Watch,
     /// Grows whenever all is forgotten.
-    round: u64,
+    generation: u64,
     subjects: HashMap<String, Option<Arc<Subject>>>,
 }
 
@@ -140,8 +140,8 @@ impl Checker {
     pub fn new(registry: Registry) -> Self {
         let (start, end) = (VERSIONS.range(&()).start, LEVELS.range(&()).start);
         let changes = registry.space.watch(KeyRange::new(start, end));
-        let kept = Kept { changes, round: 0, subjects: HashMap::new() };
-        Self { registry, kept: Mutex::new(kept) }
+        let cache = SubjectCache { changes, generation: 0, subjects: HashMap::new() };
+        Self { registry, cache: Mutex::new(cache) }
     }
 
     /// The schemas that it goes by.
@@ -155,22 +155,24 @@ impl Checker {
     /// # Errors
     /// When the store cannot be read.
     pub async fn subject(&self, topic: &str) -> Result<Option<Arc<Subject>>, Mismatch> {
-        let round = {
-            let mut kept = self.kept();
-            if kept.changes.changed().now_or_never().is_some() || kept.subjects.len() >= KEPT_MAX {
-                kept.subjects.clear();
-                kept.round += 1;
+        let generation = {
+            let mut cache = self.cache();
+            if cache.changes.changed().now_or_never().is_some()
+                || cache.subjects.len() >= CACHED_MAX
+            {
+                cache.subjects.clear();
+                cache.generation += 1;
             }
-            if let Some(known) = kept.subjects.get(topic) {
+            if let Some(known) = cache.subjects.get(topic) {
                 return Ok(known.clone());
             }
-            kept.round
+            cache.generation
         };
         let found = Box::pin(self.read(format!("{topic}-value"))).await?;
-        let mut kept = self.kept();
+        let mut cache = self.cache();
         // What was read before a change is not kept over it.
-        if kept.round == round {
-            kept.subjects.insert(topic.to_owned(), found.clone());
+        if cache.generation == generation {
+            cache.subjects.insert(topic.to_owned(), found.clone());
         }
         Ok(found)
     }
@@ -198,8 +200,8 @@ impl Checker {
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, SubjectCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,4 +1,4 @@
-//! How a new version may differ from earlier ones.
+//! Schema compatibility levels (backward, forward, full, transitive): how a new version may differ from earlier ones.
 
 use crate::formats::Parsed;
 use std::{fmt, str::FromStr};
@@ -39,7 +39,7 @@ impl Compatibility {
         matches!(self, Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive)
     }
 
-    /// What stands against `new` after `old`; empty if nothing does.
+    /// The incompatibilities of `new` with `old`; empty if there are none.
     pub(crate) fn objections(self, new: &Parsed, old: &Parsed) -> Vec<String> {
         let backward = match self {
             Self::None | Self::Forward | Self::ForwardTransitive => Ok(()),

@@ -1,4 +1,4 @@
-//! # Schemas: what the events of a topic look like, and how that may change
+//! # Schemas: a schema registry for events, with compatibility checks, validation and upcasting
 //!
 //! ```text
 //!   register --> is it a schema? --> can it be read with the earlier ones, as the subject demands? --> a version, an id
@@ -12,10 +12,10 @@
 //! | `registry.rs` | [`Registry`]: subjects, their versions and how these may differ |
 //! | `compatibility.rs` | [`Compatibility`]: which earlier versions a new one is compared with, and in which direction |
 //! | `formats/` | Avro, JSON Schema and Protobuf, each on its library: parsing, comparing, checking payloads |
-//! | `checker.rs` | [`Checker`]: payloads, against schemas that are kept parsed |
+//! | `checker.rs` | [`Checker`]: validates payloads against cached schemas |
 //! | `upcast.rs` | steps that convert a payload from one version to the next |
 //!
-//! Words and rules are those of Confluent's registry, whose clients use this one.
+//! Terms and rules are those of Confluent's registry, whose clients use this one.
 #![forbid(unsafe_code)]
 
 mod checker;

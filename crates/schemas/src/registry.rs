@@ -1,4 +1,4 @@
-//! Subjects, their versions, and how these may differ.
+//! The schema registry: subjects, their versions, and their compatibility levels.
 
 use crate::{
     compatibility::Compatibility,
@@ -57,10 +57,10 @@ pub struct Registered {
     pub upcast: String,
 }
 
-/// Why something could not be done with a schema.
+/// The error of an operation on a schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
-    /// The text is no schema.
+    /// The text is not a valid schema.
     #[error("the schema is not valid: {0}")]
     Invalid(String),
     /// No subject can have that name.
@@ -71,9 +71,9 @@ pub enum SchemaError {
     Incompatible {
         /// The subject.
         subject: String,
-        /// What it demands.
+        /// Its compatibility level.
         level: Compatibility,
-        /// What stands against the schema.
+        /// The incompatibilities.
         why: Vec<String>,
     },
     /// There is no such subject.
@@ -85,7 +85,7 @@ pub enum SchemaError {
     /// There is no such schema.
     #[error("there is no such schema")]
     NoSchema,
-    /// The store did not do it.
+    /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
 }
@@ -103,7 +103,7 @@ impl Registry {
         Self { space }
     }
 
-    /// Gives `subject` a new version and answers the id of its schema. One that the subject has already keeps its version.
+    /// Gives `subject` a new version and returns the id of its schema. One that the subject has already keeps its version.
     ///
     /// # Errors
     /// See [`SchemaError`].
@@ -160,8 +160,8 @@ impl Registry {
         Ok(done.map_err(TransactError::into_error)?.0)
     }
 
-    /// What stands against `new` as the next version of `subject`, compared with its version `version` alone if one is named;
-    /// empty if nothing does.
+    /// The incompatibilities of `new` as the next version of `subject`, compared only with `version` if one is named; empty
+    /// if there are none.
     ///
     /// # Errors
     /// See [`SchemaError`].
@@ -315,7 +315,7 @@ impl Registry {
         }
     }
 
-    /// Takes back one version of `subject`, or all; answers their numbers. Their schemas stay readable by id.
+    /// Deletes one version of `subject`, or all; returns their numbers. Their schemas stay readable by id.
     ///
     /// # Errors
     /// See [`SchemaError`].
@@ -346,7 +346,7 @@ impl Registry {
         Ok(done.map_err(TransactError::into_error)?.0)
     }
 
-    /// How the versions of `subject` may differ: as it says itself, else as is said for all.
+    /// The compatibility level of `subject`: its own, else the global one.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -356,7 +356,7 @@ impl Registry {
         Ok(own.or(all).unwrap_or_default())
     }
 
-    /// What `subject` says itself; the empty one speaks for all others.
+    /// The level set for `subject` itself; the empty subject has the global one.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -368,8 +368,7 @@ impl Registry {
         Ok(LEVELS.decode(found.bytes)?.name.parse().ok())
     }
 
-    /// Sets how the versions of `subject` may differ, or goes back to what holds for all. The empty subject speaks for all
-    /// others.
+    /// Sets the compatibility level of `subject`, or resets it to the global one. The empty subject has the global one.
     ///
     /// # Errors
     /// When the store cannot be written.
@@ -429,7 +428,7 @@ fn versions(page: &Page) -> Result<Vec<(u32, Version)>, outrigger_keyspace::Corr
     page.entries.iter().map(one).collect()
 }
 
-/// Those that were not taken back.
+/// The versions that are not deleted.
 pub(crate) fn current(all: &[(u32, Version)]) -> impl Iterator<Item = &(u32, Version)> {
     all.iter().filter(|(_, version)| !version.is_deleted)
 }

@@ -1,4 +1,5 @@
-//! What this block stores, and where. Numbers `0x0800` to `0x08ff` are its own; one that was used is never used again.
+//! The key space tables and records of this crate. It owns the table numbers `0x0800` to `0x08ff`; a number is never
+//! reused.
 //!
 //! | number | key | value |
 //! |---|---|---|
@@ -77,7 +78,7 @@ pub(crate) struct Version {
     pub(crate) skipped: u32,
 }
 
-/// How the versions of a subject may differ.
+/// The compatibility level of a subject.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Level {
     /// As clients spell it.

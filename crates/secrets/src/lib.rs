@@ -1,7 +1,7 @@
-//! # Secrets: what a secret store is, and the two that need no other system: a file and the environment
+//! # Secrets: the secret store interface, and the stores for a JSON file and for environment variables
 //!
-//! A store is read-only from here. Which of its secrets an app may read is the configuration's business
-//! ([`outrigger_resources::Configuration::secret_allowed`]); a store hands out what it has.
+//! Stores are read-only. The configuration decides which secrets an app may read
+//! ([`outrigger_resources::Configuration::secret_allowed`]); a store returns all that it has.
 #![forbid(unsafe_code)]
 
 use outrigger_kernel::BoxFuture;
@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 /// The values of one secret, by name. Most stores have one value, under the secret's own name.
 pub type Secret = BTreeMap<String, String>;
 
-/// What is asked for beside a secret's name, such as its version; each store has words of its own.
+/// Request options besides a secret's name, such as its version; the keys depend on the store.
 pub type Metadata = BTreeMap<String, String>;
 
 /// Largest secrets file.

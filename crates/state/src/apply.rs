@@ -1,4 +1,4 @@
-//! Changing: a list of changes becomes one commit, or nothing.
+//! State writes: applies a list of changes atomically, in one commit.
 //!
 //! The list is first *planned*, without touching the store: keys, etags and sizes are checked, records encoded, expiry
 //! instants fixed. A plan without conditions is committed blind, since nothing anyone else does could make it wrong. A
@@ -46,7 +46,7 @@ impl Store {
     /// Applies all of `changes` in one commit, or none of them.
     ///
     /// Conditions are checked against the state before the request; then the changes apply in order. An empty list
-    /// succeeds and answers the revision it found.
+    /// succeeds and returns the revision it found.
     ///
     /// # Errors
     /// See [`ApplyError`].
@@ -60,9 +60,9 @@ impl Store {
 
     /// Like [`Store::apply`], with two additions.
     ///
-    /// All of `fences` have to hold until the commit: who writes under a lock or a slot that has ended or changed hands
-    /// changes nothing. And `also` is in the same commit, after the changes: how saving state and publishing an event become
-    /// one fact. Both are of the same space.
+    /// All of `fences` have to hold until the commit: a writer whose lock or slot has expired or changed owner changes
+    /// nothing. And `also` is written in the same commit, after the changes, which makes saving state and publishing an
+    /// event atomic. Both must be of the same space.
     ///
     /// # Errors
     /// [`ApplyError::Fenced`] for the first fence that does not hold; see [`ApplyError`].
@@ -101,13 +101,13 @@ impl Store {
             }
             Ok(())
         };
-        // Boxed: blind writes are the many, and should not carry the room of a transaction.
+        // Boxed: most writes are blind, and their futures should not be as large as a transaction's.
         let transaction = Box::pin(self.space().transact::<_, ApplyError, _, _>(deadline, body));
         let ((), committed) = transaction.await.map_err(TransactError::into_error)?;
         Ok(committed)
     }
 
-    /// Commits writes that rest on nothing read.
+    /// Commits writes that depend on no read.
     pub(crate) async fn commit_blind(
         &self,
         writes: Vec<Write>,

@@ -1,4 +1,4 @@
-//! What a caller can ask to have changed, and under which condition.
+//! The changes of a state write (set, delete), with their etag conditions and TTL.
 //!
 //! | concurrency | etag | the change happens iff |
 //! |---|---|---|
@@ -58,7 +58,7 @@ pub struct Set {
     pub key: String,
     /// The value, stored as it is.
     pub data: Bytes,
-    /// What the bytes are, given back with them.
+    /// The content type, returned with the value.
     pub content_type: Option<String>,
     /// The etag the key must have.
     pub etag: Option<String>,

@@ -1,4 +1,4 @@
-//! Why a key, a read or a change set was refused. Each variant names what to look at: the key, the bound, or the engine.
+//! Errors of state keys, reads and writes. Each variant names its cause: the key, the limit, or the engine.
 
 use outrigger_keyspace::{CommitError, StoreFault, limits};
 
@@ -7,7 +7,7 @@ use crate::{ANSWER_BYTES_MAX, KEY_SEPARATOR, KEYS_PER_READ_MAX, OPERATIONS_MAX};
 /// A key (or a key prefix) that no store accepts.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IllegalKey {
-    /// Nothing to go by.
+    /// The key is empty.
     #[error("a key must not be empty")]
     Empty,
     /// It contains what separates prefix and key, so it could name another app's data.
@@ -41,7 +41,7 @@ pub enum GetError {
     /// The values together are larger than one answer may be.
     #[error("the values of one read are larger than {ANSWER_BYTES_MAX} bytes together")]
     AnswerTooLarge,
-    /// The store did not do it.
+    /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
 }
@@ -62,7 +62,7 @@ pub enum ApplyError {
         /// The first key of the request whose condition failed.
         key: String,
     },
-    /// The changes rest on a lock or a slot that has no owner any more, or another one.
+    /// The changes are fenced by a lock or slot that has no owner any more, or another one.
     #[error("{what} is not held with the token {token} any more")]
     Fenced {
         /// The lock or slot, in words.
@@ -70,7 +70,7 @@ pub enum ApplyError {
         /// The token or epoch given.
         token: u64,
     },
-    /// The changes rest on a lock or a slot in another store, so that no commit can hold both.
+    /// The changes are fenced by a lock or slot in another store, so that no commit can cover both.
     #[error("{what} is kept in another store than this state")]
     FenceElsewhere {
         /// The lock or slot, in words.
@@ -110,7 +110,7 @@ pub enum ApplyError {
     /// The deadline had passed before the commit began.
     #[error("the deadline passed before the changes were committed; nothing was written")]
     TooLate,
-    /// The store did not do it.
+    /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
 }

@@ -1,4 +1,4 @@
-//! The one table of this block.
+//! The key space table of state entries, and the encoding of its keys.
 //!
 //! | number | key | value |
 //! |---|---|---|

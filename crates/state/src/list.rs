@@ -1,4 +1,4 @@
-//! Keys by prefix: a page at a time, or away with all of them at once.
+//! Listing keys by prefix, a page at a time, and deleting by prefix.
 
 use crate::{ApplyError, GetError, IllegalKey, Item, Store};
 use outrigger_kernel::Deadline;

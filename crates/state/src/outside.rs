@@ -1,4 +1,5 @@
-//! Stores of other systems, such as Redis: what a connector offers, and one type for them and for our own.
+//! The interface that connectors implement for external state stores such as Redis, and [`AnyStore`] for embedded and
+//! external ones.
 
 use crate::{ApplyError, Change, GetError, Item, Listing, Store};
 use outrigger_coordination::Fence;
@@ -6,7 +7,7 @@ use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Write;
 use std::{fmt, sync::Arc};
 
-/// A state store that another system keeps. Keys are physical: what [`KeyPrefix`](crate::KeyPrefix) made of them.
+/// An external state store. Keys are physical: they include the [`KeyPrefix`](crate::KeyPrefix).
 ///
 /// Errors carry what the system said, without secrets: [`StoreFault::Unavailable`](outrigger_keyspace::StoreFault) when it
 /// certainly did nothing and trying again may help, `Unknown` when it may have done it.
@@ -43,7 +44,7 @@ pub trait OutsideStore: Send + Sync + 'static {
     fn capabilities(&self) -> &'static [&'static str];
 }
 
-/// A state store, ours or another system's. Cheap to clone; clones are the same store.
+/// An embedded or external state store. Cheap to clone; clones are the same store.
 #[derive(Clone)]
 pub enum AnyStore {
     /// In our own key space.
@@ -106,7 +107,7 @@ impl AnyStore {
         self.apply_with(changes, fences, Vec::new(), due).await.map(drop)
     }
 
-    /// The same, with `also` in the same commit, which only our own store can; see [`Store::apply_with`]. Answers the
+    /// The same, with `also` in the same commit, which only our own store can; see [`Store::apply_with`]. Returns the
     /// revision of the commit, or 0 for another system.
     ///
     /// # Errors

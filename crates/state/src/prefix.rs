@@ -1,7 +1,7 @@
-//! Whose key it is: the prefix under which a user's key is stored.
+//! Key prefixes, which separate the keys of apps that share a store.
 //!
-//! Apps that share a store are kept apart (or, if wanted, brought together) by what is put before their keys:
-//! `prefix || key`. A user's key must not contain the separator, so no app can spell its way into another one's keys.
+//! A key is stored as `prefix || key`; apps with the same prefix share their keys. A user's key must not contain the
+//! separator, so no app can address another one's keys.
 
 use crate::IllegalKey;
 

@@ -1,4 +1,4 @@
-//! Reading: one key, or many keys as they were at one moment.
+//! State reads: one key, or many keys from one snapshot.
 
 use crate::{GetError, Item, Store};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! What a state entry is stored as. Protocol-buffer fields, so that later releases can add some.
+//! The stored record of a state entry. Protocol-buffer fields, so that later releases can add some.
 //!
 //! Etag and expiry are not here: the key space keeps a revision and an expiry with every value.
 

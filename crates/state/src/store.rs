@@ -1,4 +1,4 @@
-//! The store itself: a region of a key space, and what a read of it gives back.
+//! [`Store`], a named region of a key space, and [`Item`], the result of a read.
 
 use crate::{GetError, IllegalKey, error::ApplyError, etag, keys::ENTRIES, keys::Region};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub struct Store {
 pub struct Item {
     /// The bytes as written.
     pub data: Bytes,
-    /// What the writer said they are.
+    /// Their content type.
     pub content_type: Option<String>,
     /// Names this very value; pass it back to make a change conditional.
     pub etag: String,
@@ -96,7 +96,7 @@ impl Store {
         }))
     }
 
-    /// Refuses to begin what would be too late anyway.
+    /// Fails if the deadline has already passed.
     pub(crate) fn in_time(&self, deadline: outrigger_kernel::Deadline) -> Result<(), ApplyError> {
         if deadline.expired(self.space.world().mono()) { Err(ApplyError::TooLate) } else { Ok(()) }
     }

@@ -1,4 +1,4 @@
-//! Why something could not be done with a workflow.
+//! Errors of workflow operations.
 
 use outrigger_keyspace::StoreFault;
 

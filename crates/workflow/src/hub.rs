@@ -1,4 +1,4 @@
-//! The workflows of one app, as one process has them: who is told of what.
+//! [`Workflows`], the workflow engine of one app in one process, and the state that its tasks share.
 
 use crate::{
     limits::Limits,

@@ -1,7 +1,7 @@
-//! # Workflow: code that finishes whatever crashes
+//! # Workflow: durable execution by event sourcing and replay
 //!
-//! A workflow is a function of an app whose every step is kept: when its worker or this runtime ends, another worker runs the
-//! function again over the history, which puts it where it was.
+//! A workflow is a function of an app whose every step is stored: when its worker or this runtime exits, another worker
+//! replays the function over the history, which restores its position.
 //!
 //! ```text
 //!   start, raise, ... --+                                             +-- turn ----> a worker of the app
@@ -15,17 +15,17 @@
 //! | file | what |
 //! |---|---|
 //! | `tables.rs` | the layout |
-//! | `turn.rs` | what a turn comes to: pure |
+//! | `turn.rs` | the result of a turn: pure |
 //! | `runner/` | the task that drives one instance |
-//! | `workers.rs` | the workers that are connected, and what they are at |
+//! | `workers.rs` | the connected workers, and their work in flight |
 //! | `ownership.rs` | which instances this process drives; timers |
-//! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `listing.rs`, `stuck.rs` | what clients ask for |
+//! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `listing.rs`, `stuck.rs` | client operations |
 //!
 //! **One owner per instance.** The instances of an app are spread over slots of a [group](outrigger_coordination::Groups), which the
 //! processes with workers of the app share. Ownership decides who does the work; that nothing is done by two is up to the
 //! commits: each rests on the instance's record being the one that the turn began with.
 //!
-//! **What is promised.** A turn counts once. An activity runs at least once, and each time with the same execution id, by which it
+//! **Guarantees.** A turn counts once. An activity runs at least once, and each time with the same execution id, by which it
 //! can tell. Nothing leaves a turn (activities, messages, the end) before the turn is on disk.
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! How much may run at once: in this process, and in all that drive the app's instances together.
+//! Concurrency limits for workflows and activities: per process, and across all processes that drive the app's instances.
 //!
 //! The latter are permits in the store, held under the session by which a process drives instances. So those of a process that
 //! ends are free again. An app without such limits pays nothing for them.

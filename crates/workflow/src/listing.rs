@@ -1,4 +1,4 @@
-//! Instances in the order of their ids: all of them, or those of one status, which costs as much as there are of these.
+//! Lists workflow instances in id order: all of them, or those of one status, at a cost proportional to their number.
 
 use crate::{
     error::WorkflowError,

@@ -1,4 +1,4 @@
-//! What clients ask for: starting an instance, sending it events, ending and pausing it.
+//! Client operations on a workflow instance: start, raise an event, terminate, suspend and resume.
 
 use crate::{
     error::{ID_BYTES_MAX, WorkflowError},

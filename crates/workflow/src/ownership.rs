@@ -1,7 +1,7 @@
-//! Which instances this process drives: those of the slots that it owns while it has workers of the app.
+//! Assignment of workflow instances to processes: a process drives those of the slots that it owns while it has workers of
+//! the app.
 //!
-//! A slot's task looks at what the slot has when it is taken over, and then hears of messages from other processes and of
-//! timers that are due.
+//! A slot's task scans the slot when it takes over, and then watches for messages from other processes and for due timers.
 
 use crate::{
     hub::Hub,

@@ -1,4 +1,4 @@
-//! Removing what is kept of instances.
+//! Purging: deletes the stored state and history of workflow instances.
 
 use crate::{
     error::WorkflowError,

@@ -1,4 +1,4 @@
-//! Instances as they stand.
+//! Reads the state and history of a workflow instance, and waits for its status to change.
 
 use crate::{
     error::WorkflowError,

@@ -1,4 +1,5 @@
-//! A copy of an ended instance that goes on from one of its events: what was done before it is not done again.
+//! Rerun: copies a finished instance up to one of its history events and continues from there, without repeating earlier
+//! steps.
 
 use crate::{
     error::WorkflowError,

@@ -1,4 +1,4 @@
-//! Instances that are stuck, and why.
+//! Finds workflow instances that are stuck, and diagnoses why.
 
 use crate::{
     error::WorkflowError,

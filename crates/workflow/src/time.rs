@@ -1,4 +1,4 @@
-//! Times as they are kept (microseconds since 1970) and as they travel.
+//! Conversion between stored times (microseconds since 1970) and protobuf timestamps.
 
 use prost_types::Timestamp;
 

@@ -1,6 +1,6 @@
-//! What a turn comes to: from an instance, what happened to it and what its worker answered to what is to be committed.
+//! Computes the result of a turn: from an instance, its new events and its worker's actions to what is to be committed.
 //!
-//! Pure: the same turn comes to the same, whoever asks and however often.
+//! Pure: the same inputs always give the same result.
 
 use crate::{
     tables::{Caller, Instance, Message, PURGE_TIMER, Pending, ended_early},

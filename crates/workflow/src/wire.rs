@@ -1,4 +1,4 @@
-//! Work for workers with histories that are passed on as they are kept: what was written once is not taken apart again.
+//! Work item messages that carry history events in their stored encoding, so that they are not decoded and encoded again.
 //!
 //! These messages are those of the protocol, byte for byte, but for events, which are bytes here.
 

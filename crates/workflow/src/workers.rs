@@ -1,7 +1,7 @@
-//! The workers that are connected: who is at what, and who gets the next piece of work.
+//! The pool of connected workers: assigns work items to them and tracks what each has in flight.
 //!
-//! A worker is a stream of work from here to an app. It gets no more than it can have at once; what is beyond waits here. When a
-//! stream ends, what its worker had is given to another one.
+//! A worker is a stream of work items to an app. It gets no more than its concurrency limit; the rest is queued here. When
+//! a stream ends, its items go to another worker.
 
 use crate::wire::{TurnRequest, Work, WorkItem};
 use bytes::Bytes;

@@ -1,12 +1,12 @@
-//! One event of an input binding, from its source to the app; and what the app's answer asks for.
+//! Delivers one event of an input binding to the app, and carries out the actions in the app's response.
 //!
 //! | the app speaks | is asked | gets | has handled it with |
 //! |---|---|---|---|
 //! | HTTP | `OPTIONS` of the route: 2xx or 405 is yes | `POST` to the route, metadata as headers | 2xx |
 //! | gRPC | `ListInputBindings` | `OnBindingEvent` | an answer |
 //!
-//! The answer may name a state store with what to save there, and output bindings with what to send them. What then fails is
-//! told in the log; the event was handled all the same.
+//! The response may name a state store with items to save, and output bindings with data to send. A failure of these
+//! actions is logged; the event still counts as handled.
 
 use super::operation::{BindingComponent, invoke};
 use crate::{
@@ -40,7 +40,7 @@ use tonic::{Code, metadata::MetadataMap};
 
 /// How long the app has to say whether it wants a binding.
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
-/// What calls are counted under; their paths are the app's own.
+/// The route label in metrics, instead of the app's own paths.
 const ROUTE: &str = "binding";
 
 /// Whether the app wants the events of `component`. The error says why it does not answer.
@@ -86,14 +86,15 @@ pub(super) async fn deliver(
     let mut headers = HeaderMap::new();
     attach(&mut headers, &event.metadata);
     trace.write(&mut headers, host.telemetry.exports());
-    let call = Call { host, channel, name, route: &input.route, event: &event, headers: &headers };
+    let call =
+        BindingCall { host, channel, name, route: &input.route, event: &event, headers: &headers };
     let deadline = Deadline::after(world, host.settings.call_timeout);
     let place = ("Binding", &**name);
     let attempt = |due| call.make(due);
     let answer = input.inbound.run_in(Direction::Inbound, host, place, deadline, class, attempt);
     let answer = answer.await.map_err(|gave_up| gave_up.to_string());
     let answer = answer.and_then(|answer| answer.map_err(|refusal| refusal.1));
-    host.metrics.input_bound(name, answer.is_ok(), started.elapsed(world));
+    host.metrics.input_binding_called(name, answer.is_ok(), started.elapsed(world));
     if trace.context.sampled {
         let failure = answer.as_ref().err().cloned();
         host.telemetry.span(FinishedSpan {
@@ -109,13 +110,13 @@ pub(super) async fn deliver(
             links: Vec::new(),
         });
     }
-    let (content, wishes) = answer.inspect_err(|reason| {
+    let (content, actions) = answer.inspect_err(|reason| {
         tracing::warn!(binding = %name, reason, "the app did not handle an event of a binding");
     })?;
-    if let Some(wishes) = wishes
-        && let Err(fault) = wishes.carry_out(host, &trace).await
+    if let Some(actions) = actions
+        && let Err(fault) = actions.execute(host, &trace).await
     {
-        tracing::warn!(binding = %name, reason = %fault, "what the app's answer asked for was not done");
+        tracing::warn!(binding = %name, reason = %fault, "the actions in the app's response failed");
     }
     Ok(Some(content).filter(|content| !content.is_empty()))
 }
@@ -125,18 +126,18 @@ fn path(route: &str) -> String {
     format!("/{}", route.trim_start_matches('/'))
 }
 
-/// Why the app did not handle an event: for the policy, and for people.
-struct Refusal(Class, String);
+/// Why the app did not handle an event: the failure class for the policy, and a message.
+struct DeliveryFailure(Class, String);
 
-fn class<T>(answer: &Result<T, Refusal>) -> Class {
+fn class<T>(answer: &Result<T, DeliveryFailure>) -> Class {
     answer.as_ref().err().map_or(Class::Success, |refusal| refusal.0)
 }
 
-type Answered = Result<(Bytes, Option<Wishes>), Refusal>;
+type DeliveryResult = Result<(Bytes, Option<ResponseActions>), DeliveryFailure>;
 
 /// One event on its way to the app.
 #[derive(Clone, Copy)]
-struct Call<'a> {
+struct BindingCall<'a> {
     host: &'a Host,
     channel: &'a Arc<AppChannel>,
     name: &'a str,
@@ -145,8 +146,8 @@ struct Call<'a> {
     headers: &'a HeaderMap,
 }
 
-impl Call<'_> {
-    async fn make(self, due: Deadline) -> Answered {
+impl BindingCall<'_> {
+    async fn make(self, due: Deadline) -> DeliveryResult {
         if self.channel.target().protocol.is_grpc() {
             self.grpc(due).await
         } else {
@@ -154,13 +155,14 @@ impl Call<'_> {
         }
     }
 
-    async fn http(self, due: Deadline) -> Answered {
-        let away = |reason: String| Refusal(Class::Failure, reason);
+    async fn http(self, due: Deadline) -> DeliveryResult {
+        let away = |reason: String| DeliveryFailure(Class::Failure, reason);
         let data = self.event.data.clone();
         let (world, length) = (&*self.host.world, data.len());
         let started = Started::now(world);
         let request = Request::post(path(self.route)).body(body::full(data));
-        let mut request = request.map_err(|error| Refusal(Class::Permanent, error.to_string()))?;
+        let mut request =
+            request.map_err(|error| DeliveryFailure(Class::Permanent, error.to_string()))?;
         *request.headers_mut() = self.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON));
         let answer = self.channel.send_with(request, Timeouts::until(due).end_by(due)).await;
@@ -178,13 +180,13 @@ impl Call<'_> {
         });
         if !status.is_success() {
             let reason = format!("the app answered {status}");
-            return Err(Refusal(Class::Http(status.as_u16()), reason));
+            return Err(DeliveryFailure(Class::Http(status.as_u16()), reason));
         }
-        let wishes = Wishes::of_json(&content);
-        Ok((content, wishes))
+        let actions = ResponseActions::of_json(&content);
+        Ok((content, actions))
     }
 
-    async fn grpc(self, due: Deadline) -> Answered {
+    async fn grpc(self, due: Deadline) -> DeliveryResult {
         let (world, event) = (&*self.host.world, self.event);
         let mut request = tonic::Request::new(pb::BindingEventRequest {
             name: self.name.to_owned(),
@@ -203,13 +205,13 @@ impl Call<'_> {
         let code = answer.as_ref().map_or_else(tonic::Status::code, |_| Code::Ok);
         self.host.metrics.grpc_called("OnBindingEvent", code, started.elapsed(world));
         match answer {
-            Ok(answer) => Ok(Wishes::of_grpc(answer.into_inner())),
+            Ok(answer) => Ok(ResponseActions::of_grpc(answer.into_inner())),
             Err(status) => Err(match call_error(&status) {
-                Some(error) => Refusal(Class::Failure, error.to_string()),
+                Some(error) => DeliveryFailure(Class::Failure, error.to_string()),
                 None => {
                     let code = u16::try_from(i32::from(code)).unwrap_or_default();
                     let reason = format!("the app answered {code:?}: {}", status.message());
-                    Refusal(Class::Grpc(code), reason)
+                    DeliveryFailure(Class::Grpc(code), reason)
                 }
             }),
         }
@@ -218,7 +220,7 @@ impl Call<'_> {
 
 any_case! {
     /// The answer of an app that speaks HTTP, where it asks for something.
-    Asked<'a> {
+    AppResponse<'a> {
         store: String = "storeName",
         /// As `POST state/{store}` has it.
         state: &'a RawValue = "state",
@@ -229,52 +231,52 @@ any_case! {
 }
 
 /// What to save.
-enum Items {
+enum StateItems {
     Json(Bytes),
     Grpc(Vec<StateItem>),
 }
 
-/// What an app's answer asks for.
-struct Wishes {
+/// The actions in an app's response.
+struct ResponseActions {
     /// The state store, and what to save there.
-    save: Option<(String, Items)>,
+    save: Option<(String, StateItems)>,
     /// The output bindings that get `data`.
     to: Vec<String>,
     data: Bytes,
-    /// Whether they get it at once, or one after the other until one fails.
+    /// Whether they are invoked concurrently, or sequentially until one fails.
     at_once: bool,
 }
 
-impl Wishes {
-    /// `None` where the answer is the app's own business.
+impl ResponseActions {
+    /// `None` if the response contains no actions.
     fn of_json(content: &Bytes) -> Option<Self> {
-        let asked: Asked<'_> = serde_json::from_slice(content).ok()?;
+        let asked: AppResponse<'_> = serde_json::from_slice(content).ok()?;
         let piece = |json: &RawValue| content.slice_ref(json.get().as_bytes());
-        let save = asked.store.zip(asked.state.map(|state| Items::Json(piece(state))));
-        let wishes = Self {
+        let save = asked.store.zip(asked.state.map(|state| StateItems::Json(piece(state))));
+        let actions = Self {
             save,
             to: asked.to.unwrap_or_default(),
             data: asked.content.map_or(Bytes::from_static(b"null"), piece),
             at_once: asked.concurrency.is_some_and(|word| word.eq_ignore_ascii_case("parallel")),
         };
-        (wishes.save.is_some() || !wishes.to.is_empty()).then_some(wishes)
+        (actions.save.is_some() || !actions.to.is_empty()).then_some(actions)
     }
 
     fn of_grpc(answer: pb::BindingEventResponse) -> (Bytes, Option<Self>) {
         let at_once = answer.concurrency() == BindingEventConcurrency::Parallel;
         let pb::BindingEventResponse { store_name, states, to, data, .. } = answer;
-        let save = (!states.is_empty()).then_some((store_name, Items::Grpc(states)));
+        let save = (!states.is_empty()).then_some((store_name, StateItems::Grpc(states)));
         let asks = save.is_some() || !to.is_empty();
         (data.clone(), asks.then_some(Self { save, to, data, at_once }))
     }
 
-    async fn carry_out(self, host: &Host, trace: &Trace) -> Result<(), Fault> {
+    async fn execute(self, host: &Host, trace: &Trace) -> Result<(), Fault> {
         let deadline = Deadline::after(&*host.world, host.settings.request_timeout);
         match self.save {
-            Some((store, Items::Json(list))) => {
+            Some((store, StateItems::Json(list))) => {
                 state::save_json(host, &store, &list, deadline).await?;
             }
-            Some((store, Items::Grpc(items))) => {
+            Some((store, StateItems::Grpc(items))) => {
                 state::save_items(host, &store, items, deadline).await?;
             }
             None => {}

@@ -19,7 +19,7 @@ pub(crate) static ROUTES: &[Route] =
 
 any_case! {
     /// `POST bindings/{name}`.
-    Asked<'a> besides [] {
+    InvokeBody<'a> besides [] {
         operation: String = "operation",
         /// Kept as the client wrote it.
         content: &'a RawValue = "data",
@@ -30,7 +30,7 @@ any_case! {
 async fn post(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [name, _] = x.names()?;
     let body = x.read(body).await?;
-    let asked: Asked<'_> = parse(&body)?;
+    let asked: InvokeBody<'_> = parse(&body)?;
     let content = asked.content.map(|content| body.slice_ref(content.get().as_bytes()));
     let request = Request {
         operation: asked.operation.unwrap_or_default(),

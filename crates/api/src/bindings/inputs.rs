@@ -1,7 +1,8 @@
-//! The input bindings of one app: each has a task that hands the app its events while the app is there, is well and wants them.
+//! Runs the input bindings of one app: one task each, which delivers events while the app is running, healthy and
+//! subscribed.
 //!
-//! A binding that stops takes no new events, lets the app finish those it has, and gives the source a moment to acknowledge
-//! them. What is not finished by then comes again, where the source can repeat it.
+//! A binding that stops takes no new events, lets the app finish those in flight, and gives the source a moment to
+//! acknowledge them. Unfinished events are redelivered if the source supports that.
 
 use super::{
     deliver::{deliver, wants},
@@ -23,11 +24,11 @@ use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long a source has to acknowledge the last events once the app has finished them.
-const ACKNOWLEDGING: Duration = Duration::from_millis(200);
+const ACK_GRACE: Duration = Duration::from_millis(200);
 /// The first and the longest pause before an app that does not answer is asked again what it wants.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-type Verdicts = Option<watch::Receiver<Health>>;
+type HealthWatch = Option<watch::Receiver<Health>>;
 
 /// The input bindings of one app.
 #[derive(Debug, Default)]
@@ -38,22 +39,22 @@ pub struct InputBindings {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The app is there; with its health, where that is watched.
-    attached: Option<Verdicts>,
-    serving: BTreeMap<String, Serving>,
+    /// Set while the app is running; with its health, if that is checked.
+    attached: Option<HealthWatch>,
+    serving: BTreeMap<String, RunningInput>,
 }
 
 #[derive(Debug)]
-struct Serving {
+struct RunningInput {
     component: Arc<BindingComponent>,
-    /// Ends it in order.
+    /// Stops it gracefully.
     stop: CancellationToken,
     /// Ends it at once.
     cut: CancellationToken,
 }
 
 impl InputBindings {
-    /// The app of `host` is there: hands it the events of its bindings from now on, while it is well.
+    /// Starts delivering the events of the bindings to the app of `host`, while it is healthy.
     pub fn start(&self, host: &Arc<Host>, health: Option<watch::Receiver<Health>>) {
         self.state().attached = Some(health);
         self.refresh(host);
@@ -78,7 +79,7 @@ impl InputBindings {
                 continue;
             }
             let (stop, cut) = (CancellationToken::new(), CancellationToken::new());
-            let feed = Feed {
+            let feed = InputTask {
                 host: Arc::downgrade(host),
                 world: Arc::clone(&host.world),
                 component: Arc::clone(component),
@@ -94,11 +95,11 @@ impl InputBindings {
             });
             drop(host.world.spawn("input binding", Box::pin(task)));
             let component = Arc::clone(component);
-            state.serving.insert(name.clone(), Serving { component, stop, cut });
+            state.serving.insert(name.clone(), RunningInput { component, stop, cut });
         }
     }
 
-    /// Ends all: the app may finish what it has within `grace`.
+    /// Stops all bindings; the app has `grace` to finish the events in flight.
     pub async fn stop(&self, world: &dyn World, grace: Duration) {
         let serving = {
             let mut state = self.state();
@@ -127,15 +128,15 @@ fn is_same(a: &BindingComponent, b: &BindingComponent) -> bool {
 }
 
 /// One binding that is served.
-struct Feed {
+struct InputTask {
     host: Weak<Host>,
     world: Arc<dyn World>,
     component: Arc<BindingComponent>,
     stop: CancellationToken,
 }
 
-impl Feed {
-    async fn run(&self, mut health: Verdicts) {
+impl InputTask {
+    async fn run(&self, mut health: HealthWatch) {
         let name = &self.component.name;
         loop {
             tokio::select! {
@@ -147,7 +148,7 @@ impl Feed {
                 () = self.stop.cancelled() => return,
             };
             if wanted {
-                if let Some(reason) = self.hand_over(&mut health).await {
+                if let Some(reason) = self.deliver_events(&mut health).await {
                     tracing::error!(binding = %name, reason, "an input binding has ended");
                     return;
                 }
@@ -185,12 +186,13 @@ impl Feed {
         }
     }
 
-    /// Hands events over until the app is unwell or the binding is to stop. Answers why the source has ended by itself.
-    async fn hand_over(&self, health: &mut Verdicts) -> Option<String> {
+    /// Delivers events until the app is unhealthy or the binding is stopped. Returns the reason if the source ended by
+    /// itself.
+    async fn deliver_events(&self, health: &mut HealthWatch) -> Option<String> {
         let input = self.component.input.as_ref()?;
         let calls = TaskTracker::new();
         let (host, component) = (self.host.clone(), Arc::clone(&self.component));
-        let app = ToApp { host, component, calls: calls.clone() };
+        let app = AppHandler { host, component, calls: calls.clone() };
         let mut source = input.source.run(Arc::new(app));
         tokio::select! {
             reason = &mut source => return Some(reason),
@@ -201,7 +203,7 @@ impl Feed {
         if !calls.is_empty() {
             let finished = async {
                 calls.wait().await;
-                self.world.sleep(ACKNOWLEDGING).await;
+                self.world.sleep(ACK_GRACE).await;
             };
             tokio::select! {
                 _ = &mut source => {}
@@ -212,30 +214,30 @@ impl Feed {
     }
 }
 
-/// Waits until the app is well, or unwell; one that is not watched is always well.
-async fn until(health: &mut Verdicts, well: bool) {
+/// Waits until the app is healthy, or unhealthy; without a health check it is always healthy.
+async fn until(health: &mut HealthWatch, healthy: bool) {
     let changed = match health {
-        None => well,
-        Some(health) => health.wait_for(|now| (*now == Health::Healthy) == well).await.is_ok(),
+        None => healthy,
+        Some(health) => health.wait_for(|now| (*now == Health::Healthy) == healthy).await.is_ok(),
     };
     if !changed {
         pending().await
     }
 }
 
-/// Where a source hands its events over.
-struct ToApp {
+/// The handler that passes a source's events to the app.
+struct AppHandler {
     host: Weak<Host>,
     component: Arc<BindingComponent>,
     calls: TaskTracker,
 }
 
-impl Handler for ToApp {
+impl Handler for AppHandler {
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
         Box::pin(async move {
             let _under_way = self.calls.token();
             let host = self.host.upgrade().filter(|_| !self.calls.is_closed());
-            let host = host.ok_or("the app is not there any more, or not well")?;
+            let host = host.ok_or("the app has stopped or is unhealthy")?;
             // Its policy may be another one than when the source was started.
             let now = host.components.load().bindings.get(&*self.component.name).cloned();
             deliver(&host, now.as_ref().unwrap_or(&self.component), event).await

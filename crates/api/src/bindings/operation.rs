@@ -1,10 +1,10 @@
-//! Bindings as one app uses them: under the component's policy and its counters.
+//! Binding components, and invoking an output binding under the component's resiliency policy, with metrics.
 
 use crate::{
     errors::{Fault, catalogue},
     host::Host,
     names,
-    policies::{Policed, given_up},
+    policies::{ComponentPolicy, given_up},
     trace::Trace,
 };
 use http::{HeaderName, HeaderValue};
@@ -19,12 +19,12 @@ pub struct BindingComponent {
     pub name: Arc<str>,
     /// The type and the settings that it was made from. One that is made from the same is not made anew.
     pub made_from: (String, BTreeMap<String, String>),
-    /// Where the app calls it.
+    /// The output side, if it has one.
     pub output: Option<Arc<dyn Output>>,
-    /// Where it calls the app.
+    /// The input side, if it has one.
     pub input: Option<InputBinding>,
     /// `components.<name>.outbound` of the resiliency resources.
-    pub outbound: Policed,
+    pub outbound: ComponentPolicy,
 }
 
 /// The side of a binding that calls the app.
@@ -36,11 +36,11 @@ pub struct InputBinding {
     /// Whether the component says that the app wants them; else the app is asked.
     pub is_wanted: bool,
     /// `components.<name>.inbound` of the resiliency resources.
-    pub inbound: Policed,
+    pub inbound: ComponentPolicy,
 }
 
 impl BindingComponent {
-    /// The same with what `old`, whose place it takes, has and remembers.
+    /// Takes over the policy state and the connections of `old`, which this component replaces.
     pub(crate) fn keep(&mut self, old: &Self) {
         self.outbound = self.outbound.keeping(&old.outbound);
         let is_same = self.made_from == old.made_from;
@@ -62,7 +62,7 @@ impl fmt::Debug for BindingComponent {
     }
 }
 
-/// Has the output binding `name` carry out `request`.
+/// Invokes the output binding `name` with `request`.
 pub(super) async fn invoke(
     host: &Host,
     name: &str,
@@ -101,7 +101,12 @@ pub(super) async fn invoke(
     };
     let answer = component.outbound.run(host, ("Binding", name), deadline, class, attempt).await;
     let took = host.world.mono().since(started);
-    host.metrics.output_bound(&component.name, &operation, matches!(answer, Ok(Ok(_))), took);
+    host.metrics.output_binding_called(
+        &component.name,
+        &operation,
+        matches!(answer, Ok(Ok(_))),
+        took,
+    );
     let answer = answer.map_err(|gave_up| given_up(failed(&gave_up), &gave_up))?;
     answer.map_err(|error| {
         let fault = failed(&error);
@@ -121,7 +126,7 @@ pub(super) fn headers(metadata: &Metadata) -> Vec<(HeaderName, HeaderValue)> {
     metadata.iter().filter_map(header).collect()
 }
 
-/// The way by which systems that pass it on continue the trace.
+/// Adds the trace context to the metadata, for systems that propagate it.
 fn add_trace(metadata: &mut Metadata, trace: &Trace) {
     let text = |value: &Option<HeaderValue>| Some(value.as_ref()?.to_str().ok()?.to_owned());
     let said = [
@@ -144,7 +149,7 @@ fn class<T>(answer: &Result<T, BindingError>) -> Class {
             let status = metadata.get("statusCode").and_then(|status| status.parse().ok());
             status.map_or(Class::Failure, Class::Http)
         }
-        // Who names a retry for a binding wants it for every failure.
+        // A retry policy on a binding applies to every failure.
         Err(BindingError::Unavailable(_) | BindingError::Failed(_)) => Class::Failure,
     }
 }

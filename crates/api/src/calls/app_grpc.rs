@@ -1,7 +1,7 @@
-//! Calls into apps that speak gRPC: the generated clients, on transports of ours.
+//! Transports for the generated gRPC clients that call apps.
 //!
-//! There are two: [`AppService`] to the app beside us, and [`OnInvoke`], through the invoker, under access list and policy like
-//! every other invocation.
+//! [`AppService`] calls the sidecar's own app. [`OnInvoke`] calls any app through the invoker, under access list and policy
+//! like every other invocation.
 
 use super::operation::{Callee, ended, invocation};
 use crate::{errors::grpc_of, host::Host, trace::Trace};
@@ -33,7 +33,7 @@ fn message_bytes_max(host: &Host) -> usize {
     host.settings.max_body_bytes.max(MESSAGE_BYTES_MAX)
 }
 
-/// The channel to the app beside us as the generated clients want it: one call, due by the deadline.
+/// The channel to the sidecar's app as a `tower` service for the generated clients: one call, with a deadline.
 #[derive(Clone, Debug)]
 pub(crate) struct AppService {
     channel: Arc<AppChannel>,
@@ -48,8 +48,8 @@ impl AppService {
         Self { channel, deadline, past_the_limit: false, withdrawn: None }
     }
 
-    /// The same for a call that is not made if it is `withdrawn` before the app has a place for it, and that may be silent until
-    /// its deadline.
+    /// Cancels the call if it is `withdrawn` while it waits for the app's concurrency limit, and turns off the idle
+    /// timeout.
     pub(crate) fn unless(self, withdrawn: &CancellationToken) -> Self {
         Self { withdrawn: Some(withdrawn.clone()), ..self }
     }
@@ -80,12 +80,12 @@ impl Service<Request<tonic::body::Body>> for AppService {
     }
 }
 
-/// What kept a call from being answered, where it was not the app that said so.
+/// The transport error behind a status; `None` if the status came from the app.
 pub(crate) fn call_error(status: &Status) -> Option<&CallError> {
     std::error::Error::source(status)?.downcast_ref()
 }
 
-/// Asks the app beside us how it is, past the limit on calls.
+/// Probes the health of the sidecar's app, bypassing its concurrency limit.
 pub(crate) async fn probe(channel: &Arc<AppChannel>, deadline: Deadline) -> Result<(), String> {
     let service = AppService { past_the_limit: true, ..AppService::new(channel, deadline) };
     let answer = AppCallbackHealthCheckClient::new(service).health_check(()).await;
@@ -107,7 +107,7 @@ pub(super) struct OnInvoke<'a> {
 }
 
 impl OnInvoke<'_> {
-    /// Answers the headers too. A status that has a [`call_error`] is ours; others are the app's.
+    /// Returns the headers too. A status that has a [`call_error`] is ours; others are the app's.
     pub(super) async fn send(
         self,
         headers: HeaderMap,
@@ -143,7 +143,7 @@ impl<'a> Service<Request<tonic::body::Body>> for OnInvoke<'a> {
         Box::pin(async move {
             let (head, message) = request.into_parts();
             let path = CanonicalPath::parse_grpc(head.uri.path())?;
-            // Here as a whole it can be sent again, if the policy wants that.
+            // The body is buffered, so the policy can retry it.
             let max = message_bytes_max(host) + 5;
             let message = body::collect(body::streamed(message), max).await;
             let message = message.map_err(|error| CallError::RequestBody(error.into()))?;
@@ -152,7 +152,7 @@ impl<'a> Service<Request<tonic::body::Body>> for OnInvoke<'a> {
                 operation: Some(operation),
                 headers: head.headers,
                 body: body::full(message),
-                // One message is no stream, whose silence would say nothing.
+                // One message is no stream, so the stream idle timeout does not apply.
                 timeouts: usual.timeouts.stream_idle(host.settings.call_timeout),
                 ..usual
             });
@@ -202,7 +202,7 @@ pub(super) fn http_request(
     }
 }
 
-/// The headers of one call that may go along with another: not those that say what the first one is, and only text.
+/// The headers that may be forwarded to another call: text only, and none that describe the first call itself.
 pub(super) fn passable(headers: &HeaderMap) -> HeaderMap {
     let kept =
         |(name, value): &(&HeaderName, &HeaderValue)| !is_reserved(name) && value.to_str().is_ok();

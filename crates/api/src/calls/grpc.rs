@@ -1,8 +1,8 @@
-//! Calls of other apps over gRPC: in the message form of `InvokeService`, and as they are, of any service that is not ours.
+//! Service invocation over gRPC: `InvokeService`, and transparent proxying of any service that is not part of this API.
 
 use super::{
     app_grpc,
-    operation::{Callee, Elsewhere, ended, fault, invocation, resolve},
+    operation::{Callee, FallbackTargets, ended, fault, invocation, resolve},
 };
 use crate::{
     errors::{Fault, catalogue, grpc_of, http_of, malformed},
@@ -120,21 +120,22 @@ async fn to_http(
         headers.insert(header::CONTENT_TYPE, content_type);
     }
     let content = message.data.map(|data| Bytes::from(data.value)).unwrap_or_default();
-    let elsewhere = Elsewhere { host: &x.host, trace: &x.trace, is_grpc: false };
+    let elsewhere = FallbackTargets { host: &x.host, trace: &x.trace, is_grpc: false };
     let usual = invocation(&x.host, &x.trace, callee, path, x.named_deadline);
     let answer = x.host.invoker.invoke(Invocation {
         method,
         query: Some(extension.querystring.as_str()).filter(|query| !query.is_empty()),
         headers,
         body: if content.is_empty() { body::empty() } else { body::full(content) },
-        // What comes back is one message and no stream, whose silence would say nothing.
+        // What comes back is one message and no stream, so the stream idle timeout does not apply.
         timeouts: usual.timeouts.stream_idle(x.host.settings.call_timeout),
         alternates: Some(&elsewhere),
         ..usual
     });
     let answer = answer.await;
     ended(&x.host, &x.trace, &answer);
-    let (head, content) = answer.map_err(|error| fault(id, &callee.told(error)))?.into_parts();
+    let (head, content) =
+        answer.map_err(|error| fault(id, &callee.reported_error(error)))?.into_parts();
     let content = body::collect(content, x.host.settings.max_body_bytes).await;
     let content = content.map_err(|error| {
         let message = format!("the answer of {id} could not be read: {error}");
@@ -216,7 +217,7 @@ fn no_service(path: &str) -> String {
     )
 }
 
-/// Passes on a call of a service that is not ours to the app that its metadata names, undecoded.
+/// Proxies a call of an unknown service, undecoded, to the app that its metadata names.
 pub(crate) async fn pass_on(
     x: Call,
     request: http::Request<Arriving>,
@@ -248,19 +249,19 @@ pub(crate) async fn pass_on(
         return Status::unimplemented(message).into_http();
     }
     head.headers.remove(names::STREAM);
-    let elsewhere = Elsewhere { host, trace: &x.trace, is_grpc: true };
+    let elsewhere = FallbackTargets { host, trace: &x.trace, is_grpc: true };
     let answer = host.invoker.proxy(Invocation {
         method: head.method,
         headers: head.headers,
         body: body::streamed(content),
         // A call that names its time is held to it by the proxy, which also tells the callee.
-        timeouts: Timeouts::stream(host.settings.stream_silence),
+        timeouts: Timeouts::stream(host.settings.stream_idle_timeout),
         alternates: Some(&elsewhere),
         ..invocation(host, &x.trace, &callee, &path, None)
     });
     let answer = answer.await;
     ended(host, &x.trace, &answer);
-    let answer = answer.unwrap_or_else(|error| passing::refused(&callee.told(error)));
+    let answer = answer.unwrap_or_else(|error| passing::refused(&callee.reported_error(error)));
     let took = x.started.elapsed(&*host.world);
     let refused = answer.headers().get("grpc-status").is_some_and(|code| code != "0");
     let status = if refused { SpanStatus::Error("refused".to_owned()) } else { SpanStatus::Unset };

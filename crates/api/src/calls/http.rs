@@ -1,12 +1,12 @@
-//! Invocation over HTTP: any method, any path, both bodies streamed.
+//! Service invocation over HTTP: any method, any path, both bodies streamed.
 //!
-//! Whom to call stands in the path, in a header, or in Basic authentication (the form of URLs such as
-//! `http://dapr-app-id:orders@localhost:3500/total`). Apps that speak gRPC are called too: their answer to `OnInvoke`
-//! becomes an HTTP answer.
+//! The target app is named in the path, in a header, or in Basic authentication (URLs such as
+//! `http://dapr-app-id:orders@localhost:3500/total`). gRPC apps can be called too: their response to `OnInvoke` becomes an
+//! HTTP response.
 
 use super::{
     app_grpc,
-    operation::{Callee, Elsewhere, ended, fault, invocation, resolve},
+    operation::{Callee, FallbackTargets, ended, fault, invocation, resolve},
 };
 use crate::{
     errors::{Fault, catalogue, http_of},
@@ -35,17 +35,17 @@ pub(crate) static BY_HEADER: Route =
     route(ANY, &[], "", "InvokeService", |x, body| Box::pin(by_header(x, body)));
 
 /// Any path that is no route, where invocations are not served either.
-pub(crate) static NOWHERE: Route =
+pub(crate) static NOT_FOUND: Route =
     route(ANY, &[], "", "InvokeService", |_, _| Box::pin(async { Err(no_target()) }));
 
 async fn by_path(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
-    let [address, method] = as_it_came(x.path).map_or(x.matched.names, Into::into);
+    let [address, method] = split_raw_path(x.path).map_or(x.matched.names, Into::into);
     call(x, address, method, x.parts.headers.clone(), body).await
 }
 
-/// Whom to call and where, out of the path as it came: cleaning takes away slashes that the app may care about. Those before
-/// the app's id are no part of it: base addresses end in one.
-fn as_it_came(path: &str) -> Option<(&str, &str)> {
+/// The target app and path, from the raw path: normalising would remove slashes that may matter to the app. Extra slashes
+/// before the app's id are ignored, since base URLs end in one.
+fn split_raw_path(path: &str) -> Option<(&str, &str)> {
     let mut rest = path;
     for name in ["v1.0", "invoke"] {
         rest = rest.trim_start_matches('/').strip_prefix(name)?;
@@ -97,7 +97,7 @@ async fn call(
             send_to_grpc(x, address, &callee, &path, &headers, body).await
         }
         Ok(path) => {
-            let elsewhere = Elsewhere { host: x.host, trace: x.trace, is_grpc: false };
+            let elsewhere = FallbackTargets { host: x.host, trace: x.trace, is_grpc: false };
             let answer = x.host.invoker.invoke(Invocation {
                 method: x.parts.method.clone(),
                 query: Some(x.query.0).filter(|query| !query.is_empty()),
@@ -108,7 +108,7 @@ async fn call(
             });
             let answer = answer.await;
             ended(x.host, x.trace, &answer);
-            answer.map_err(|error| fault(address, &callee.told(error)))
+            answer.map_err(|error| fault(address, &callee.reported_error(error)))
         }
     };
     let status = answer.as_ref().map_or_else(Fault::http, Reply::status);

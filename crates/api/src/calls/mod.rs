@@ -1,4 +1,4 @@
-//! Calls of other apps over HTTP and gRPC.
+//! Service invocation API: calls of other apps over HTTP and gRPC.
 
 pub(crate) mod app_grpc;
 mod grpc;
@@ -6,5 +6,5 @@ mod http;
 mod operation;
 
 pub(crate) use grpc::{RPCS, pass_on};
-pub(crate) use http::{BY_HEADER, NOWHERE, ROUTES};
+pub(crate) use http::{BY_HEADER, NOT_FOUND, ROUTES};
 pub(crate) use operation::{CallerIdentity, fault, policy};

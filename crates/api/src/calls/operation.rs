@@ -1,4 +1,5 @@
-//! Calling other apps: what goes along with a call, and what a call without an answer becomes.
+//! Service invocation shared by HTTP and gRPC: resolves target and policy, sets the caller's headers, maps call errors to
+//! API errors.
 
 use crate::{
     errors::{Fault, catalogue},
@@ -16,8 +17,8 @@ use outrigger_kernel::{BoxFuture, Deadline, Kind};
 use outrigger_resilience::Retry;
 use std::{fmt, sync::Arc, time::Duration};
 
-/// Headers of the caller that are meant for us and go no further.
-static OURS: [HeaderName; 3] = [
+/// Request headers that are meant for the runtime and not forwarded.
+static RUNTIME_HEADERS: [HeaderName; 3] = [
     HeaderName::from_static(names::API_TOKEN),
     HeaderName::from_static(names::APP_ID),
     HeaderName::from_static(names::FORCE_SHUTDOWN),
@@ -131,7 +132,7 @@ impl Callee {
     }
 
     /// The error that the caller sees: for an unknown app that it is unknown, whatever failed after that.
-    pub(crate) fn told(&self, error: CallError) -> CallError {
+    pub(crate) fn reported_error(&self, error: CallError) -> CallError {
         match &self.target {
             Target::App(instances) if self.is_absent => CallError::NotFound {
                 app: instances.app_id().to_owned(),
@@ -166,8 +167,8 @@ pub(super) fn invocation<'a>(
     named_deadline: Option<Deadline>,
 ) -> Invocation<'a> {
     // As long as its caller says, else as long as the settings say.
-    let Settings { call_timeout, stream_silence, .. } = host.settings;
-    let timeouts = Timeouts::idle(call_timeout).stream_idle(stream_silence);
+    let Settings { call_timeout, stream_idle_timeout, .. } = host.settings;
+    let timeouts = Timeouts::idle(call_timeout).stream_idle(stream_idle_timeout);
     Invocation {
         target: &callee.target,
         caller: Some(&host.caller.caller),
@@ -185,7 +186,7 @@ pub(super) fn invocation<'a>(
     }
 }
 
-/// How the caller's headers change on the way. Nothing of ours goes to services outside.
+/// The edits to the caller's headers. Runtime headers are not sent to external services.
 fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> {
     let mut set = HeaderMap::new();
     trace.write(&mut set, host.telemetry.exports());
@@ -201,11 +202,11 @@ fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> 
         }
     }
     let set = set.into_iter().filter_map(|(name, value)| Some((name?, value))).collect();
-    HeaderEdits { remove: &OURS, set, forwarding: host.caller.forwarding.as_ref() }
+    HeaderEdits { remove: &RUNTIME_HEADERS, set, forwarding: host.caller.forwarding.as_ref() }
 }
 
-/// A call has ended that the app made. What it is told of trying again holds for its own callers, too, as far as the trace
-/// tells that they wait for this.
+/// Records the end of a call that the app made. The callee's retry advice also applies to the app's own callers, if the
+/// trace shows that they wait for this call.
 pub(crate) fn ended(host: &Host, trace: &Trace, answer: &Result<Response<Body>, CallError>) {
     // In a trace that begins here, no caller waits for the app.
     if let Some(app) = host.app.as_ref().filter(|_| trace.parent.is_some()) {
@@ -213,15 +214,15 @@ pub(crate) fn ended(host: &Host, trace: &Trace, answer: &Result<Response<Body>, 
     }
 }
 
-/// The other targets of a host's apps, for policies that name one to go to.
-pub(crate) struct Elsewhere<'a> {
+/// Resolves the other targets that a fallback policy names.
+pub(crate) struct FallbackTargets<'a> {
     pub(crate) host: &'a Host,
     pub(crate) trace: &'a Trace,
     /// Whether the call is one of gRPC.
     pub(crate) is_grpc: bool,
 }
 
-impl Alternates for Elsewhere<'_> {
+impl Alternates for FallbackTargets<'_> {
     fn find<'f>(
         &'f self,
         name: &'f str,
@@ -247,13 +248,13 @@ impl Alternates for Elsewhere<'_> {
     }
 }
 
-impl fmt::Debug for Elsewhere<'_> {
+impl fmt::Debug for FallbackTargets<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Elsewhere")
+        f.write_str("FallbackTargets")
     }
 }
 
-/// A call that got no answer.
+/// The API error for a call that got no response.
 pub(crate) fn fault(address: &str, error: &CallError) -> Fault {
     let entry = match (error.root(), error.kind()) {
         _ if error.is_over_limit() => &catalogue::DIRECT_INVOKE_RATE,

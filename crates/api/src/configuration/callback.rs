@@ -1,7 +1,7 @@
-//! Tells an app of changes by calling it, one call for every key.
+//! Notifies an app of configuration changes by HTTP callback, one request per key.
 //!
-//! An app that does not answer is called again with the latest values, until it takes them; one that answers a 4xx does not
-//! want the key, and is not called again for that change.
+//! A request without a response is retried with the latest values until the app accepts them. After a 4xx response that
+//! change is not sent again.
 
 use super::{Item, feeds::Feed};
 use crate::{
@@ -20,8 +20,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How long the app may take for one call.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// Pauses before an app is called again.
-const AGAIN: Backoff =
+/// The backoff between retries of a callback.
+const RETRY_BACKOFF: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(100), max: Duration::from_secs(10) };
 /// What may stand in a segment of a path as it is.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -34,15 +34,15 @@ pub(super) struct AppCaller {
 }
 
 impl AppCaller {
-    /// Tells the app of changes until `feed` ends.
+    /// Notifies the app of changes until `feed` ends.
     pub(super) async fn run(self, mut follower: AnyFollower, feed: Feed) {
         tokio::select! {
             () = feed.ended.cancelled() => {}
-            () = self.tell_all(&mut follower, &feed.id) => {}
+            () = self.notify_all(&mut follower, &feed.id) => {}
         }
     }
 
-    async fn tell_all(&self, follower: &mut AnyFollower, id: &str) {
+    async fn notify_all(&self, follower: &mut AnyFollower, id: &str) {
         let (mut untold, mut failures) = (BTreeMap::new(), 0_u32);
         loop {
             if untold.is_empty() {
@@ -50,7 +50,7 @@ impl AppCaller {
                 untold = follower.changed().await;
             } else {
                 failures = failures.saturating_add(1);
-                let pause = self.world.sleep(AGAIN.delay(failures, self.world.random()));
+                let pause = self.world.sleep(RETRY_BACKOFF.delay(failures, self.world.random()));
                 tokio::select! {
                     () = pause => {}
                     newer = follower.changed() => untold.extend(newer),
@@ -58,7 +58,7 @@ impl AppCaller {
             }
             let mut left = BTreeMap::new();
             for (key, version) in std::mem::take(&mut untold) {
-                if !self.tell(id, &key, &version).await {
+                if !self.notify(id, &key, &version).await {
                     left.insert(key, version);
                 }
             }
@@ -66,8 +66,8 @@ impl AppCaller {
         }
     }
 
-    /// Tells the app of one key; whether that is done with.
-    async fn tell(&self, id: &str, key: &str, version: &Version) -> bool {
+    /// Notifies the app of one key. Returns false if that has to be retried.
+    async fn notify(&self, id: &str, key: &str, version: &Version) -> bool {
         let (answer, refused) = match self.call(id, key, version).await {
             Ok(status) if status.is_success() => return true,
             Ok(status) => (status.to_string(), status.is_client_error()),
@@ -75,14 +75,9 @@ impl AppCaller {
         };
         let store = &*self.store;
         if refused {
-            tracing::warn!(store, key, answer, "the app does not want a change of configuration");
+            tracing::warn!(store, key, answer, "the app rejected a configuration update");
         } else {
-            tracing::info!(
-                store,
-                key,
-                answer,
-                "the app is told of a change of configuration again"
-            );
+            tracing::info!(store, key, answer, "a configuration update is sent to the app again");
         }
         refused
     }

@@ -1,7 +1,8 @@
-//! Open feeds of changes of configuration, by the id that ends them.
+//! The open configuration subscriptions (change feeds) of one app, by subscription id.
 //!
-//! Over gRPC a feed is a stream. A subscription made over HTTP has none, so the app is called back (`callback.rs`). An app subscribes whenever it starts, and cannot say that it has ended. So for the same keys of the same store it is called
-//! back once, by the id that it was given first.
+//! Over gRPC a feed is a stream. A subscription made over HTTP has none, so the app is called back (`callback.rs`). An app
+//! subscribes at every start and cannot report that it has exited, so HTTP subscriptions to the same keys of the same store
+//! are deduplicated: one callback, under the first id.
 
 use outrigger_configuration::AnyStore;
 use outrigger_kernel::World;

@@ -1,4 +1,4 @@
-//! Configuration over gRPC: reading, and streams of changes.
+//! gRPC methods of the configuration API: get, subscribe and unsubscribe.
 
 use super::{Item, operation::find};
 use crate::server::grpc::{Answer, Call, Rpc, rpc};
@@ -26,7 +26,7 @@ async fn get(
     Ok(Response::new(pb::GetConfigurationResponse { items: items(found) }))
 }
 
-/// What is told: first the id of the feed, then what changed.
+/// The response stream: first the id of the feed, then the changes.
 type Changes =
     Pin<Box<dyn Stream<Item = Result<pb::SubscribeConfigurationResponse, Status>> + Send>>;
 

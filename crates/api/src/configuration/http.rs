@@ -1,6 +1,6 @@
-//! Configuration over HTTP.
+//! HTTP routes of the configuration API.
 //!
-//! The three routes that clients know, and two more: changing, and looking back.
+//! The three that the SDKs know (get, subscribe, unsubscribe), and two more: update and history.
 
 use super::{Item, operation::find};
 use crate::{
@@ -88,18 +88,18 @@ fn items(versions: BTreeMap<String, Version>) -> BTreeMap<String, Item> {
 /// What is to be changed.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Asked {
-    changes: Vec<AskedChange>,
+struct UpdateBody {
+    changes: Vec<ChangeBody>,
     #[serde(default)]
     author: String,
     #[serde(default)]
     note: String,
 }
 
-/// One change: with a `value` it sets, with one of the other words it does that.
+/// One change: a `value` sets the key, and each of the other fields selects its own operation.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct AskedChange {
+struct ChangeBody {
     key: String,
     /// Text as it is; any other JSON as it is written.
     value: Option<Value>,
@@ -132,7 +132,7 @@ impl Number {
     }
 }
 
-impl AskedChange {
+impl ChangeBody {
     fn read(self) -> Result<Change, Fault> {
         let Self { key, value, metadata, if_version, restore, delete, forget } = self;
         let action = match (value, restore, delete, forget) {
@@ -154,8 +154,8 @@ impl AskedChange {
 
 async fn set(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = find(x.host, &x.names()?[0])?;
-    let asked: Asked = object(x, body, "a list of changes").await?;
-    let changes = asked.changes.into_iter().map(AskedChange::read);
+    let asked: UpdateBody = object(x, body, "a list of changes").await?;
+    let changes = asked.changes.into_iter().map(ChangeBody::read);
     let changes = changes.collect::<Result<Vec<Change>, Fault>>()?;
     let signature = Signature { author: asked.author, note: asked.note };
     let standing = store.apply(&changes, &signature, x.deadline).await?;

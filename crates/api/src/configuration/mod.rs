@@ -1,4 +1,4 @@
-//! Configuration that apps read, change and follow, over HTTP and gRPC.
+//! Configuration API over HTTP and gRPC: apps read, update and subscribe to keys.
 
 mod callback;
 mod feeds;
@@ -16,7 +16,7 @@ use outrigger_configuration::Version;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// An item as clients have it: in answers, and in what the app is told.
+/// A configuration item on the wire: in responses and in callbacks.
 #[derive(Debug, Serialize)]
 struct Item {
     value: String,

@@ -1,4 +1,4 @@
-//! Configuration stores as one app uses them: read, follow, change, look back.
+//! Configuration operations shared by HTTP and gRPC: get, subscribe, update, history.
 
 use super::{
     callback::AppCaller,
@@ -28,13 +28,13 @@ pub const CAPABILITIES: &[&str] = &["WRITE", "HISTORY", "TRANSACTIONAL"];
 pub struct ConfigurationComponent {
     /// Its name.
     pub name: Arc<str>,
-    /// Where its keys are.
+    /// The backing store.
     pub store: AnyStore,
     /// Its feature flags: in the embedded store, also where another system keeps the values.
     pub flags: Arc<Flags>,
 }
 
-/// A configuration store in the hands of one app.
+/// A configuration store, bound to one app.
 pub(super) struct ConfigurationStore<'a> {
     host: &'a Host,
     component: Arc<ConfigurationComponent>,
@@ -91,7 +91,7 @@ impl ConfigurationStore<'_> {
         let Self { host, component } = self;
         let refused = |message: &str| Fault::new(&catalogue::CONFIGURATION_SUBSCRIBE, message);
         let Some(app) = &host.app else {
-            return Err(refused("there is no app to tell of changes: it was given no port"));
+            return Err(refused("there is no app to notify of changes: it was given no port"));
         };
         if host.settings.app.is_grpc() {
             return Err(refused("an app that speaks gRPC subscribes over gRPC"));

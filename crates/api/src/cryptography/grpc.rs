@@ -1,4 +1,4 @@
-//! Encryption and decryption over gRPC: a document comes and goes in pieces, and only a segment of it is ever held.
+//! Streaming encryption and decryption over gRPC: only one segment of a document is in memory at a time.
 
 use super::operation::{Encryption, failed, find, incomplete};
 use crate::{
@@ -21,10 +21,10 @@ pub(crate) static RPCS: &[Rpc] = &[
     rpc("DecryptAlpha1", "crypto", |x, request| x.both_streaming(request, decrypt)),
 ];
 
-/// How long a client may take to say what it wants.
+/// The timeout for the first message of a stream.
 const OPENING_MAX: Duration = Duration::from_secs(5);
 
-type Pieces = BoxStream<'static, Result<Bytes, Status>>;
+type Chunks = BoxStream<'static, Result<Bytes, Status>>;
 
 async fn encrypt(
     x: Call,
@@ -51,8 +51,9 @@ async fn encrypt(
     let component = find(&x.host, &options.component_name)?;
     let (head, segments) = component.seal(&x.host, asked, x.deadline).await?;
     let rest = incoming.map_ok(|message| (message.options.is_some(), message.payload));
-    let turned = stream::iter([Ok(head)]).chain(turned(segments, pieces(payload, rest)));
-    let answer = numbered(turned).map_ok(|payload| pb::EncryptResponse { payload: Some(payload) });
+    let transformed = stream::iter([Ok(head)]).chain(transformed(segments, pieces(payload, rest)));
+    let answer =
+        numbered(transformed).map_ok(|payload| pb::EncryptResponse { payload: Some(payload) });
     Ok(Response::new(answer.boxed()))
 }
 
@@ -77,12 +78,12 @@ async fn decrypt(
     };
     let mut segments = component.open(&x.host, head, &options.key_name, x.deadline).await?;
     segments.push(&content);
-    let answer = numbered(turned(segments, pieces));
+    let answer = numbered(transformed(segments, pieces));
     let answer = answer.map_ok(|payload| pb::DecryptResponse { payload: Some(payload) });
     Ok(Response::new(answer.boxed()))
 }
 
-/// The first message, which says what is wanted.
+/// The first message, which has the options.
 async fn first<T>(x: &Call, incoming: &mut Streaming<T>) -> Result<T, Status> {
     let world = &*x.host.world;
     let first = within(world, Deadline::after(world, OPENING_MAX), incoming.message()).await;
@@ -98,7 +99,7 @@ fn no_options() -> crate::errors::Fault {
 fn pieces(
     first: Option<StreamPayload>,
     rest: impl Stream<Item = Result<(bool, Option<StreamPayload>), Status>> + Send + 'static,
-) -> Pieces {
+) -> Chunks {
     let mut expected = 0;
     let all = stream::iter([Ok((false, first))]).chain(rest);
     let piece = move |message: Result<(bool, Option<StreamPayload>), Status>| match message {
@@ -122,8 +123,8 @@ fn pieces(
 }
 
 /// The document, encrypted or decrypted as it comes in.
-fn turned(segments: Segments, pieces: Pieces) -> Pieces {
-    let turn = |(segments, mut pieces): (Option<Segments>, Pieces)| async move {
+fn transformed(segments: Segments, pieces: Chunks) -> Chunks {
+    let turn = |(segments, mut pieces): (Option<Segments>, Chunks)| async move {
         let Some(mut segments) = segments else { return Ok(None) };
         loop {
             if let Some(segment) = segments.next_segment().map_err(|error| failed(&error))? {
@@ -141,7 +142,7 @@ fn turned(segments: Segments, pieces: Pieces) -> Pieces {
     stream::try_unfold((Some(segments), pieces), turn).boxed()
 }
 
-/// The same with the numbers that clients expect.
+/// The chunks with the sequence numbers that clients expect.
 fn numbered(
     pieces: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
 ) -> impl Stream<Item = Result<StreamPayload, Status>> + Send + 'static {

@@ -1,4 +1,4 @@
-//! Encryption and decryption over HTTP. What is asked stands in headers, the document is the body.
+//! Encryption and decryption over HTTP. The options are headers, the document is the body.
 
 use super::operation::{Encryption, failed, find, incomplete};
 use crate::{
@@ -38,7 +38,7 @@ async fn encrypt(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     };
     let (head, segments) = component.seal(x.host, asked, x.deadline).await?;
     let content = x.read(body).await?;
-    turned(BytesMut::from(head), segments, &content)
+    transformed(BytesMut::from(head), segments, &content)
 }
 
 async fn decrypt(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
@@ -47,11 +47,11 @@ async fn decrypt(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let head = Head::take(names::ENCRYPTED_DOCUMENT, &mut content).map_err(|e| failed(&e))?;
     let head = head.ok_or_else(|| failed(&"invalid header: it has no end"))?;
     let segments = component.open(x.host, head, header(x, "dapr-key-name"), x.deadline).await?;
-    turned(BytesMut::new(), segments, &content)
+    transformed(BytesMut::new(), segments, &content)
 }
 
-/// All of `content` turned, behind what is there already.
-fn turned(mut all: BytesMut, mut segments: Segments, content: &[u8]) -> Result<Reply, Fault> {
+/// Encrypts or decrypts all of `content`, and appends it to `all`.
+fn transformed(mut all: BytesMut, mut segments: Segments, content: &[u8]) -> Result<Reply, Fault> {
     all.reserve(content.len());
     // In pieces, so that no second copy of the whole is made.
     for piece in content.chunks(64 * 1024) {

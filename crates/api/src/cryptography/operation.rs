@@ -1,11 +1,12 @@
-//! Sources of keys as one app uses them: under the component's policy and its counters.
+//! Encryption and decryption shared by HTTP and gRPC: looks up the key under the component's resiliency policy, with
+//! metrics.
 
 use crate::{
     errors::{Fault, catalogue},
     host::Host,
     metrics::ComponentKind,
     names,
-    policies::{Policed, given_up},
+    policies::{ComponentPolicy, given_up},
 };
 use bytes::Bytes;
 use outrigger_cryptography::{Cipher, CryptoError, Head, Key, Keys, Segments, Wrapping, seal};
@@ -20,7 +21,7 @@ pub struct CryptoComponent {
     /// The keys.
     pub keys: Arc<dyn Keys>,
     /// `components.<name>.outbound` of the resiliency resources.
-    pub outbound: Policed,
+    pub outbound: ComponentPolicy,
 }
 
 impl fmt::Debug for CryptoComponent {
@@ -29,7 +30,7 @@ impl fmt::Debug for CryptoComponent {
     }
 }
 
-/// How a document is to be encrypted; empty texts stand for what is not said.
+/// The options of an encryption; an empty string means not set.
 pub(super) struct Encryption<'a> {
     pub(super) key: &'a str,
     pub(super) wrapping: &'a str,
@@ -56,7 +57,7 @@ pub(super) fn find(host: &Host, name: &str) -> Result<Arc<CryptoComponent>, Faul
     })
 }
 
-/// What is asked lacks something.
+/// The error for a request that lacks a required option.
 pub(super) fn incomplete(what: &str) -> Fault {
     Fault::new(&catalogue::BAD_REQUEST, format!("invalid request: {what}"))
 }
@@ -126,7 +127,12 @@ impl CryptoComponent {
         let found = self.outbound.run(host, place, deadline, class, finding).await;
         let took = host.world.mono().since(started);
         let ok = matches!(found, Ok(Ok(_)));
-        host.metrics.worked((ComponentKind::Crypto, &self.name), "crypto_op", ok, took);
+        host.metrics.component_operation(
+            (ComponentKind::Crypto, &self.name),
+            "crypto_op",
+            ok,
+            took,
+        );
         found.map_err(|gave_up| given_up(failed(&gave_up), &gave_up))
     }
 }

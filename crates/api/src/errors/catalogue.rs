@@ -16,7 +16,7 @@ pub struct Entry {
     pub http: u16,
     /// Status over gRPC.
     pub grpc: Code,
-    /// What a person does about it; empty where only the message can say.
+    /// The remedy; empty if it depends on the message.
     pub remedy: &'static str,
 }
 
@@ -80,7 +80,7 @@ catalogue! {
     POLICY_NOT_FOUND = "ERR_POLICY_NOT_FOUND", "", 404, NotFound,
         "See with outrigger policy explain what applies to the target.";
     POLICY_VERB = "ERR_POLICY_VERB", "", 400, InvalidArgument,
-        "Use one of the words that the message names.";
+        "Use one of the actions that the message names.";
     MIDDLEWARE_TOKEN = "ERR_MIDDLEWARE_TOKEN", "", 401, Unauthenticated,
         "Send a token of the issuer that the pipeline names, as Authorization: Bearer.";
     MIDDLEWARE_REFUSED = "ERR_MIDDLEWARE_REFUSED", "", 403, PermissionDenied,
@@ -90,7 +90,7 @@ catalogue! {
     MIDDLEWARE_PROVIDER = "ERR_MIDDLEWARE_PROVIDER", "", 503, Unavailable,
         "See whether the identity provider answers; the log has the reason.";
     METADATA_TOO_LARGE = "ERR_METADATA_TOO_LARGE", "", 413, ResourceExhausted,
-        "Say less, or replace what was said before; keep data in a state store.";
+        "Set fewer or shorter attributes, or overwrite earlier ones; keep data in a state store.";
     METADATA_VALUE = "ERR_METADATA_VALUE", "", 400, InvalidArgument,
         "Give the entry a value that the message names, or choose a name that does not begin with outrigger.";
     REGISTRY_UNAVAILABLE = "ERR_REGISTRY_UNAVAILABLE", "", 503, Unavailable,
@@ -171,7 +171,7 @@ catalogue! {
     FLAG_NOT_FOUND = "ERR_FLAG_NOT_FOUND", "", 404, NotFound,
         "See with outrigger flag list which flags there are.";
     FLAG_INVALID = "ERR_FLAG_INVALID", "", 400, InvalidArgument,
-        "Mend the flag's document; nothing was changed.";
+        "Correct the flag's document; nothing was changed.";
     CONFIGURATION_SUBSCRIBE = "ERR_CONFIGURATION_SUBSCRIBE", "", 500, Internal, "";
     CONFIGURATION_UNSUBSCRIBE = "ERR_CONFIGURATION_UNSUBSCRIBE", "", 500, Internal,
         "Use the id that the subscription answered.";

@@ -1,4 +1,4 @@
-//! From gRPC statuses to HTTP's and back. The two tables are not each other's inverse, and clients count on that.
+//! Mapping between gRPC and HTTP status codes. The two tables are not each other's inverse, and clients rely on that.
 
 use http::StatusCode;
 use tonic::Code;

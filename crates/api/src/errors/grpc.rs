@@ -1,4 +1,4 @@
-//! A fault as a gRPC status with details in `grpc-status-details-bin`.
+//! Renders an API error as a gRPC status, with details in `grpc-status-details-bin`.
 
 use super::Fault;
 use crate::names;

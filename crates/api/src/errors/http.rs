@@ -1,4 +1,4 @@
-//! A fault as an HTTP answer: `{"errorCode", "message", "details"}`.
+//! Renders an API error as an HTTP response: `{"errorCode", "message", "details"}`.
 
 use super::Fault;
 use crate::{

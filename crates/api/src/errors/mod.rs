@@ -1,8 +1,8 @@
-//! How failure leaves the house: one [`Fault`], rendered by [`http`] and [`grpc`].
+//! API errors: one type, [`Fault`], rendered by [`http`] and [`grpc`].
 //!
-//! A fault is one line of the [`catalogue`] (stable code, reason, status on both transports) plus what happened this
-//! time. Handlers make faults; only the two renderers know what bytes they become, so the same mistake answers the same
-//! over HTTP and gRPC.
+//! A fault is one entry of the [`catalogue`] (stable code, reason, status on both transports) plus the details of this
+//! occurrence. Handlers make faults; only the two renderers know their wire form, so the same error looks the same over
+//! HTTP and gRPC.
 
 pub mod catalogue;
 mod codes;
@@ -17,7 +17,7 @@ use outrigger_keyspace::StoreFault;
 use std::{collections::BTreeMap, fmt, time::Duration};
 use tonic::Code;
 
-/// A failure on its way to a client. Boxed: the way of success should not carry its weight.
+/// An API error. Boxed, to keep results small on the success path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault(Box<Details>);
 
@@ -42,13 +42,13 @@ pub(crate) struct Resource {
     pub(crate) description: String,
 }
 
-/// What is asked makes no sense, for the reason in `message`.
+/// The error for a malformed request, with the reason in `message`.
 pub(crate) fn malformed(message: &str) -> Fault {
     Fault::new(&catalogue::MALFORMED_REQUEST, message)
 }
 
 impl Fault {
-    /// What `entry` says, about what `message` says. The entry's remedy is put behind the message.
+    /// An error with the code and statuses of `entry`. The entry's remedy is appended to `message`.
     #[must_use]
     pub fn new(entry: &'static Entry, message: impl Into<String>) -> Self {
         let mut message = message.into();
@@ -70,14 +70,14 @@ impl Fault {
         }))
     }
 
-    /// The same with exactly this message, which programs compare; the remedy stands in the catalogue.
+    /// Sets exactly this message, without the remedy, for programs that compare it.
     #[must_use]
     pub(crate) fn worded(mut self, message: impl Into<String>) -> Self {
         self.0.message = message.into();
         self
     }
 
-    /// The same with other statuses than the catalogue's: for the few codes whose status depends on the cause.
+    /// Overrides the catalogue's statuses: for the few codes whose status depends on the cause.
     #[must_use]
     pub fn status(mut self, http: StatusCode, grpc: Code) -> Self {
         self.0.http = http;
@@ -85,7 +85,7 @@ impl Fault {
         self
     }
 
-    /// The same with the statuses that a store's failure has in every block.
+    /// Sets the statuses that a store failure has in every block.
     #[must_use]
     pub(crate) fn of_store(self, failure: &StoreFault) -> Self {
         match failure {
@@ -101,14 +101,14 @@ impl Fault {
         }
     }
 
-    /// The same with an entry in the `metadata` of its `ErrorInfo`.
+    /// Adds an entry to the `metadata` of its `ErrorInfo`.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl Into<String>) -> Self {
         self.0.info.insert(key.to_owned(), value.into());
         self
     }
 
-    /// The same with the resource it is about.
+    /// Adds the resource that it is about.
     #[must_use]
     pub(crate) fn about(mut self, kind: &'static str, name: &str, described: bool) -> Self {
         let description = if described { self.0.message.clone() } else { String::new() };
@@ -116,21 +116,21 @@ impl Fault {
         self
     }
 
-    /// The same with a field that is wrong.
+    /// Adds a field violation.
     #[must_use]
     pub fn violation(mut self, field: &str, description: impl Into<String>) -> Self {
         self.0.violations.push((field.to_owned(), description.into()));
         self
     }
 
-    /// The same with a hint when to try again.
+    /// Adds a hint when to retry.
     #[must_use]
     pub fn retry_after(mut self, pause: Duration) -> Self {
         self.0.retry_after = Some(pause);
         self
     }
 
-    /// The same with headers of its own, over both transports.
+    /// Adds response headers, for both transports.
     #[must_use]
     pub(crate) fn headers(mut self, headers: Vec<(HeaderName, HeaderValue)>) -> Self {
         self.0.headers = headers;

@@ -1,6 +1,6 @@
-//! Dead letters over HTTP: looked through, put back for the group that gave them up, or discarded.
+//! HTTP routes for dead letters: list, redrive to the original consumer group, and discard.
 
-use super::topics::{Kept, past, unreadable};
+use super::topics::{EmbeddedBroker, past, unreadable};
 use crate::{
     clock::rfc3339,
     errors::{Fault, catalogue, malformed},
@@ -49,7 +49,7 @@ const PAGE: usize = 100;
 /// Which dead letters are meant, and what is to become of them.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct Asked {
+struct SelectionBody {
     ids: Vec<String>,
     /// Has to be said where nothing else chooses.
     all: bool,
@@ -68,7 +68,7 @@ struct Asked {
     data: Option<Box<RawValue>>,
 }
 
-impl Asked {
+impl SelectionBody {
     fn filter(&mut self, world: &dyn World) -> Result<Filter, Fault> {
         let time = |text: Option<String>| text.map(|text| past(world, &text)).transpose();
         Ok(Filter {
@@ -85,11 +85,11 @@ impl Asked {
 
 async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = Kept::of_dead_letters(x.host, &pubsub, &topic)?;
+    let kept = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
     let given = |name: &str| x.query.get(name).map(std::borrow::Cow::into_owned);
     let limit = given("limit").map(|text| text.parse());
     let limit = limit.transpose().map_err(|_| malformed("limit is a whole number"))?;
-    let mut asked = Asked {
+    let mut asked = SelectionBody {
         ids: given("id").into_iter().collect(),
         text: given("text"),
         reason: given("reason"),
@@ -97,7 +97,7 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
         from: given("from"),
         until: given("until"),
         after: given("after"),
-        ..Asked::default()
+        ..SelectionBody::default()
     };
     let filter = asked.filter(&*x.host.world)?;
     let found = kept.broker.dead_letters(&topic, &filter, limit.unwrap_or(PAGE)).await;
@@ -115,8 +115,8 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 async fn settle(x: &Exchange<'_>, body: Body, redrive: bool) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = Kept::of_dead_letters(x.host, &pubsub, &topic)?;
-    let mut asked: Asked = object(x, body, "a choice of dead letters").await?;
+    let kept = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
+    let mut asked: SelectionBody = object(x, body, "a choice of dead letters").await?;
     let filter = asked.filter(&*x.host.world)?;
     if filter.is_any() && !asked.all {
         return Err(malformed(
@@ -151,7 +151,7 @@ async fn settle(x: &Exchange<'_>, body: Body, redrive: bool) -> Result<Reply, Fa
 /// The one dead letter that `filter` names, with another payload.
 async fn edited(
     x: &Exchange<'_>,
-    kept: &Kept,
+    kept: &EmbeddedBroker,
     topic: &str,
     filter: &Filter,
     data: &RawValue,

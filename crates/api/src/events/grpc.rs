@@ -1,4 +1,4 @@
-//! Events over gRPC: publishing, and the stream by which an app opens a subscription of its own.
+//! Pub/sub over gRPC: publishing, and streaming subscriptions.
 //!
 //! ```text
 //!   app: initial_request -->              <-- initial_response

@@ -1,4 +1,4 @@
-//! Publishing over HTTP.
+//! HTTP routes for publishing events, singly and in bulk.
 
 use super::operation::{Topic, metadata_of};
 use crate::{

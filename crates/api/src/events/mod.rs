@@ -1,4 +1,4 @@
-//! Events over HTTP and gRPC: publishing, and delivering to the app what it subscribes to.
+//! Pub/sub API over HTTP and gRPC: publishing events, and delivering them to the app's subscriptions.
 
 mod dead_letters;
 mod deliver;

@@ -1,11 +1,12 @@
-//! Publishing: scopes, envelope, one commit.
+//! Publishing shared by HTTP and gRPC: checks topic scopes and schema, builds the CloudEvents envelope, and appends in one
+//! commit.
 
 use crate::{
     clock,
     errors::{Entry, Fault, catalogue},
     host::Host,
     names,
-    policies::{Policed, given_up},
+    policies::{ComponentPolicy, given_up},
     schemas,
     server::http::json::why_unread,
     trace::Trace,
@@ -44,7 +45,7 @@ pub struct PubsubComponent {
     /// The consumer group: `consumerID`, or the app's id.
     pub consumer_group: String,
     /// `components.<name>.outbound`.
-    pub outbound: Policed,
+    pub outbound: ComponentPolicy,
     /// `components.<name>.inbound`. Without retries of its own there are a few quick ones before the dead-letter topic
     /// where there is one, and retries for ever where there is none.
     pub inbound: Policy,

@@ -1,4 +1,4 @@
-//! Pulling over HTTP: workers ask for events when they have time for them, and say later what became of each.
+//! HTTP routes for pull consumers: receive events under a lease, then settle them or extend the lease.
 
 use super::{
     dead_letters::show_message, deliver::retry, operation::PubsubComponent, topics::subscribable,
@@ -49,17 +49,17 @@ const LEASE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The groups out of which the app pulls. Those that were not asked for a while go when another one comes.
 #[derive(Default)]
-pub(crate) struct Pullers(Mutex<Vec<(Place, Arc<Puller>)>>);
+pub(crate) struct Pullers(Mutex<Vec<(PullSource, Arc<Puller>)>>);
 
 /// Where events are pulled from.
-struct Place {
+struct PullSource {
     broker: AnyBroker,
     topic: String,
     group: String,
     dead_letter_topic: Option<String>,
 }
 
-impl Place {
+impl PullSource {
     fn is(&self, other: &Self) -> bool {
         self.topic == other.topic
             && self.group == other.group
@@ -69,11 +69,11 @@ impl Place {
 }
 
 impl Pullers {
-    fn all(&self) -> MutexGuard<'_, Vec<(Place, Arc<Puller>)>> {
+    fn all(&self) -> MutexGuard<'_, Vec<(PullSource, Arc<Puller>)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn at(&self, place: Place, make: impl FnOnce(&Place) -> Arc<Puller>) -> Arc<Puller> {
+    fn at(&self, place: PullSource, make: impl FnOnce(&PullSource) -> Arc<Puller>) -> Arc<Puller> {
         let mut all = self.all();
         if let Some((_, puller)) = all.iter().find(|(known, _)| known.is(&place)) {
             return Arc::clone(puller);
@@ -92,7 +92,7 @@ impl Pullers {
         done: impl Fn(&Puller, &str) -> bool,
     ) -> Vec<String> {
         let all = self.all();
-        let of_topic = |place: &Place| place.topic == topic && place.broker.is(broker);
+        let of_topic = |place: &PullSource| place.topic == topic && place.broker.is(broker);
         let pullers: Vec<_> = all.iter().filter(|(place, _)| of_topic(place)).collect();
         let unknown = |receipt: &String| !pullers.iter().any(|(_, one)| done(one, receipt));
         receipts.into_iter().filter(unknown).collect()
@@ -107,7 +107,7 @@ impl fmt::Debug for Pullers {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct Wanted {
+struct ReceiveBody {
     group: Option<String>,
     max: Option<usize>,
     wait_in_seconds: Option<f64>,
@@ -117,7 +117,7 @@ struct Wanted {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Settled {
+struct SettleBody {
     receipts: Vec<String>,
     status: String,
     #[serde(default)]
@@ -126,7 +126,7 @@ struct Settled {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Extended {
+struct ExtendBody {
     receipts: Vec<String>,
     #[serde(default)]
     lease_in_seconds: Option<f64>,
@@ -142,7 +142,7 @@ fn lease(seconds: Option<f64>) -> Result<Duration, Fault> {
 async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let component = subscribable(x.host, &pubsub, &topic)?;
-    let wanted: Wanted = object(x, body, "how many events are wanted").await?;
+    let wanted: ReceiveBody = object(x, body, "how many events are wanted").await?;
     let max = wanted.max.unwrap_or(1);
     if !(1..=EVENTS_MAX).contains(&max) {
         return Err(malformed(&format!("max is a number from 1 to {EVENTS_MAX}")));
@@ -152,7 +152,7 @@ async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         malformed(&format!("waitInSeconds is a number from 0 to {}", WAIT_MAX.as_secs()))
     })?;
     let lease = lease(wanted.lease_in_seconds)?;
-    let place = Place {
+    let place = PullSource {
         broker: component.broker.clone(),
         topic: topic.into_owned(),
         group: wanted.group.unwrap_or_else(|| component.consumer_group.clone()),
@@ -203,7 +203,7 @@ fn shown(pulled: &Pulled) -> Value {
 async fn settle(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let component = subscribable(x.host, &pubsub, &topic)?;
-    let Settled { receipts, status, reason } = object(x, body, "what became of events").await?;
+    let SettleBody { receipts, status, reason } = object(x, body, "what became of events").await?;
     let reason = reason.unwrap_or_else(|| "the worker gave no reason".to_owned());
     let verdict = match &*status {
         "SUCCESS" => Verdict::Ack,
@@ -220,7 +220,7 @@ async fn settle(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 async fn extend(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let component = subscribable(x.host, &pubsub, &topic)?;
-    let asked: Extended = object(x, body, "events and their new lease").await?;
+    let asked: ExtendBody = object(x, body, "events and their new lease").await?;
     let lease = lease(asked.lease_in_seconds)?;
     answer(x, (&component, &topic), asked.receipts, |puller, receipt| puller.extend(receipt, lease))
 }

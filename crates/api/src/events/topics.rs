@@ -1,4 +1,5 @@
-//! Topics as an operator sees them: what there is, how groups fare, and setting a group to another place.
+//! HTTP routes for topic administration: list topics, show the statistics of consumer groups, and replay, pause or resume a
+//! group.
 
 use super::operation::{PubsubComponent, find};
 use crate::{
@@ -34,12 +35,12 @@ pub(crate) static TOPIC_ROUTES: &[Route] = &[
 ];
 
 /// A broker of our own.
-pub(super) struct Kept {
+pub(super) struct EmbeddedBroker {
     pub(super) component: Arc<PubsubComponent>,
     pub(super) broker: Arc<Broker>,
 }
 
-impl Kept {
+impl EmbeddedBroker {
     /// The broker called `name`; only topics of our own can be looked into.
     pub(super) fn find(host: &Host, name: &str) -> Result<Self, Fault> {
         let component = find(host, name)?;
@@ -95,7 +96,7 @@ pub(crate) fn unreadable(error: &StoreError) -> Fault {
 }
 
 async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
-    let Kept { component, broker } = Kept::find(x.host, &x.names()?[0])?;
+    let EmbeddedBroker { component, broker } = EmbeddedBroker::find(x.host, &x.names()?[0])?;
     let stats = broker.stats().await.map_err(|error| unreadable(&error))?;
     let seen =
         stats.iter().filter(|one| component.scopes.can_subscribe(&x.host.app_id, &one.topic));
@@ -105,7 +106,7 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = Kept::of_topic(x.host, &pubsub, &topic)?;
+    let kept = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
     let found = kept.broker.topic_stats(&topic).await.map_err(|error| unreadable(&error))?;
     let found = found.ok_or_else(|| {
         Fault::new(&catalogue::TOPIC_NOT_FOUND, format!("{pubsub} has no topic {topic:?}"))
@@ -143,7 +144,7 @@ fn group(stats: &GroupStats) -> Value {
 /// `POST topics/{pubsub}/{topic}/replay`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct Asked {
+struct ReplayBody {
     group: String,
     /// `start` or `end`.
     place: Option<String>,
@@ -152,7 +153,7 @@ struct Asked {
     event: Option<String>,
 }
 
-impl Asked {
+impl ReplayBody {
     fn place(self, world: &dyn World) -> Result<Place, Fault> {
         const WANTED: &str =
             "say where the group goes on, in one of: place (start or end), offset, time, event";
@@ -174,25 +175,25 @@ impl Asked {
 
 async fn replay(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = Kept::of_topic(x.host, &pubsub, &topic)?;
-    let asked: Asked = object(x, body, "what a replay needs").await?;
+    let kept = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let asked: ReplayBody = object(x, body, "what a replay needs").await?;
     let group = asked.group.clone();
     let place = asked.place(&*x.host.world)?;
     let replayed = kept.broker.replay(&topic, &group, &place).await;
     let replayed = replayed.map_err(|error| fault(&error))?;
-    tracing::info!(%pubsub, %topic, group, ?place, "a group was set to another place by an operator");
+    tracing::info!(%pubsub, %topic, group, ?place, "an operator moved a group's cursor");
     json(&json!({ "group": group, "offset": replayed.offset, "events": replayed.messages }))
 }
 
 async fn pause(x: &Exchange<'_>, body: Body, paused: bool) -> Result<Reply, Fault> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Asked {
+    struct PauseBody {
         group: String,
     }
     let [pubsub, topic] = x.names()?;
-    let kept = Kept::of_topic(x.host, &pubsub, &topic)?;
-    let Asked { group } = object(x, body, "the name of a group").await?;
+    let kept = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let PauseBody { group } = object(x, body, "the name of a group").await?;
     let set = kept.broker.set_paused(&topic, &group, paused).await;
     set.map_err(|error| fault(&error))?;
     tracing::info!(%pubsub, %topic, group, paused, "a group was paused or resumed by an operator");

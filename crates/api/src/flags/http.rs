@@ -1,5 +1,5 @@
-//! Management of feature flags over HTTP: documents, their history, and the outcomes of a roll-out. Apps ask for
-//! values elsewhere, see `ofrep`.
+//! HTTP routes for managing feature flags: documents, their history, and the outcomes of a roll-out. Evaluation is in
+//! `ofrep.rs`.
 
 use super::{
     ofrep,
@@ -109,7 +109,7 @@ async fn report(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     json(&json!({ "treated": sums.treated, "others": sums.others, "stopped": sums.stopped }))
 }
 
-/// What a change says of itself in its query: the version it was decided on, who, and why.
+/// The query parameters of an update: the expected version, the author, and the reason.
 fn asked(x: &Exchange<'_>) -> Result<(Option<u64>, Signature), Fault> {
     let text = |name: &str| x.query.get(name).unwrap_or_default().into_owned();
     let expected = x.query.get("ifVersion").map(|version| version.parse());

@@ -1,4 +1,4 @@
-//! Feature flags over HTTP: kept by operators, asked for by the SDKs of OpenFeature.
+//! Feature flag API over HTTP: management for operators, evaluation for OpenFeature SDKs.
 
 mod http;
 mod ofrep;

@@ -1,4 +1,4 @@
-//! The OpenFeature Remote Evaluation Protocol: how OpenFeature SDKs ask for flags, whatever language they are in.
+//! Flag evaluation by the OpenFeature Remote Evaluation Protocol (OFREP), which OpenFeature SDKs of all languages speak.
 //!
 //! Evaluation is local and reads nothing; see `outrigger_configuration::flags`. Errors have the protocol's own shape, which
 //! its clients read: `errorCode`, `errorDetails`, and the flag's `key` where there is one.
@@ -19,30 +19,30 @@ use serde::Serialize;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Largest body of a question, in bytes. Every condition of every flag may look at all of the context.
-const QUESTION_BYTES_MAX: usize = 64 * 1024;
+/// Largest request body, in bytes. Every condition of every flag may read the whole context.
+const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
-/// The flag's answer to one target.
+/// The result of evaluating a flag for one target.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Evaluated<'a> {
-    Good(Good<'a>),
-    Bad(Bad<'a>),
+    Success(EvaluationSuccess<'a>),
+    Failure(EvaluationFailure<'a>),
 }
 
 #[derive(Serialize)]
-struct Good<'a> {
+struct EvaluationSuccess<'a> {
     key: &'a str,
     reason: &'static str,
     /// Always there: some clients ask for it. Empty for the default in the app's code, which has no value either.
     variant: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<&'a Value>,
-    metadata: Metadata<'a>,
+    metadata: FlagMetadata<'a>,
 }
 
 #[derive(Serialize)]
-struct Metadata<'a> {
+struct FlagMetadata<'a> {
     version: u64,
     #[serde(skip_serializing_if = "str::is_empty")]
     owner: &'a str,
@@ -50,7 +50,7 @@ struct Metadata<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Bad<'a> {
+struct EvaluationFailure<'a> {
     #[serde(skip)]
     status: StatusCode,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,34 +63,36 @@ pub(super) async fn one(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [key, _] = &x.names()?;
     let answer = async {
         let context = context(x, body).await?;
-        let target = Target::new(&context).map_err(Bad::from)?;
+        let target = Target::new(&context).map_err(EvaluationFailure::from)?;
         let flags = flags(x).await?;
         let flag = flags.get(key).ok_or_else(|| {
             let details = format!("there is no flag {key:?}");
-            Bad::new(StatusCode::NOT_FOUND, "FLAG_NOT_FOUND", details)
+            EvaluationFailure::new(StatusCode::NOT_FOUND, "FLAG_NOT_FOUND", details)
         })?;
         Ok(written(StatusCode::OK, &evaluate(key, flag, &target, x.host.world.wall())?))
     };
-    Ok(answer.await.unwrap_or_else(|bad: Bad<'_>| Bad { key: Some(key), ..bad }.reply()))
+    Ok(answer.await.unwrap_or_else(|bad: EvaluationFailure<'_>| {
+        EvaluationFailure { key: Some(key), ..bad }.reply()
+    }))
 }
 
 pub(super) async fn all(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     #[derive(Serialize)]
-    struct All<'a> {
+    struct BulkEvaluation<'a> {
         flags: Vec<Evaluated<'a>>,
     }
     let answer = async {
         let context = context(x, body).await?;
-        let target = Target::new(&context).map_err(Bad::from)?;
+        let target = Target::new(&context).map_err(EvaluationFailure::from)?;
         let (flags, now) = (flags(x).await?, x.host.world.wall());
         let evaluated = flags.iter().map(|(key, flag)| {
-            evaluate(key, flag, &target, now).map_or_else(Evaluated::Bad, Evaluated::Good)
+            evaluate(key, flag, &target, now).map_or_else(Evaluated::Failure, Evaluated::Success)
         });
-        Ok(serde_json::to_vec(&All { flags: evaluated.collect() }).unwrap_or_default())
+        Ok(serde_json::to_vec(&BulkEvaluation { flags: evaluated.collect() }).unwrap_or_default())
     };
     let body: Bytes = match answer.await {
         Ok(body) => body.into(),
-        Err(bad) => return Ok(Bad::reply(&bad)),
+        Err(bad) => return Ok(EvaluationFailure::reply(&bad)),
     };
     // Of the answer itself: it may change with the time as well as with a flag.
     let tag = format!("\"{:016x}\"", sticky_key(&body));
@@ -111,10 +113,10 @@ pub(super) async fn all(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     Ok(reply)
 }
 
-/// What the client says of the one it asks for; null where it says nothing.
-async fn context(x: &Exchange<'_>, body: Body) -> Result<Value, Bad<'static>> {
-    let unread = |details| Bad::new(StatusCode::BAD_REQUEST, "PARSE_ERROR", details);
-    let limit = x.host.settings.max_body_bytes.min(QUESTION_BYTES_MAX);
+/// The evaluation context of the request; null if it has none.
+async fn context(x: &Exchange<'_>, body: Body) -> Result<Value, EvaluationFailure<'static>> {
+    let unread = |details| EvaluationFailure::new(StatusCode::BAD_REQUEST, "PARSE_ERROR", details);
+    let limit = x.host.settings.max_body_bytes.min(REQUEST_BYTES_MAX);
     let body = read(&*x.host.world, body, limit, x.deadline, &x.held).await;
     let body = body.map_err(|fault| unread(fault.message().to_owned()))?;
     if body.is_empty() {
@@ -127,8 +129,9 @@ async fn context(x: &Exchange<'_>, body: Body) -> Result<Value, Bad<'static>> {
     }
 }
 
-async fn flags(x: &Exchange<'_>) -> Result<Arc<FlagSet>, Bad<'static>> {
-    let failed = |details| Bad::new(StatusCode::INTERNAL_SERVER_ERROR, "GENERAL", details);
+async fn flags(x: &Exchange<'_>) -> Result<Arc<FlagSet>, EvaluationFailure<'static>> {
+    let failed =
+        |details| EvaluationFailure::new(StatusCode::INTERNAL_SERVER_ERROR, "GENERAL", details);
     let store = find(x.host).map_err(|fault| failed(fault.message().to_owned()))?;
     store.flags.current().await.map_err(|error| failed(error.to_string()))
 }
@@ -138,10 +141,13 @@ fn evaluate<'a, 'k: 'a>(
     flag: &'a Flag,
     target: &Target<'_>,
     now: Wall,
-) -> Result<Good<'a>, Bad<'k>> {
+) -> Result<EvaluationSuccess<'a>, EvaluationFailure<'k>> {
     let Answer { variant, value, reason } = flag.evaluate(target, now).map_err(|missing| {
         let code = "TARGETING_KEY_MISSING";
-        Bad { key: Some(key), ..Bad::new(StatusCode::BAD_REQUEST, code, missing.to_string()) }
+        EvaluationFailure {
+            key: Some(key),
+            ..EvaluationFailure::new(StatusCode::BAD_REQUEST, code, missing.to_string())
+        }
     })?;
     let reason = match reason {
         Reason::Static => "STATIC",
@@ -150,11 +156,11 @@ fn evaluate<'a, 'k: 'a>(
         Reason::Split => "SPLIT",
         Reason::Disabled => "DISABLED",
     };
-    let metadata = Metadata { version: flag.version, owner: &flag.document.owner };
-    Ok(Good { key, reason, variant: variant.unwrap_or_default(), value, metadata })
+    let metadata = FlagMetadata { version: flag.version, owner: &flag.document.owner };
+    Ok(EvaluationSuccess { key, reason, variant: variant.unwrap_or_default(), value, metadata })
 }
 
-impl Bad<'_> {
+impl EvaluationFailure<'_> {
     fn new(status: StatusCode, error_code: &'static str, error_details: String) -> Self {
         Self { status, key: None, error_code, error_details }
     }
@@ -166,7 +172,7 @@ impl Bad<'_> {
     }
 }
 
-impl From<BadTarget> for Bad<'_> {
+impl From<BadTarget> for EvaluationFailure<'_> {
     fn from(error: BadTarget) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "INVALID_CONTEXT", error.to_string())
     }

@@ -1,4 +1,5 @@
-//! Feature flags: those of the app's first configuration store, by name.
+//! Finds the app's feature flags (in its first configuration store), and connects them to roll-out metrics and call
+//! fallbacks.
 
 use crate::{
     components::Components,
@@ -35,8 +36,8 @@ pub(crate) fn find(host: &Host) -> Result<Arc<ConfigurationComponent>, Fault> {
     })
 }
 
-/// Counts what becomes of the calls to the app of `host`, for the variants that its answers name. What a gRPC app says in the end
-/// comes too late for that.
+/// Counts the outcomes of calls to the app of `host` for the flag variants that its responses name. The trailers of a gRPC
+/// app come too late for that.
 pub(crate) fn response_hook(host: Weak<Host>) -> ResponseHook {
     Box::new(move |answer| {
         let named = answer.headers().get_all(&SERVED).iter().cloned();
@@ -56,7 +57,7 @@ pub(crate) fn response_hook(host: Weak<Host>) -> ResponseHook {
     })
 }
 
-/// Why something could not be done with a flag of `store`.
+/// The error of an operation on a flag of `store`.
 pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault {
     match error {
         FlagError::NotFound(_) => Fault::new(&catalogue::FLAG_NOT_FOUND, error.to_string()),
@@ -76,8 +77,8 @@ pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault 
     }
 }
 
-/// Tells the fallbacks of calls that a flag switches whom to ask for it. Nothing is read for a call: until the store has been
-/// read once, a flag counts as off.
+/// Connects flag-controlled fallbacks to the flag store. A call never waits for a read: until the store has been read once,
+/// a flag counts as off.
 pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
     let mut flagged =
         components.calls.fallbacks().filter(|fallback| fallback.settings().flag.is_some());

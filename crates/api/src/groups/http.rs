@@ -1,7 +1,7 @@
-//! Groups over HTTP: one call that a worker repeats, and a few around it.
+//! HTTP routes for groups: join (which a worker repeats as its heartbeat), release, leave, resize and status.
 //!
-//! What a worker is told it can keep and send back as it is: a slot of an answer is a slot of the next question, and its `fence`
-//! is a header's value.
+//! A worker can send back what it receives unchanged: a slot of a response is a slot of the next request, and its `fence`
+//! is a header value.
 
 use super::operation::on;
 use crate::{
@@ -37,10 +37,10 @@ pub(crate) static ROUTES: &[Route] = &[
     route(GET, ALPHA1, "groups/{store}/{group}", "GetGroup", |x, _| Box::pin(status(x))),
 ];
 
-/// What the bodies of all routes have in them; each reads what it needs.
+/// The request body of all routes; each reads what it needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Asked {
+struct GroupBody {
     member: Option<String>,
     session: Option<String>,
     slots: Option<u32>,
@@ -48,21 +48,21 @@ struct Asked {
     lifetime_in_seconds: Option<f64>,
     drain_in_seconds: Option<f64>,
     wait_in_seconds: Option<f64>,
-    running: Vec<Runs>,
+    running: Vec<HeldSlot>,
     /// Of a release.
     slot: Option<u32>,
 }
 
 /// A slot as a worker sends it back.
 #[derive(Debug, Deserialize)]
-struct Runs {
+struct HeldSlot {
     slot: u32,
     epoch: u64,
     #[serde(default)]
     draining: bool,
 }
 
-impl Asked {
+impl GroupBody {
     async fn read(x: &Exchange<'_>, body: Body) -> Result<Self, Fault> {
         object(x, body, "what a group needs").await
     }
@@ -108,7 +108,7 @@ fn seconds(given: Option<f64>, field: &str) -> Result<Option<Duration>, Fault> {
 struct Slot {
     slot: u32,
     epoch: u64,
-    /// The value of the header that makes a change of state rest on it.
+    /// The value of the fence header that makes a state write conditional on this slot.
     fence: String,
     first_hash: u32,
     last_hash: u32,
@@ -139,7 +139,7 @@ impl Slot {
 async fn join(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [store_name, name] = &x.names()?;
     let store = LockStore::find(x.host, store_name)?;
-    let asked = Asked::read(x, body).await?;
+    let asked = GroupBody::read(x, body).await?;
     let deadline = x.deadline_after(seconds(asked.wait_in_seconds, "waitInSeconds")?);
     let (joining, wait) = asked.joining(&store.physical(name)?)?;
     let groups = store.groups()?;
@@ -161,7 +161,7 @@ async fn join(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 async fn release(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [store, name] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
-    let asked = Asked::read(x, body).await?;
+    let asked = GroupBody::read(x, body).await?;
     let session = asked.session()?;
     let slots = [asked.slot.ok_or_else(|| malformed("slot is missing"))?];
     let group = store.physical(name)?;
@@ -173,7 +173,7 @@ async fn release(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 async fn leave(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [store, name] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
-    let asked = Asked::read(x, body).await?;
+    let asked = GroupBody::read(x, body).await?;
     let (session, group) = (asked.session()?, store.physical(name)?);
     let groups = store.groups()?;
     let left = groups.leave(&group, session, x.deadline);
@@ -183,7 +183,8 @@ async fn leave(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 async fn resize(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [store, name] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
-    let slots = Asked::read(x, body).await?.slots.ok_or_else(|| malformed("slots is missing"))?;
+    let slots =
+        GroupBody::read(x, body).await?.slots.ok_or_else(|| malformed("slots is missing"))?;
     let group = store.physical(name)?;
     let groups = store.groups()?;
     let resized = groups.resize(&group, slots, x.deadline);

@@ -1,4 +1,4 @@
-//! Groups whose members share slots, over HTTP.
+//! Group membership API over HTTP: members share the slots of a group.
 
 mod http;
 mod operation;

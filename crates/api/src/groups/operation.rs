@@ -1,4 +1,4 @@
-//! What is done with the groups of a lock store, and what a failure is answered with.
+//! Runs a group operation on a lock store, with metrics, and maps its errors to API errors.
 
 use crate::{
     errors::{Fault, catalogue, malformed},
@@ -8,7 +8,7 @@ use http::StatusCode;
 use outrigger_coordination::GroupError;
 use tonic::Code;
 
-/// Works on the groups of a store, and counts it.
+/// Runs a group operation, records its metrics and maps its error.
 pub(super) async fn on<T>(
     store: &LockStore<'_>,
     operation: &'static str,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 /// Starts the health check that the settings ask for; `None` when they ask for none. Dropping what is returned ends it.
 ///
-/// The app counts as unwell until its first good answer. While it is, calls to it are refused; subscriptions started
-/// with the verdicts ([`AppHealth::subscribe`]) are paused.
+/// The app is unhealthy until its first successful probe. While it is, calls to it are refused, and subscriptions that
+/// watch its health ([`AppHealth::subscribe`]) are paused.
 #[must_use]
 pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
     let check = host.settings.app.health.as_ref()?;

@@ -19,7 +19,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route(PROBE, V1, "healthz/outbound", "HealthzOutbound", |x, _| Box::pin(async { outbound(x) })),
 ];
 
-/// How long the system of a component has to take a connection: less than the second that probes commonly wait.
+/// The timeout for connecting to a component's external system: below the one second that probes commonly wait.
 const CONNECTED_WITHIN: Duration = Duration::from_millis(700);
 
 async fn healthz(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -38,7 +38,7 @@ async fn healthz(x: &Exchange<'_>) -> Result<Reply, Fault> {
     answer(ready, &catalogue::HEALTH_NOT_READY, "the runtime is not ready")
 }
 
-/// The names of the components whose system takes a connection at none of its addresses.
+/// The names of the components whose external system is unreachable at all of its addresses.
 async fn unreachable(host: &Host) -> String {
     let components = host.components.load_full();
     let due = Deadline::after(&*host.world, CONNECTED_WITHIN);

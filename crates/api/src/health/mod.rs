@@ -12,7 +12,7 @@ pub(crate) use http::ROUTES;
 
 use tokio::sync::watch;
 
-/// Two switches that the binary turns on as it starts and off as it stops.
+/// The two readiness flags, which the binary sets during start and clears during shutdown.
 #[derive(Debug)]
 pub struct Health {
     /// Ready, and ready for outbound calls.
@@ -39,17 +39,17 @@ impl Health {
         self.state.borrow().1
     }
 
-    /// Says whether everything is up.
+    /// Sets whether everything is up.
     pub fn set_ready(&self, ready: bool) {
         self.state.send_if_modified(|state| std::mem::replace(&mut state.0, ready) != ready);
     }
 
-    /// Says whether the app's own calls can be served.
+    /// Sets whether the app's own calls can be served.
     pub fn set_outbound_ready(&self, ready: bool) {
         self.state.send_if_modified(|state| std::mem::replace(&mut state.1, ready) != ready);
     }
 
-    /// Both switches and every change of them.
+    /// Watches both flags.
     pub(crate) fn changes(&self) -> watch::Receiver<(bool, bool)> {
         self.state.subscribe()
     }

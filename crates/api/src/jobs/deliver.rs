@@ -1,4 +1,4 @@
-//! Calling the app for a job.
+//! Calls the app's job handler over HTTP or gRPC when a job is due.
 //!
 //! | the app speaks | gets | has done it with |
 //! |---|---|---|
@@ -8,7 +8,7 @@
 use crate::{calls::app_grpc::AppService, host::Host, names};
 use http::{HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
 use outrigger_calls::{AppChannel, body};
-use outrigger_jobs::{Handler, Job, Refusal};
+use outrigger_jobs::{CallFailure, Handler, Job};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::{
     common::v1::{HttpExtension, http_extension::Verb},
@@ -27,7 +27,7 @@ use tonic::Code;
 /// The type of data that is JSON.
 pub(super) const VALUE: &str = "type.googleapis.com/google.protobuf.Value";
 
-/// Has the app of `host` called for its jobs until `stop`.
+/// Runs the job scheduler for the app of `host` until `stop`.
 pub async fn run_jobs(host: Arc<Host>, stop: CancellationToken) {
     let (Some(jobs), Some(channel)) = (host.jobs.get().cloned(), host.app.clone()) else { return };
     jobs.run(Arc::new(App { host, channel }), stop).await;
@@ -39,7 +39,7 @@ struct App {
 }
 
 impl Handler for App {
-    fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), Refusal>> {
+    fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
         Box::pin(async move {
             let started = self.host.world.mono();
             let due = Deadline::after(&*self.host.world, self.host.settings.call_timeout);
@@ -56,25 +56,25 @@ impl Handler for App {
 }
 
 impl App {
-    async fn http(&self, name: &str, job: &Job, due: Deadline) -> Result<(), Refusal> {
-        let refusal = |why: String| Refusal { is_final: false, why };
+    async fn http(&self, name: &str, job: &Job, due: Deadline) -> Result<(), CallFailure> {
+        let refusal = |why: String| CallFailure { is_final: false, why };
         let path = format!("/job/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
         let data = json_data(job).map_or_else(|| job.data.clone(), |json| json.to_string().into());
         let request = Request::post(path)
             .header(CONTENT_TYPE, HeaderValue::from_static(names::JSON))
             .body(body::full(data));
         let request =
-            request.map_err(|error| Refusal { is_final: true, why: error.to_string() })?;
+            request.map_err(|error| CallFailure { is_final: true, why: error.to_string() })?;
         let answer = self.channel.send(request, due).await;
         let status = answer.map_err(|error| refusal(error.to_string()))?.status();
         if status.is_success() {
             return Ok(());
         }
         let is_final = status == StatusCode::NOT_FOUND;
-        Err(Refusal { is_final, why: format!("the app answered {status}") })
+        Err(CallFailure { is_final, why: format!("the app answered {status}") })
     }
 
-    async fn grpc(&self, name: &str, job: &Job, due: Deadline) -> Result<(), Refusal> {
+    async fn grpc(&self, name: &str, job: &Job, due: Deadline) -> Result<(), CallFailure> {
         let event = JobEventRequest {
             name: name.to_owned(),
             data: Some(prost_types::Any {
@@ -98,7 +98,7 @@ impl App {
             }
             answer => answer,
         };
-        answer.map(drop).map_err(|status| Refusal {
+        answer.map(drop).map_err(|status| CallFailure {
             is_final: status.code() == Code::Unimplemented,
             why: format!("the app answered {:?}: {}", status.code(), status.message()),
         })

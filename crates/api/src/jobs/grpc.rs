@@ -7,7 +7,7 @@ use crate::{
     host::Host,
     server::grpc::{Answer, Call, Rpc, rpc},
 };
-use outrigger_jobs::{Failing, Job, NewJob};
+use outrigger_jobs::{FailurePolicy, Job, NewJob};
 use outrigger_kernel::Wall;
 use outrigger_proto::{
     common::v1::{self as common, job_failure_policy::Policy},
@@ -41,7 +41,7 @@ async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::Sc
         ends: job.ttl.map(|text| moment(world, &text)).transpose()?,
         data_type: data.type_url,
         data: data.value,
-        failing: job.failure_policy.map(|policy| failing(&policy)),
+        failure_policy: job.failure_policy.map(|policy| failure_policy(&policy)),
         missed: None,
     };
     find(&x.host)?.add(&job.name, new, overwrite).await.map_err(|error| fault(&error))?;
@@ -49,28 +49,28 @@ async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::Sc
 }
 
 /// How often a call that failed is made again.
-fn failing(policy: &common::JobFailurePolicy) -> Failing {
+fn failure_policy(policy: &common::JobFailurePolicy) -> FailurePolicy {
     match &policy.policy {
         Some(Policy::Constant(constant)) => {
             let pause = constant.interval.and_then(|pause| Duration::try_from(pause).ok());
             let pause = pause.unwrap_or_default().as_millis();
             let pause_ms = u64::try_from(pause).unwrap_or(u64::MAX);
-            Failing { retries: constant.max_retries, pause_ms }
+            FailurePolicy { retries: constant.max_retries, pause_ms }
         }
-        Some(Policy::Drop(_)) | None => Failing { retries: Some(0), pause_ms: 0 },
+        Some(Policy::Drop(_)) | None => FailurePolicy { retries: Some(0), pause_ms: 0 },
     }
 }
 
-/// A job as clients have it.
-fn told(name: String, job: Job) -> pb::Job {
-    let failing = job.failing.unwrap_or_default();
-    let policy = if failing.retries == Some(0) {
+/// A job in its wire form.
+fn to_proto(name: String, job: Job) -> pb::Job {
+    let failure_policy = job.failure_policy.unwrap_or_default();
+    let policy = if failure_policy.retries == Some(0) {
         Policy::Drop(common::JobFailurePolicyDrop {})
     } else {
-        let interval = Duration::from_millis(failing.pause_ms).try_into().ok();
+        let interval = Duration::from_millis(failure_policy.pause_ms).try_into().ok();
         Policy::Constant(common::JobFailurePolicyConstant {
             interval,
-            max_retries: failing.retries,
+            max_retries: failure_policy.retries,
         })
     };
     pb::Job {
@@ -87,7 +87,7 @@ fn told(name: String, job: Job) -> pb::Job {
 async fn get(x: Call, request: Request<pb::GetJobRequest>) -> Answer<pb::GetJobResponse> {
     let name = request.into_inner().name;
     let job = find(&x.host)?.get(&name).await.map_err(|error| fault(&error))?;
-    Ok(Response::new(pb::GetJobResponse { job: Some(told(name, job)) }))
+    Ok(Response::new(pb::GetJobResponse { job: Some(to_proto(name, job)) }))
 }
 
 async fn delete(x: Call, request: Request<pb::DeleteJobRequest>) -> Answer<pb::DeleteJobResponse> {
@@ -116,7 +116,7 @@ async fn delete_all_alpha(
 
 async fn all(host: &Host) -> Result<Vec<pb::Job>, Fault> {
     let jobs = find(host)?.list("").await.map_err(|error| fault(&error))?;
-    Ok(jobs.into_iter().map(|(name, job)| told(name, job)).collect())
+    Ok(jobs.into_iter().map(|(name, job)| to_proto(name, job)).collect())
 }
 
 async fn list(x: Call, _: Request<pb::ListJobsRequest>) -> Answer<pb::ListJobsResponse> {

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 use outrigger_calls::Body;
-use outrigger_jobs::{Failing, Job, Missed, NewJob};
+use outrigger_jobs::{FailurePolicy, Job, Missed, NewJob};
 use outrigger_kernel::Wall;
 use outrigger_resources::spellings;
 use prost::Message;
@@ -30,7 +30,7 @@ pub(crate) static ROUTES: &[Route] = &[
 
 any_case! {
     /// `POST jobs/{name}`.
-    Asked<'a> besides ["@type"] {
+    JobBody<'a> besides ["@type"] {
         name: String = "name",
         schedule: String = "schedule",
         due: String = "dueTime",
@@ -38,7 +38,7 @@ any_case! {
         ends: String = "ttl",
         content: Value = "data",
         overwrite: bool = "overwrite",
-        failing: Value = "failurePolicy",
+        failure_policy: Value = "failurePolicy",
         missed: String = "missed",
     }
 }
@@ -46,7 +46,7 @@ any_case! {
 async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [name, _] = x.names()?;
     let body = x.read(body).await?;
-    let asked: Asked<'_> = parse(&body)?;
+    let asked: JobBody<'_> = parse(&body)?;
     if asked.name.is_some_and(|said| said != name) {
         let message = "the name of the job stands in the path, and in the body another one";
         return Err(Fault::new(&catalogue::JOB_NAME, message));
@@ -68,7 +68,7 @@ async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         ends: asked.ends.map(|text| moment(world, &text)).transpose()?,
         data_type: VALUE.to_owned(),
         data: convert(asked.content.unwrap_or_default()).encode_to_vec(),
-        failing: asked.failing.as_ref().map(failing).transpose()?,
+        failure_policy: asked.failure_policy.as_ref().map(failure_policy).transpose()?,
         missed,
     };
     let added = find(x.host)?.add(&name, new, asked.overwrite.unwrap_or_default()).await;
@@ -76,13 +76,13 @@ async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     Ok(empty())
 }
 
-fn failing(said: &Value) -> Result<Failing, Fault> {
+fn failure_policy(said: &Value) -> Result<FailurePolicy, Fault> {
     let constant = &said["constant"];
     if !constant.is_object() {
         return if said["drop"].is_object()
             || said.as_object().is_some_and(serde_json::Map::is_empty)
         {
-            Ok(Failing { retries: Some(0), pause_ms: 0 })
+            Ok(FailurePolicy { retries: Some(0), pause_ms: 0 })
         } else {
             Err(malformed("failurePolicy has drop, or constant with interval and maxRetries"))
         };
@@ -97,11 +97,11 @@ fn failing(said: &Value) -> Result<Failing, Fault> {
         }
     };
     let retries = constant["maxRetries"].as_u64().and_then(|count| u32::try_from(count).ok());
-    Ok(Failing { retries, pause_ms: pause })
+    Ok(FailurePolicy { retries, pause_ms: pause })
 }
 
-/// A job as clients have it.
-fn told(name: &str, job: &Job) -> Value {
+/// A job in its wire form.
+fn to_json(name: &str, job: &Job) -> Value {
     let mut out = json!({ "name": name, "dueTime": rfc3339(Wall(job.next_ms)) });
     if !job.schedule.is_empty() {
         out["schedule"] = job.schedule.as_str().into();
@@ -112,12 +112,12 @@ fn told(name: &str, job: &Job) -> Value {
     if job.ends_ms > 0 {
         out["ttl"] = rfc3339(Wall(job.ends_ms)).into();
     }
-    let failing = job.failing.unwrap_or_default();
-    out["failurePolicy"] = if failing.retries == Some(0) {
+    let failure_policy = job.failure_policy.unwrap_or_default();
+    out["failurePolicy"] = if failure_policy.retries == Some(0) {
         json!({ "drop": {} })
     } else {
-        let interval = format!("{}s", failing.pause_ms as f64 / 1_000.0);
-        json!({ "constant": { "interval": interval, "maxRetries": failing.retries } })
+        let interval = format!("{}s", failure_policy.pause_ms as f64 / 1_000.0);
+        json!({ "constant": { "interval": interval, "maxRetries": failure_policy.retries } })
     };
     out["data"] = json_data(job).unwrap_or_default();
     out
@@ -126,13 +126,13 @@ fn told(name: &str, job: &Job) -> Value {
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [name, _] = x.names()?;
     let job = find(x.host)?.get(&name).await.map_err(|error| fault(&error))?;
-    json(&told(&name, &job))
+    json(&to_json(&name, &job))
 }
 
 async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let prefix = x.query.get("prefix").unwrap_or_default();
     let jobs = find(x.host)?.list(&prefix).await.map_err(|error| fault(&error))?;
-    let shown: Vec<Value> = jobs.iter().map(|(name, job)| told(name, job)).collect();
+    let shown: Vec<Value> = jobs.iter().map(|(name, job)| to_json(name, job)).collect();
     json(&json!({ "jobs": shown }))
 }
 

@@ -1,4 +1,4 @@
-//! Jobs over HTTP and gRPC: what apps ask for, and how they are called.
+//! Jobs API over HTTP and gRPC: scheduling jobs, and calling the app when they are due.
 
 mod deliver;
 mod grpc;

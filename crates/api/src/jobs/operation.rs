@@ -1,4 +1,4 @@
-//! Jobs as one app uses them, whichever way it asks.
+//! Job operations shared by HTTP and gRPC: finding the app's scheduler, parsing times, mapping errors.
 
 use crate::{
     clock::instant,
@@ -36,7 +36,7 @@ pub(super) fn fault(error: &JobError) -> Fault {
     }
 }
 
-/// A time as clients say it: a moment, or how long it is until then.
+/// Parses a time: an instant, or a duration from now.
 pub(super) fn moment(world: &dyn World, text: &str) -> Result<Wall, Fault> {
     if let Some(moment) = instant(text) {
         return Ok(moment);

@@ -1,4 +1,5 @@
-//! Locks over gRPC. What the messages have no field for travels in metadata: the fencing token of a lock that was given.
+//! gRPC methods of the lock API. The fencing token of an acquired lock is returned in metadata, as the messages have no
+//! field for it.
 
 use super::operation;
 use crate::{

@@ -1,8 +1,7 @@
-//! Locks over HTTP.
+//! HTTP routes of the lock API.
 //!
-//! The two routes that the SDKs know, with more optional fields: how long to wait, who else may hold
-//! the lock, whether the owner may take it again, or under which session it is held. And more: renew, look, force; wait for others
-//! at a barrier.
+//! The two routes that the SDKs know (lock, unlock) take more optional fields: wait time, shared mode, reentrancy, and
+//! session. Further routes: renew, status, forced release, and barriers.
 
 use super::{
     operation::{self, in_time, on},
@@ -25,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Most of a line that is shown.
+/// Most waiters that a status lists.
 const WAITING_SHOWN_MAX: usize = 1_000;
 
 pub(crate) static ROUTES: &[Route] = &[
@@ -55,16 +54,16 @@ pub(crate) static ROUTES: &[Route] = &[
         .of("lock"),
 ];
 
-/// What the bodies of all routes have in them; each reads what it needs.
+/// The request body of all routes; each reads what it needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Asked {
+struct LockBody {
     resource_id: Option<String>,
     lock_owner: Option<String>,
     expiry_in_seconds: Option<f64>,
     /// Ours: the session that the lock is held under, in place of a lifetime.
     session: Option<String>,
-    /// Ours: for how long to wait in line.
+    /// Ours: how long to wait in the queue.
     wait_in_seconds: Option<f64>,
     /// Ours: `exclusive` or `shared`.
     mode: Option<String>,
@@ -80,7 +79,7 @@ struct Asked {
     parties: Option<u32>,
 }
 
-impl Asked {
+impl LockBody {
     async fn read(x: &Exchange<'_>, body: Body) -> Result<Self, Fault> {
         object(x, body, "what a lock needs").await
     }
@@ -143,7 +142,7 @@ fn given<'a>(text: &'a Option<String>, field: &str) -> Result<&'a str, Fault> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Taken {
+struct LockResponse {
     success: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     fencing_token: Option<u64>,
@@ -153,7 +152,7 @@ struct Taken {
     depth: Option<u32>,
 }
 
-impl Taken {
+impl LockResponse {
     fn of(held: Option<&Held>) -> Self {
         Self {
             success: held.is_some(),
@@ -166,7 +165,7 @@ impl Taken {
 
 async fn take(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked = Asked::read(x, body).await?;
+    let asked = LockBody::read(x, body).await?;
     let (resource, owner) = asked.names()?;
     let (ttl, session) = asked.lease()?;
     let (wait, mode) = (asked.wait()?, asked.mode()?);
@@ -180,29 +179,29 @@ async fn take(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     };
     let until = wait.map(|wait| Deadline::after(&*x.host.world, wait));
     let held = operation::take(&store, ask, until, x.deadline_after(wait)).await?;
-    json(&Taken::of(held.as_ref()))
+    json(&LockResponse::of(held.as_ref()))
 }
 
 async fn renew(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked = Asked::read(x, body).await?;
+    let asked = LockBody::read(x, body).await?;
     let (resource, owner) = asked.names()?;
     let (resource, ttl) = (store.physical(resource)?, asked.ttl()?);
     let locks = &store.component.locks;
     let renewing = locks.renew((&resource, owner), asked.fencing_token, ttl, x.deadline);
     let held = on(&store, "renew", &catalogue::LOCK_TAKE, Box::pin(renewing)).await?;
-    json(&Taken::of(held.as_ref()))
+    json(&LockResponse::of(held.as_ref()))
 }
 
 async fn release(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     #[derive(Serialize)]
-    struct Status {
+    struct UnlockResponse {
         status: u8,
         #[serde(skip_serializing_if = "Option::is_none")]
         depth: Option<u32>,
     }
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked = Asked::read(x, body).await?;
+    let asked = LockBody::read(x, body).await?;
     let (lock, token) = (asked.names()?, asked.fencing_token);
     let (status, depth) = match operation::release(&store, lock, token, x.deadline).await? {
         Released::Free => (0, None),
@@ -210,10 +209,10 @@ async fn release(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         Released::NotHeld => (1, None),
         Released::HeldByOthers => (2, None),
     };
-    json(&Status { status, depth })
+    json(&UnlockResponse { status, depth })
 }
 
-/// The holders of a lock and its waiting line; with `after` and `waitInSeconds` as soon as the holder has changed.
+/// The holders and waiters of a lock; with `after` and `waitInSeconds`, a long poll until the holder changes.
 async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store, resource] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
@@ -260,10 +259,10 @@ async fn force(x: &Exchange<'_>) -> Result<Reply, Fault> {
     json(&json!({ "released": released }))
 }
 
-/// Waits until so many have come to a barrier.
+/// Waits until all parties have arrived at a barrier.
 async fn arrive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked = Asked::read(x, body).await?;
+    let asked = LockBody::read(x, body).await?;
     let (barrier, party) = (given(&asked.barrier_id, "barrierId")?, given(&asked.party, "party")?);
     let parties = asked.parties.ok_or_else(|| malformed("parties is missing"))?;
     let (wait, barrier) = (asked.wait()?, store.physical(barrier)?);

@@ -1,4 +1,4 @@
-//! Locks, the sessions they can be held under, and barriers, over HTTP and gRPC.
+//! Distributed lock API over HTTP and gRPC: locks, sessions and barriers.
 
 mod grpc;
 mod http;

@@ -1,4 +1,4 @@
-//! What is done with locks: the part that HTTP and gRPC share, and what a failure is answered with.
+//! Lock operations shared by HTTP and gRPC: acquire, release, and mapping of lock errors to API errors.
 
 use crate::{
     errors::{Entry, Fault, catalogue, malformed},
@@ -10,7 +10,7 @@ use outrigger_kernel::Deadline;
 use std::time::Duration;
 use tonic::Code;
 
-/// Takes a lock, waiting in line until `until` if that is given; `None` when it is not to be had (in time).
+/// Acquires a lock, waiting in its queue until `until` if that is given; `None` if it was not acquired.
 pub(super) async fn take(
     store: &LockStore<'_>,
     ask: LockRequest,
@@ -27,7 +27,7 @@ pub(super) async fn take(
     on(store, "try_lock", &catalogue::LOCK_TAKE, Box::pin(taking)).await
 }
 
-/// Lets go of a lock.
+/// Releases a lock.
 pub(super) async fn release(
     store: &LockStore<'_>,
     (resource, owner): (&str, &str),
@@ -39,7 +39,7 @@ pub(super) async fn release(
     on(store, "unlock", &catalogue::LOCK_RELEASE, Box::pin(releasing)).await
 }
 
-/// `None` for what was waited for in vain.
+/// Maps a timeout to `None`.
 pub(super) fn in_time<T>(answer: Result<T, LockError>) -> Result<Option<T>, LockError> {
     match answer {
         Err(LockError::TimedOut) => Ok(None),
@@ -47,7 +47,7 @@ pub(super) fn in_time<T>(answer: Result<T, LockError>) -> Result<Option<T>, Lock
     }
 }
 
-/// Works on the locks or barriers of a store, and counts it.
+/// Runs a lock or barrier operation, records its metrics and maps its error.
 pub(super) async fn on<T>(
     store: &LockStore<'_>,
     operation: &'static str,

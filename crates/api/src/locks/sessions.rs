@@ -1,4 +1,5 @@
-//! Sessions of lock stores over HTTP: opened by a client, kept by its heartbeats, and with them all locks held under them.
+//! HTTP routes for lock sessions: a client opens one and keeps it alive with heartbeats, and with it all locks held under
+//! it.
 
 use crate::{
     clock,
@@ -18,7 +19,7 @@ use tonic::Code;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown<'a> {
+struct SessionResponse<'a> {
     session: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
@@ -28,7 +29,7 @@ struct Shown<'a> {
     expires_at: String,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> SessionResponse<'a> {
     fn of(session: &'a str, alive: &Alive) -> Self {
         let (fencing_token, expires_at) = (alive.token, clock::rfc3339(alive.expires_at));
         Self { session, name: None, fencing_token, since: None, expires_at }
@@ -38,20 +39,20 @@ impl<'a> Shown<'a> {
 pub(super) async fn open(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Asked {
+    struct SessionBody {
         #[serde(default)]
         name: Option<String>,
         expiry_in_seconds: f64,
     }
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked: Asked = object(x, body, "what a session needs").await?;
+    let asked: SessionBody = object(x, body, "what a session needs").await?;
     let ttl = Duration::try_from_secs_f64(asked.expiry_in_seconds)
         .map_err(|_| malformed("expiryInSeconds is not a number above 0"))?;
     let name = asked.name.unwrap_or_else(|| x.host.app_id.to_string());
     let opening = store.embedded("sessions")?.open_session(&name, ttl, x.deadline);
     let session = on(&store, "open_session", Box::pin(opening)).await?;
     let alive = Alive { token: session.token, expires_at: session.expires_at };
-    json(&Shown::of(&session.id, &alive))
+    json(&SessionResponse::of(&session.id, &alive))
 }
 
 /// A heartbeat.
@@ -59,7 +60,7 @@ pub(super) async fn renew(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store, id] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
     let renewing = store.embedded("sessions")?.sessions().renew(id, x.deadline);
-    json(&Shown::of(id, &on(&store, "renew_session", Box::pin(renewing)).await?))
+    json(&SessionResponse::of(id, &on(&store, "renew_session", Box::pin(renewing)).await?))
 }
 
 pub(super) async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -68,26 +69,26 @@ pub(super) async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let sessions = store.embedded("sessions")?.sessions();
     let reading = async { sessions.status(id, x.deadline).await?.ok_or(SessionError::Gone) };
     let status = on(&store, "session", Box::pin(reading)).await?;
-    json(&Shown {
+    json(&SessionResponse {
         name: Some(status.name),
         since: Some(clock::rfc3339(status.since)),
-        ..Shown::of(id, &status.alive)
+        ..SessionResponse::of(id, &status.alive)
     })
 }
 
 /// Ends a session and all that is held under it.
 pub(super) async fn close(x: &Exchange<'_>) -> Result<Reply, Fault> {
     #[derive(Serialize)]
-    struct Closed {
+    struct CloseResponse {
         closed: bool,
     }
     let [store, id] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
     let closing = store.embedded("sessions")?.close_session(id, x.deadline);
-    json(&Closed { closed: on(&store, "close_session", Box::pin(closing)).await? })
+    json(&CloseResponse { closed: on(&store, "close_session", Box::pin(closing)).await? })
 }
 
-/// Works on the sessions of a lock store, and counts it.
+/// Runs a session operation, records its metrics and maps its error.
 async fn on<T>(
     store: &LockStore<'_>,
     operation: &'static str,

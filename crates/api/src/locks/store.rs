@@ -1,8 +1,8 @@
-//! Lock stores as one app uses them: what locks, groups and fenced changes of state have in common.
+//! Lock store components, and parsing of fencing tokens: shared by locks, groups and fenced state writes.
 //!
-//! A fence is what a change of state rests on, written in headers and gRPC metadata:
+//! A fence is a lock or slot that must still be held for a state write to succeed. In headers and gRPC metadata:
 //!
-//! | rests on | written |
+//! | held | syntax |
 //! |---|---|
 //! | a lock | `STORE/RESOURCE; token=N` |
 //! | a slot of a group | `STORE/GROUP/SLOT; epoch=N` |
@@ -35,11 +35,11 @@ pub struct LockComponent {
     pub name: Arc<str>,
     /// Its locks.
     pub locks: AnyLocks,
-    /// What goes before the names of what is locked, and of groups.
+    /// The key prefix of resource and group names.
     pub prefix: KeyPrefix,
 }
 
-/// A lock store in the hands of one app.
+/// A lock store, bound to one app.
 pub(crate) struct LockStore<'a> {
     host: &'a Host,
     pub(crate) component: Arc<LockComponent>,
@@ -54,7 +54,7 @@ impl<'a> LockStore<'a> {
         Ok(Self { host, component })
     }
 
-    /// The name of what is locked, or of a group, as the store knows it.
+    /// The name of a resource or group with its key prefix.
     pub(crate) fn physical(&self, name: &str) -> Result<String, Fault> {
         let Self { host, component } = self;
         let physical =
@@ -64,7 +64,7 @@ impl<'a> LockStore<'a> {
         })
     }
 
-    /// Its own locks, for `what` no other system's have.
+    /// The embedded locks, for a feature (`what`) that external lock stores lack.
     pub(crate) fn embedded(&self, what: &'static str) -> Result<&Locks, Fault> {
         let locks = self.component.locks.embedded(what);
         locks.map_err(|error| self.fault(&catalogue::LOCK_NOT_SUPPORTED, &error))
@@ -75,7 +75,7 @@ impl<'a> LockStore<'a> {
         self.embedded("groups").map(Locks::groups)
     }
 
-    /// Works on the store, and counts it.
+    /// Runs an operation on the store and records its metrics.
     pub(crate) async fn counted<T, E>(
         &self,
         operation: &'static str,
@@ -85,7 +85,7 @@ impl<'a> LockStore<'a> {
         self.host.metrics.counted(&*self.host.world, place, operation, work).await
     }
 
-    /// Why something could not be done with the store.
+    /// The error of an operation on the store.
     pub(crate) fn fault(&self, entry: &'static Entry, error: &dyn Display) -> Fault {
         Fault::new(entry, format!("lock store {}: {error}", self.component.name))
     }
@@ -96,7 +96,7 @@ pub(crate) fn slot_fence((store, group): (&str, &str), slot: u32, epoch: u64) ->
     format!("{store}/{}/{slot}; epoch={epoch}", utf8_percent_encode(group, ENCODED))
 }
 
-/// The fences that `headers` put up; names are percent-encoded where they must be.
+/// Parses the fences in `headers`; names are percent-encoded where necessary.
 pub(crate) fn fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
     let given = headers.get_all(names::IF_FENCE).iter();
     let fences = given.map(|value| fence(host, value.to_str().ok()?));

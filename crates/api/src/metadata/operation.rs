@@ -1,7 +1,7 @@
-//! What the runtime says of itself.
+//! Metadata operations shared by HTTP and gRPC: describing the runtime, setting the app's attributes, and shutdown.
 //!
-//! Built once in the shape of the gRPC answer; the JSON of the HTTP answer is derived from it by hand, because its names
-//! do not all follow from the other's.
+//! The description is built once as the gRPC response; the JSON for HTTP is derived from it field by field, because its
+//! names do not all follow from those of the message.
 
 use crate::{
     errors::{Fault, catalogue, malformed},
@@ -19,12 +19,12 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// What is known of an app beside how to reach it, as the registry tells others and `metadata` shows it.
+/// An app's metadata attributes and profile, as the registry publishes them and `metadata` shows them.
 #[derive(Debug, Default)]
 pub struct AppMetadata {
     /// What the runtime adds.
     added: Mutex<BTreeMap<String, String>>,
-    /// What the app says, over what the settings say.
+    /// The app's profile: the values from the settings, overridden by those that the app has set.
     said: watch::Sender<Profile>,
 }
 
@@ -35,18 +35,18 @@ impl AppMetadata {
         added.insert(key.to_owned(), value);
     }
 
-    /// What the settings say of the app, before it has said anything itself.
+    /// Sets the initial profile, from the settings.
     pub fn introduce(&self, profile: Profile) {
         self.said.send_replace(profile);
     }
 
-    /// What the app says of itself, and every change of it.
+    /// Watches the app's profile.
     #[must_use]
     pub fn profile(&self) -> watch::Receiver<Profile> {
         self.said.subscribe()
     }
 
-    /// The app says something of itself. When it is too much, or means nothing, nothing changes.
+    /// Sets one entry of the profile. An entry that is too large or invalid changes nothing.
     fn say(&self, entry: &str, value: &str) -> Result<(), ProfileError> {
         let mut said = Ok(());
         self.said.send_if_modified(|profile| {
@@ -65,7 +65,7 @@ impl AppMetadata {
     }
 }
 
-/// All of it, as it is now.
+/// The current metadata of the runtime and the app.
 pub(super) fn get(host: &Host) -> pb::GetMetadataResponse {
     let components = host.components.load();
     let registered_components = components
@@ -104,7 +104,7 @@ pub(super) fn get(host: &Host) -> pb::GetMetadataResponse {
     }
 }
 
-/// The app says something of itself.
+/// Sets a metadata attribute of the app.
 pub(super) fn set(host: &Host, key: &str, value: &str) -> Result<(), Fault> {
     if key.is_empty() {
         return Err(malformed("the metadata entry has no key"));

@@ -1,6 +1,6 @@
 //! `middleware.http.bearer`: lets requests through that carry a token (JWT, RFC 7519) of an issuer for an audience.
 
-use super::{Means, Settings, keys::Keys};
+use super::{HandlerSettings, MiddlewareContext, keys::Keys};
 use crate::errors::{Fault, catalogue};
 use http::{HeaderValue, header, request::Parts};
 use jsonwebtoken::{Validation, decode, decode_header};
@@ -20,17 +20,21 @@ pub(super) struct Bearer {
 }
 
 impl Bearer {
-    pub(super) fn new(settings: Settings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
         let issuer = settings.required(&["issuer", "issuerURL"])?;
         let audience = settings.required(&["audience", "clientID"])?.to_owned();
         Ok(Self { issuer: issuer.to_owned(), audience, keys: Keys::new(issuer, settings)? })
     }
 
-    pub(super) async fn pass(&self, means: &Means, head: &mut Parts) -> Result<(), Fault> {
+    pub(super) async fn pass(
+        &self,
+        context: &MiddlewareContext,
+        head: &mut Parts,
+    ) -> Result<(), Fault> {
         let token = head.headers.get(header::AUTHORIZATION).and_then(token);
         let token = token.ok_or_else(|| refused("the request carries no bearer token"))?;
         let told = decode_header(token).map_err(|_| refused("the bearer token is no JWT"))?;
-        let known = self.keys.present(means, &told).await?;
+        let known = self.keys.present(context, &told).await?;
         let mut validation = Validation::new(told.alg);
         validation.leeway = CLOCK_SKEW_SECONDS;
         validation.validate_nbf = true;

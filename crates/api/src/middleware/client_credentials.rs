@@ -1,7 +1,8 @@
-//! `middleware.http.oauth2clientcredentials`: gives requests a token that the runtime gets for itself (RFC 6749, section 4.4).
+//! `middleware.http.oauth2clientcredentials`: adds an OAuth 2 token from the client credentials grant (RFC 6749, section
+//! 4.4).
 
 use super::{
-    Means, Settings, decoded_path,
+    HandlerSettings, MiddlewareContext, decoded_path,
     provider::{self, ask},
 };
 use crate::errors::{Fault, catalogue};
@@ -30,7 +31,7 @@ pub(super) struct ClientCredentials {
     id: String,
     secret: String,
     /// How id and secret are sent: in this order, until one is accepted.
-    styles: &'static [Style],
+    styles: &'static [AuthStyle],
     /// The paths that get a token; `None` for all.
     paths: Option<Regex>,
     token: ArcSwapOption<Token>,
@@ -39,7 +40,7 @@ pub(super) struct ClientCredentials {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Style {
+enum AuthStyle {
     /// In the form.
     Form,
     /// By Basic authentication.
@@ -52,7 +53,7 @@ struct Token {
 }
 
 #[derive(Deserialize)]
-struct Granted {
+struct TokenResponse {
     access_token: String,
     token_type: Option<String>,
     /// Some providers write the number as a text.
@@ -60,7 +61,7 @@ struct Granted {
 }
 
 impl ClientCredentials {
-    pub(super) fn new(settings: Settings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
         let header = settings.required(&["headerName"])?;
         let scopes: Vec<&str> = settings
             .required(&["scopes"])?
@@ -69,10 +70,10 @@ impl ClientCredentials {
             .collect();
         let form = [("grant_type", "client_credentials"), ("scope", &scopes.join(" "))].map(pair);
         let more = settings.text("endpointParamsQuery").map(ToOwned::to_owned);
-        let styles: &[Style] = match settings.text("authStyle") {
-            None | Some("0") => &[Style::Basic, Style::Form],
-            Some("1") => &[Style::Form],
-            Some("2") => &[Style::Basic],
+        let styles: &[AuthStyle] = match settings.text("authStyle") {
+            None | Some("0") => &[AuthStyle::Basic, AuthStyle::Form],
+            Some("1") => &[AuthStyle::Form],
+            Some("2") => &[AuthStyle::Basic],
             Some(other) => return Err(format!("authStyle must be 0, 1 or 2, not {other}")),
         };
         Ok(Self {
@@ -88,17 +89,21 @@ impl ClientCredentials {
         })
     }
 
-    pub(super) async fn pass(&self, means: &Means, head: &mut Parts) -> Result<(), Fault> {
+    pub(super) async fn pass(
+        &self,
+        context: &MiddlewareContext,
+        head: &mut Parts,
+    ) -> Result<(), Fault> {
         if self.paths.as_ref().is_some_and(|paths| !paths.is_match(&decoded_path(head))) {
             return Ok(());
         }
-        let token = match self.present(means) {
+        let token = match self.present(context) {
             Some(token) => token,
             None => {
                 let _asking = self.asking.lock().await;
-                match self.present(means) {
+                match self.present(context) {
                     Some(token) => token,
-                    None => self.ask(means).await.map_err(|reason| {
+                    None => self.ask(context).await.map_err(|reason| {
                         tracing::warn!(client = self.id, reason, "no token was granted");
                         let message = "the runtime got no token for the request";
                         Fault::new(&catalogue::MIDDLEWARE_PROVIDER, message)
@@ -110,19 +115,19 @@ impl ClientCredentials {
         Ok(())
     }
 
-    fn present(&self, means: &Means) -> Option<Arc<Token>> {
-        self.token.load_full().filter(|token| means.world.mono() < token.until)
+    fn present(&self, context: &MiddlewareContext) -> Option<Arc<Token>> {
+        self.token.load_full().filter(|token| context.world.mono() < token.until)
     }
 
-    async fn ask(&self, means: &Means) -> Result<Arc<Token>, String> {
+    async fn ask(&self, context: &MiddlewareContext) -> Result<Arc<Token>, String> {
         let mut refusal = String::new();
         for style in self.styles {
             let (headers, form) = self.request(*style);
-            let answer = ask(means, &self.url, Method::POST, headers, form.into()).await?;
+            let answer = ask(context, &self.url, Method::POST, headers, form.into()).await?;
             if answer.status() == StatusCode::OK {
-                let granted: Granted = serde_json::from_slice(answer.body())
+                let granted: TokenResponse = serde_json::from_slice(answer.body())
                     .map_err(|error| format!("the answer holds no token: {error}"))?;
-                let token = Arc::new(granted.into_token(means.world.mono())?);
+                let token = Arc::new(granted.into_token(context.world.mono())?);
                 self.token.store(Some(Arc::clone(&token)));
                 return Ok(token);
             }
@@ -132,11 +137,11 @@ impl ClientCredentials {
         Err(refusal)
     }
 
-    fn request(&self, style: Style) -> (HeaderMap, String) {
+    fn request(&self, style: AuthStyle) -> (HeaderMap, String) {
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
         let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, kind)]);
         let credentials = [("client_id", &*self.id), ("client_secret", &*self.secret)];
-        if style == Style::Form {
+        if style == AuthStyle::Form {
             return (
                 headers,
                 [&self.form, &credentials.map(pair).join("&")].map(|s| &**s).join("&"),
@@ -150,7 +155,7 @@ impl ClientCredentials {
     }
 }
 
-impl Granted {
+impl TokenResponse {
     fn into_token(self, now: Mono) -> Result<Token, String> {
         let kind = self.token_type.unwrap_or_default();
         let bearer = kind.is_empty() || kind.eq_ignore_ascii_case("bearer");

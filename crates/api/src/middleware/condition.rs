@@ -3,7 +3,7 @@
 //! The condition looks at one document, `request`: `method`, `path`, `query`, `headers` (names in lower case), `client`, and
 //! `claims` where a `bearer` handler stands before it.
 
-use super::{Settings, bearer::Claims, decoded_path, refused};
+use super::{HandlerSettings, bearer::Claims, decoded_path, refused};
 use crate::{errors::Fault, server::http::Query};
 use http::{HeaderMap, StatusCode, request::Parts};
 use outrigger_conditions::{Condition, Subject};
@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 pub(super) struct RequestCondition(Condition);
 
 impl RequestCondition {
-    pub(super) fn new(settings: Settings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
         let rule = settings.required(&["rule"])?;
         Condition::compile(rule, "request").map(Self).map_err(|error| error.to_string())
     }

@@ -1,8 +1,7 @@
-//! The public keys of an issuer of tokens: fetched when they are first needed, kept, and fetched again when they may have
-//! changed.
+//! Cache of a token issuer's public keys (JWKS): fetched on first use, and again when they may have changed.
 
 use super::{
-    Means, Settings,
+    HandlerSettings, MiddlewareContext,
     provider::{document, url},
 };
 use crate::errors::{Fault, catalogue};
@@ -32,15 +31,15 @@ pub(super) struct Keys {
     /// Where they are; `None` where the issuer's OpenID configuration says it.
     url: Option<ServiceUrl>,
     discovery: ServiceUrl,
-    known: ArcSwap<Known>,
+    known: ArcSwap<CachedKeys>,
     /// Held by the one request that asks for them.
     asking: Mutex<()>,
 }
 
-/// What is known of them.
+/// The cached keys, and the state of their last fetch.
 #[derive(Default)]
-pub(super) struct Known {
-    keys: Vec<Key>,
+pub(super) struct CachedKeys {
+    keys: Vec<SigningKey>,
     /// When they were last asked for.
     asked: Option<Mono>,
     /// When that was last because of an unknown key.
@@ -50,7 +49,7 @@ pub(super) struct Known {
 }
 
 #[derive(Clone)]
-struct Key {
+struct SigningKey {
     id: Option<String>,
     algorithm: Option<Algorithm>,
     key: DecodingKey,
@@ -58,18 +57,18 @@ struct Key {
 
 /// What counts of an issuer's OpenID configuration.
 #[derive(Deserialize)]
-struct Discovered {
+struct OpenIdConfiguration {
     issuer: String,
     jwks_uri: String,
 }
 
 #[derive(Deserialize)]
-struct Set {
+struct JwkSetBody {
     keys: Vec<Value>,
 }
 
 impl Keys {
-    pub(super) fn new(issuer: &str, settings: Settings<'_>) -> Result<Self, String> {
+    pub(super) fn new(issuer: &str, settings: HandlerSettings<'_>) -> Result<Self, String> {
         let discovery =
             format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let named = settings.text("jwksURL").map(url).transpose()?;
@@ -90,12 +89,12 @@ impl Keys {
     /// The keys, with one for a token of this header if the issuer has any.
     pub(super) async fn present(
         &self,
-        means: &Means,
+        context: &MiddlewareContext,
         header: &Header,
-    ) -> Result<Arc<Known>, Fault> {
-        let due = |known: &Known| {
+    ) -> Result<Arc<CachedKeys>, Fault> {
+        let due = |known: &CachedKeys| {
             let is_over = |since: Option<Mono>, time| {
-                since.is_none_or(|since| means.world.mono().since(since) >= time)
+                since.is_none_or(|since| context.world.mono().since(since) >= time)
             };
             match known.failed {
                 true => is_over(known.asked, AGAIN_AFTER),
@@ -114,9 +113,9 @@ impl Keys {
             known = self.known.load_full();
             if due(&known) {
                 let sought = known.asked.filter(|_| !known.fit(header));
-                let fetched = self.fetch(means, &known).await;
+                let fetched = self.fetch(context, &known).await;
                 let sought = sought.and(fetched.asked).or(known.sought);
-                known = Arc::new(Known { sought, ..fetched });
+                known = Arc::new(CachedKeys { sought, ..fetched });
                 self.known.store(Arc::clone(&known));
             }
             drop(asking);
@@ -128,38 +127,38 @@ impl Keys {
         Ok(known)
     }
 
-    async fn fetch(&self, means: &Means, before: &Known) -> Known {
-        let fetched = self.fetched(means).await;
-        let asked = Some(means.world.mono());
+    async fn fetch(&self, context: &MiddlewareContext, before: &CachedKeys) -> CachedKeys {
+        let fetched = self.fetched(context).await;
+        let asked = Some(context.world.mono());
         match fetched {
-            Ok(keys) => Known { keys, asked, sought: None, failed: false },
+            Ok(keys) => CachedKeys { keys, asked, sought: None, failed: false },
             Err(reason) => {
                 tracing::warn!(issuer = self.issuer, reason, "keys cannot be fetched");
-                Known { keys: before.keys.clone(), asked, sought: None, failed: true }
+                CachedKeys { keys: before.keys.clone(), asked, sought: None, failed: true }
             }
         }
     }
 
-    async fn fetched(&self, means: &Means) -> Result<Vec<Key>, String> {
+    async fn fetched(&self, context: &MiddlewareContext) -> Result<Vec<SigningKey>, String> {
         let keys = match &self.url {
             Some(named) => named.clone(),
             None => {
-                let found: Discovered = document(means, &self.discovery).await?;
+                let found: OpenIdConfiguration = document(context, &self.discovery).await?;
                 if found.issuer != self.issuer {
                     return Err(format!("the issuer calls itself {}", found.issuer));
                 }
                 url(&found.jwks_uri)?
             }
         };
-        let set: Set = document(means, &keys).await?;
-        Ok(set.keys.into_iter().take(KEYS_MAX).filter_map(Key::read).collect())
+        let set: JwkSetBody = document(context, &keys).await?;
+        Ok(set.keys.into_iter().take(KEYS_MAX).filter_map(SigningKey::read).collect())
     }
 }
 
-impl Known {
+impl CachedKeys {
     /// The keys that a token of this header may be signed with.
     pub(super) fn of<'a>(&'a self, header: &'a Header) -> impl Iterator<Item = &'a DecodingKey> {
-        let fits = |key: &&Key| {
+        let fits = |key: &&SigningKey| {
             header.kid.as_ref().is_none_or(|id| key.id.as_ref() == Some(id))
                 && key.algorithm.is_none_or(|algorithm| algorithm == header.alg)
                 && key.key.family() == header.alg.family()
@@ -172,7 +171,7 @@ impl Known {
     }
 }
 
-impl Key {
+impl SigningKey {
     /// A key for signatures; others in the set are of no concern, nor is one that this build cannot read.
     fn read(value: Value) -> Option<Self> {
         let jwk: Jwk = serde_json::from_value(value).ok()?;

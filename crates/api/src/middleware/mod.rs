@@ -27,7 +27,7 @@ use bearer::Bearer;
 use client_credentials::ClientCredentials;
 use condition::RequestCondition;
 use http::{Response, StatusCode, request::Parts};
-use outrigger_calls::{Body, Gate, OutboundClient};
+use outrigger_calls::{Body, OutboundClient, RequestFilter};
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_resources::spellings::nearest;
 use percent_encoding::percent_decode_str;
@@ -57,22 +57,22 @@ pub struct Spec {
     pub settings: BTreeMap<String, String>,
 }
 
-/// What handlers work with.
+/// The dependencies of middleware handlers.
 #[derive(Clone)]
-pub struct Means {
+pub struct MiddlewareContext {
     /// The world.
     pub world: Arc<dyn World>,
-    /// How identity providers are asked.
+    /// The client for requests to identity providers.
     pub outbound: Arc<OutboundClient>,
 }
 
 /// Handlers in the order in which requests pass them.
 pub struct Pipeline {
-    handlers: Vec<(String, Handler)>,
-    means: Means,
+    handlers: Vec<(String, Middleware)>,
+    context: MiddlewareContext,
 }
 
-enum Handler {
+enum Middleware {
     Bearer(Bearer),
     ClientCredentials(ClientCredentials),
     Condition(RequestCondition),
@@ -85,21 +85,27 @@ enum Handler {
 ///
 /// # Errors
 /// Which handler cannot be made, and why.
-pub fn pipeline(specs: Vec<Spec>, means: &Means) -> Result<Option<Arc<Pipeline>>, (usize, String)> {
+pub fn pipeline(
+    specs: Vec<Spec>,
+    context: &MiddlewareContext,
+) -> Result<Option<Arc<Pipeline>>, (usize, String)> {
     let made = specs.into_iter().enumerate().map(|(index, spec)| {
-        let handler = Handler::new(&spec, means).map_err(|reason| (index, reason))?;
+        let handler = Middleware::new(&spec, context).map_err(|reason| (index, reason))?;
         Ok((spec.name, handler))
     });
     let handlers: Vec<_> = made.collect::<Result<_, _>>()?;
     let some = !handlers.is_empty();
-    Ok(some.then(|| Arc::new(Pipeline { handlers, means: means.clone() })))
+    Ok(some.then(|| Arc::new(Pipeline { handlers, context: context.clone() })))
 }
 
-impl Handler {
-    fn new(Spec { type_name, settings, .. }: &Spec, means: &Means) -> Result<Self, String> {
+impl Middleware {
+    fn new(
+        Spec { type_name, settings, .. }: &Spec,
+        context: &MiddlewareContext,
+    ) -> Result<Self, String> {
         let asked = RefCell::default();
         let all = settings;
-        let settings = Settings(all, &asked);
+        let settings = HandlerSettings(all, &asked);
         let handler = match type_name.to_ascii_lowercase().as_str() {
             "middleware.http.bearer" => Self::Bearer(Bearer::new(settings)?),
             "middleware.http.cel" => Self::Condition(RequestCondition::new(settings)?),
@@ -107,7 +113,7 @@ impl Handler {
                 Self::ClientCredentials(ClientCredentials::new(settings)?)
             }
             "middleware.http.ratelimit" => {
-                Self::RateLimit(RateLimit::new(settings, means.world.random())?)
+                Self::RateLimit(RateLimit::new(settings, context.world.random())?)
             }
             "middleware.http.routeralias" => Self::RouterAlias(RouterAlias::new(settings)?),
             "middleware.http.routerchecker" => Self::RouterChecker(RouterChecker::new(settings)?),
@@ -129,18 +135,18 @@ impl Handler {
 }
 
 impl Pipeline {
-    /// Shows the head of a request to every handler in turn. `client` is what tells callers apart.
+    /// Runs every handler on the head of a request, in order. `client` identifies the caller.
     pub(crate) async fn pass(&self, client: &str, head: &mut Parts) -> Result<(), Fault> {
         for (name, handler) in &self.handlers {
             let passed = match handler {
-                Handler::Bearer(bearer) => bearer.pass(&self.means, head).await,
-                Handler::ClientCredentials(credentials) => {
-                    credentials.pass(&self.means, head).await
+                Middleware::Bearer(bearer) => bearer.pass(&self.context, head).await,
+                Middleware::ClientCredentials(credentials) => {
+                    credentials.pass(&self.context, head).await
                 }
-                Handler::Condition(condition) => condition.pass(client, head),
-                Handler::RateLimit(limit) => limit.pass(client, self.means.world.mono()),
-                Handler::RouterAlias(alias) => alias.pass(head),
-                Handler::RouterChecker(checker) => checker.pass(head),
+                Middleware::Condition(condition) => condition.pass(client, head),
+                Middleware::RateLimit(limit) => limit.pass(client, self.context.world.mono()),
+                Middleware::RouterAlias(alias) => alias.pass(head),
+                Middleware::RouterChecker(checker) => checker.pass(head),
             };
             if let Err(fault) = passed {
                 tracing::debug!(handler = name, %fault, "a request was refused");
@@ -151,7 +157,7 @@ impl Pipeline {
     }
 }
 
-impl Gate for Pipeline {
+impl RequestFilter for Pipeline {
     fn pass<'a>(&'a self, head: &'a mut Parts) -> BoxFuture<'a, Option<Response<Body>>> {
         Box::pin(async move {
             // Set by the runtime of the caller, whatever the caller itself says.
@@ -168,17 +174,17 @@ impl fmt::Debug for Pipeline {
     }
 }
 
-impl fmt::Debug for Means {
+impl fmt::Debug for MiddlewareContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Means")
+        f.write_str("MiddlewareContext")
     }
 }
 
 /// The metadata of a component, and which of it was asked for. Names count whatever their case, and an empty text is none.
 #[derive(Clone, Copy)]
-struct Settings<'a>(&'a BTreeMap<String, String>, &'a RefCell<Vec<String>>);
+struct HandlerSettings<'a>(&'a BTreeMap<String, String>, &'a RefCell<Vec<String>>);
 
-impl<'a> Settings<'a> {
+impl<'a> HandlerSettings<'a> {
     fn text(self, name: &str) -> Option<&'a str> {
         self.1.borrow_mut().push(name.to_owned());
         let found = self.0.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));

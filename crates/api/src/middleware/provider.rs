@@ -1,6 +1,6 @@
-//! Asking an identity provider for its keys or for a token.
+//! HTTP requests to an identity provider, for its keys or for a token.
 
-use super::Means;
+use super::MiddlewareContext;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use outrigger_calls::{ServiceUrl, body};
@@ -16,7 +16,7 @@ pub(super) fn url(text: &str) -> Result<ServiceUrl, String> {
 
 /// Asks, and reads the answer.
 pub(super) async fn ask(
-    means: &Means,
+    context: &MiddlewareContext,
     url: &ServiceUrl,
     method: Method,
     headers: HeaderMap,
@@ -25,16 +25,16 @@ pub(super) async fn ask(
     let mut request = Request::new(body::full(content));
     *request.method_mut() = method;
     *request.headers_mut() = headers;
-    let asked = url.ask(&means.outbound, &*means.world, request, ANSWERED_WITHIN).await;
+    let asked = url.ask(&context.outbound, &*context.world, request, ANSWERED_WITHIN).await;
     asked.map_err(|error| error.to_string())
 }
 
 /// The JSON document that is there.
 pub(super) async fn document<T: DeserializeOwned>(
-    means: &Means,
+    context: &MiddlewareContext,
     url: &ServiceUrl,
 ) -> Result<T, String> {
-    let answer = ask(means, url, Method::GET, HeaderMap::new(), Bytes::new()).await?;
+    let answer = ask(context, url, Method::GET, HeaderMap::new(), Bytes::new()).await?;
     match answer.status() {
         StatusCode::OK => {
             serde_json::from_slice(answer.body()).map_err(|error| format!("{url}: {error}"))

@@ -1,12 +1,12 @@
-//! `middleware.http.ratelimit`: so many requests a second of each client.
+//! `middleware.http.ratelimit`: limits the requests per second of each client.
 
-use super::Settings;
+use super::HandlerSettings;
 use crate::errors::{Fault, catalogue};
 use outrigger_kernel::Mono;
 use outrigger_resilience::{Algorithm, KeyedRateLimiter, Quota};
 use std::time::Duration;
 
-/// What holds where nothing is said.
+/// The default rate.
 const PER_SECOND_DEFAULT: f64 = 100.0;
 /// About how many clients are remembered at a time.
 const CLIENTS_MAX: usize = 10_000;
@@ -14,7 +14,7 @@ const CLIENTS_MAX: usize = 10_000;
 pub(super) struct RateLimit(KeyedRateLimiter);
 
 impl RateLimit {
-    pub(super) fn new(settings: Settings<'_>, seed: u64) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>, seed: u64) -> Result<Self, String> {
         let told = settings.text("maxRequestsPerSecond");
         let rate = told.map_or(Ok(PER_SECOND_DEFAULT), str::parse).ok();
         let rate = rate.filter(|rate| (0.001..=1e6).contains(rate)).ok_or_else(|| {

@@ -1,6 +1,6 @@
-//! `middleware.http.routeralias`: other paths for routes of the API.
+//! `middleware.http.routeralias`: rewrites alias paths to routes of the API.
 
-use super::{Settings, refused};
+use super::{HandlerSettings, refused};
 use crate::errors::Fault;
 use http::{StatusCode, Uri, request::Parts, uri::PathAndQuery};
 use matchit::Router;
@@ -10,7 +10,7 @@ use serde_json::Value;
 pub(super) struct RouterAlias(Router<String>);
 
 impl RouterAlias {
-    pub(super) fn new(settings: Settings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
         let routes = match settings.text("routes") {
             Some(text) => match outrigger_resources::plain_value(text)? {
                 Value::Object(routes) => routes.into_iter().collect(),

@@ -1,6 +1,6 @@
 //! `middleware.http.routerchecker`: lets requests through whose path and query match a pattern.
 
-use super::{Settings, refused};
+use super::{HandlerSettings, refused};
 use crate::errors::Fault;
 use http::{StatusCode, request::Parts};
 use regex::Regex;
@@ -8,7 +8,7 @@ use regex::Regex;
 pub(super) struct RouterChecker(Regex);
 
 impl RouterChecker {
-    pub(super) fn new(settings: Settings<'_>) -> Result<Self, String> {
+    pub(super) fn new(settings: HandlerSettings<'_>) -> Result<Self, String> {
         settings.pattern("rule")?.map(Self).ok_or_else(|| "it needs the entry rule".to_owned())
     }
 

@@ -1,16 +1,16 @@
 //! The handlers that call no other service.
 
-use super::{Means, Pipeline, Spec, pipeline};
+use super::{MiddlewareContext, Pipeline, Spec, pipeline};
 use http::{Request, request::Parts};
 use outrigger_calls::{OutboundClient, OutboundSettings};
 use outrigger_kernel::World;
 use outrigger_sim::SimWorld;
 use std::{sync::Arc, time::Duration};
 
-fn means() -> Means {
+fn context() -> MiddlewareContext {
     let world: Arc<dyn World> = SimWorld::new(1);
     let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
-    Means { world, outbound }
+    MiddlewareContext { world, outbound }
 }
 
 fn spec(kind: &str, settings: &[(&str, &str)]) -> Spec {
@@ -20,7 +20,7 @@ fn spec(kind: &str, settings: &[(&str, &str)]) -> Spec {
 }
 
 fn one(kind: &str, settings: &[(&str, &str)]) -> Arc<Pipeline> {
-    pipeline(vec![spec(kind, settings)], &means()).unwrap().expect("it has a handler")
+    pipeline(vec![spec(kind, settings)], &context()).unwrap().expect("it has a handler")
 }
 
 fn head(method: &str, uri: &str) -> Parts {
@@ -36,7 +36,7 @@ async fn status(pipeline: &Pipeline, client: &str, mut head: Parts) -> u16 {
 
 #[tokio::test]
 async fn what_cannot_be_made_is_named() {
-    assert!(pipeline(Vec::new(), &means()).unwrap().is_none());
+    assert!(pipeline(Vec::new(), &context()).unwrap().is_none());
     for (kind, settings, reason) in [
         ("opa", &[][..], "not served"),
         ("bearer", &[("issuer", "https://a.example")], "audience"),
@@ -51,7 +51,7 @@ async fn what_cannot_be_made_is_named() {
         ("oauth2clientcredentials", &[("headerName", "a b")], "scopes"),
     ] {
         let specs = vec![spec("ratelimit", &[]), spec(kind, settings)];
-        let (index, told) = pipeline(specs, &means()).unwrap_err();
+        let (index, told) = pipeline(specs, &context()).unwrap_err();
         assert!(index == 1 && told.contains(reason), "{kind}: {told}");
     }
 }
@@ -62,7 +62,7 @@ async fn each_client_has_its_own_rate() {
     let ask = async |client| status(&limit, client, head("GET", "/")).await;
     assert_eq!([ask("a").await, ask("a").await, ask("a").await], [0, 0, 429]);
     assert_eq!(ask("b").await, 0);
-    limit.means.world.sleep(Duration::from_secs(1)).await;
+    limit.context.world.sleep(Duration::from_secs(1)).await;
     assert_eq!(ask("a").await, 0);
 }
 

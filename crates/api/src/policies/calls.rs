@@ -1,7 +1,7 @@
-//! Which policy a call goes under, by whom it goes to.
+//! Chooses the resiliency policy of a service invocation by its target.
 //!
-//! A resource names some targets; all others have the default, each with breakers, budgets and limits of its own. There are
-//! as many others as apps care to call, so those that were called longest ago are forgotten.
+//! A resource names some targets; all others get the default, each with its own breakers, budgets and limits. Their number
+//! is up to the apps, so the least recently used are evicted.
 
 use outrigger_calls::{CallFallback, CallPolicy, Target};
 use outrigger_resilience::{Backoff, Matching, Retry};
@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
-/// Most targets whose policy is made from another one; beyond it, the one that was called longest ago is forgotten.
-const MADE_MAX: usize = 1_000;
+/// Most derived policies; beyond it, the least recently used is evicted.
+const DERIVED_MAX: usize = 1_000;
 
 /// How calls are retried, by the id of what is called.
 #[derive(Clone, Debug, Default)]
@@ -20,27 +20,27 @@ pub struct CallPolicies {
     reconnect: Option<Arc<Retry>>,
     named: BTreeMap<String, Arc<CallPolicy>>,
     default: Option<Arc<CallPolicy>>,
-    made: Arc<Mutex<MadePolicies>>,
+    made: Arc<Mutex<DerivedPolicies>>,
 }
 
-/// A policy that was made after another one when its target was first called.
+/// A copy of a policy with its own state, made when its target was first called.
 #[derive(Clone, Debug)]
-struct Made {
+struct DerivedPolicy {
     policy: Arc<CallPolicy>,
-    /// The target whose policy it is made after, unless that is the default.
+    /// The target whose policy it is derived from; `None` for the default.
     after: Option<String>,
     /// When it was called last, by the count of all calls.
     used: u64,
 }
 
-/// Those that were made, by target.
+/// The derived policies, by target.
 #[derive(Debug, Default)]
-struct MadePolicies {
-    by_target: BTreeMap<String, Made>,
+struct DerivedPolicies {
+    by_target: BTreeMap<String, DerivedPolicy>,
     uses: u64,
 }
 
-impl MadePolicies {
+impl DerivedPolicies {
     fn find(&mut self, target: &str) -> Option<Arc<CallPolicy>> {
         self.uses += 1;
         let made = self.by_target.get_mut(target)?;
@@ -49,28 +49,28 @@ impl MadePolicies {
     }
 
     fn keep(&mut self, target: &str, policy: Arc<CallPolicy>, after: Option<String>) {
-        if self.by_target.len() >= MADE_MAX {
-            // What an operator holds open or closed goes last.
-            let worth = |made: &Made| (made.policy.forced().is_some(), made.used);
+        if self.by_target.len() >= DERIVED_MAX {
+            // Policies with a forced breaker are evicted last.
+            let worth = |made: &DerivedPolicy| (made.policy.forced().is_some(), made.used);
             let oldest = self.by_target.iter().min_by_key(|(_, made)| worth(made));
             if let Some(oldest) = oldest.map(|(target, _)| target.clone()) {
                 self.by_target.remove(&oldest);
             }
         }
-        self.by_target.insert(target.to_owned(), Made { policy, after, used: self.uses });
+        self.by_target.insert(target.to_owned(), DerivedPolicy { policy, after, used: self.uses });
     }
 }
 
 impl CallPolicies {
-    /// Policies for the targets named, and one for all others, each of which gets one of its own made after it.
+    /// Policies for the named targets, and a default from which each other target's is derived.
     #[must_use]
     pub fn new(named: BTreeMap<String, Arc<CallPolicy>>, default: Option<CallPolicy>) -> Self {
         let default = default.map(Arc::new);
         Self { reconnect: None, named, default, made: Arc::default() }
     }
 
-    /// The same policies with what `old` ones, whose place they take, remember: a reload closes no breaker and refills no
-    /// budget, unless it changes their settings.
+    /// Carries over the state of the `old` policies that these replace: a reload closes no breaker and refills no budget,
+    /// unless it changes their settings.
     #[must_use]
     pub fn keeping(mut self, old: &Self) -> Self {
         for (target, policy) in &mut self.named {
@@ -87,9 +87,9 @@ impl CallPolicies {
         let kept = kept.filter_map(|(target, known)| {
             let (origin, after) = self.origin(known.after.as_deref())?;
             let policy = Arc::new(origin.anew().keeping(&known.policy));
-            Some((target.clone(), Made { policy, after, used: known.used }))
+            Some((target.clone(), DerivedPolicy { policy, after, used: known.used }))
         });
-        let made = MadePolicies { by_target: kept.collect(), uses: before.uses };
+        let made = DerivedPolicies { by_target: kept.collect(), uses: before.uses };
         self.made = Arc::new(Mutex::new(made));
         self
     }
@@ -102,14 +102,14 @@ impl CallPolicies {
             .filter_map(|policy| policy.options().fallback.as_deref())
     }
 
-    /// What is there for `target`; makes nothing.
+    /// The existing policy for `target`; derives none.
     pub(crate) fn known(&self, target: &str) -> Option<Arc<CallPolicy>> {
         let made = || self.made.lock().unwrap_or_else(PoisonError::into_inner);
         let known = || made().by_target.get(target).map(|made| Arc::clone(&made.policy));
         self.named.get(target).cloned().or_else(known)
     }
 
-    /// The same with another way of waiting for apps that cannot be reached.
+    /// Sets the retry for apps that cannot be reached.
     #[must_use]
     pub fn reconnecting(mut self, retry: Retry) -> Self {
         self.reconnect = Some(Arc::new(retry));
@@ -146,16 +146,16 @@ impl CallPolicies {
         if let Some(policy) = self.named.get(target) {
             return Some(Arc::clone(policy));
         }
-        self.made_for(target, None)
+        self.derived_for(target, None)
     }
 
     /// The policy for the app `app_id` of another namespace: the same as for one of this, with breakers, budgets and limits of
     /// its own, since it is another app.
     fn for_app_of(&self, namespace: &str, app_id: &str) -> Option<Arc<CallPolicy>> {
-        self.made_for(&format!("{app_id}.{namespace}"), Some(app_id))
+        self.derived_for(&format!("{app_id}.{namespace}"), Some(app_id))
     }
 
-    fn made_for(&self, target: &str, after: Option<&str>) -> Option<Arc<CallPolicy>> {
+    fn derived_for(&self, target: &str, after: Option<&str>) -> Option<Arc<CallPolicy>> {
         let (origin, after) = self.origin(after)?;
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(policy) = made.find(target) {
@@ -166,7 +166,7 @@ impl CallPolicies {
         Some(policy)
     }
 
-    /// What the policy of a target is made after: that of the target `after`, or the default.
+    /// The policy to derive from: that of the target `after`, or the default.
     fn origin(&self, after: Option<&str>) -> Option<(&Arc<CallPolicy>, Option<String>)> {
         let named = after.and_then(|after| self.named.get_key_value(after));
         let named = named.map(|(name, policy)| (policy, Some(name.clone())));
@@ -218,6 +218,6 @@ mod tests {
         let first = of(&url("https://hooks.example/a".to_owned()));
         let second = of(&url("https://hooks.example/b".to_owned()));
         assert!(Arc::ptr_eq(&first, &second), "one server, one policy");
-        assert_eq!(policies.made.lock().unwrap().by_target.len(), super::MADE_MAX);
+        assert_eq!(policies.made.lock().unwrap().by_target.len(), super::DERIVED_MAX);
     }
 }

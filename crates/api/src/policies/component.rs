@@ -1,4 +1,4 @@
-//! The policy between an app and one of its components.
+//! [`ComponentPolicy`]: applies a resiliency policy (timeout, retry, circuit breaker) to the operations of one component.
 
 use crate::{errors::Fault, host::Host, metrics::policies::Direction};
 use http::StatusCode;
@@ -10,16 +10,16 @@ use std::{
 };
 use tonic::Code;
 
-/// A policy with what it remembers.
+/// The resiliency policy of a component, with its state.
 #[derive(Clone, Debug, Default)]
-pub struct Policed {
+pub struct ComponentPolicy {
     policy: Policy,
     state: PolicyState,
     watch: OnceLock<Arc<dyn Watch>>,
 }
 
-impl Policed {
-    /// `policy` for a target nothing is known about yet.
+impl ComponentPolicy {
+    /// `policy` with fresh state.
     #[must_use]
     pub fn new(policy: Policy) -> Self {
         Self::seeded(policy, 0)
@@ -33,11 +33,11 @@ impl Policed {
         Self { policy, state, watch: OnceLock::new() }
     }
 
-    /// The same policy with what `old`, whose place it takes, remembers.
+    /// This policy with the state of `old`, which it replaces.
     #[must_use]
     pub fn keeping(&self, old: &Self) -> Self {
         let state = old.state.carried_over(&old.policy, &self.policy);
-        // What an operator made of the breaker is not for a file to undo.
+        // A reload does not undo a breaker that an operator has forced.
         let forced = old.breaker().and_then(|breaker| breaker.status(Mono(0)).forced);
         if let Some(breaker) = state.breaker().filter(|_| forced.is_some()) {
             breaker.force(forced, Mono(0));
@@ -55,7 +55,7 @@ impl Policed {
         self.policy.is_idle()
     }
 
-    /// Makes attempts under the policy of the component `name`; each is told by when it must be done.
+    /// Runs attempts under the policy of the component `name`; each is given its deadline.
     pub(crate) async fn run<T, E, F>(
         &self,
         host: &Host,
@@ -99,7 +99,7 @@ impl Policed {
     }
 }
 
-/// The same fault, said in a way that tells a caller to come back where a policy did not let an operation through.
+/// Marks `fault` as retryable later if the policy rejected the operation.
 pub(crate) fn given_up(fault: Fault, gave_up: &GaveUp) -> Fault {
     match gave_up {
         GaveUp::NotAdmitted { retry_after, .. } => fault
@@ -111,7 +111,7 @@ pub(crate) fn given_up(fault: Fault, gave_up: &GaveUp) -> Fault {
 
 #[cfg(test)]
 mod tests {
-    use super::Policed;
+    use super::ComponentPolicy;
     use outrigger_resilience::{BreakerSettings, Forced, Policy};
 
     #[test]
@@ -120,9 +120,9 @@ mod tests {
             breaker: Some(BreakerSettings { max_requests, ..BreakerSettings::default() }),
             ..Policy::default()
         };
-        let old = Policed::new(with(1));
+        let old = ComponentPolicy::new(with(1));
         old.breaker().unwrap().force(Some(Forced::Open), outrigger_kernel::Mono(1));
-        let new = Policed::new(with(2)).keeping(&old);
+        let new = ComponentPolicy::new(with(2)).keeping(&old);
         assert!(new.breaker().unwrap().peek(outrigger_kernel::Mono(2)).is_err());
     }
 }

@@ -1,5 +1,5 @@
-//! What calls to a target have met lately, and what an operator makes of it: breakers held open or closed, faults ended,
-//! a cache emptied. Of this app's calls only; others have policies of their own.
+//! HTTP routes to inspect and override a target's resiliency state: force breakers open or closed, end fault injection,
+//! clear the cache. They cover this app's calls only; other apps have their own policies.
 
 use crate::{
     calls,
@@ -48,7 +48,7 @@ async fn make(x: &Exchange<'_>) -> Result<Reply, Fault> {
         "clear-cache" => policy
             .calls()
             .and_then(|calls| calls.options().cache.as_ref())
-            .map(|shelf| shelf.clear()),
+            .map(|cache| cache.clear()),
         other => {
             let what = format!(
                 "{other:?} cannot be done to a policy: open, close, auto, stop-faults or clear-cache"
@@ -69,24 +69,24 @@ async fn make(x: &Exchange<'_>) -> Result<Reply, Fault> {
     json(&policy.shown(target, now))
 }
 
-/// What there is to see and to change.
-enum Found {
+/// The policy state of a target.
+enum TargetPolicy {
     /// Of calls to an app or a service outside.
     Calls(Arc<CallPolicy>),
     /// Of what a component is asked to do.
     Component(Option<Breaker>),
 }
 
-async fn find(x: &Exchange<'_>, target: &str) -> Result<Found, Fault> {
+async fn find(x: &Exchange<'_>, target: &str) -> Result<TargetPolicy, Fault> {
     let none = |what| Fault::new(&catalogue::POLICY_NOT_FOUND, what);
     let components = x.host.components.load_full();
     if components.calls.known(target).is_none()
         && let Some(policy) = components.outbound(target)
     {
-        return Ok(Found::Component(policy.breaker().cloned()));
+        return Ok(TargetPolicy::Component(policy.breaker().cloned()));
     }
     match calls::policy(x.host, target, x.deadline).await {
-        Ok(Some(policy)) => Ok(Found::Calls(policy)),
+        Ok(Some(policy)) => Ok(TargetPolicy::Calls(policy)),
         Ok(None) => Err(none(format!("no policy of this app applies to {target:?}"))),
         Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Invalid) => Err(none(format!(
             "nothing called {target:?} is known here: no app, no HTTP endpoint, and no component that has policies. Check the \
@@ -97,7 +97,7 @@ async fn find(x: &Exchange<'_>, target: &str) -> Result<Found, Fault> {
     }
 }
 
-impl Found {
+impl TargetPolicy {
     fn calls(&self) -> Option<&CallPolicy> {
         match self {
             Self::Calls(policy) => Some(policy),
@@ -132,8 +132,10 @@ impl Found {
                 Some(Forced::Closed) => "closed",
                 Some(Forced::Disabled) => "disabled",
             };
-            let all: Vec<Value> =
-                all.iter().map(|(operation, breaker)| stands(operation, breaker, now)).collect();
+            let all: Vec<Value> = all
+                .iter()
+                .map(|(operation, breaker)| breaker_json(operation, breaker, now))
+                .collect();
             json!({ "forced": forced, "operations": all })
         });
         let faults = self.calls().and_then(|calls| calls.options().faults.as_ref()).map(|chaos| {
@@ -149,12 +151,12 @@ impl Found {
             })
         });
         let cache = self.calls().and_then(|calls| calls.options().cache.as_ref());
-        let cache = cache.map(|shelf| json!({ "addresses": shelf.len() }));
+        let cache = cache.map(|cache| json!({ "addresses": cache.len() }));
         json!({ "target": target, "breakers": breakers, "faults": faults, "cache": cache })
     }
 }
 
-fn stands(operation: &str, breaker: &Breaker, now: Mono) -> Value {
+fn breaker_json(operation: &str, breaker: &Breaker, now: Mono) -> Value {
     let status = breaker.status(now);
     json!({
         "operation": operation,

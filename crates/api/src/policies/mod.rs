@@ -1,11 +1,11 @@
-//! Policies around what leaves the runtime: which one a call goes under, what stands before a component, and what an operator
-//! sees and changes.
+//! Resiliency policies in the API: for service invocation, for components, and the routes by which an operator inspects and
+//! overrides them.
 
 mod calls;
 mod component;
 mod http;
 
 pub use calls::CallPolicies;
-pub use component::Policed;
+pub use component::ComponentPolicy;
 pub(crate) use component::given_up;
 pub(crate) use http::ROUTES;

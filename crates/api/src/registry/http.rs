@@ -1,6 +1,6 @@
 //! HTTP route of the service registry: lists the instances of all apps or of one, with long polling.
 
-use super::operation::{HostStanding, RegisteredNode, read};
+use super::operation::{HostStatus, RegisteredNode, read};
 use crate::{
     clock,
     errors::Fault,
@@ -21,7 +21,7 @@ const WAIT: Duration = Duration::from_secs(30);
 pub(crate) static ROUTES: &[Route] =
     &[route(GET, ALPHA1, "registry/{app?}", "GetRegistry", |x, _| Box::pin(get(x)))];
 
-/// With `after`, as soon as something has changed since.
+/// With `after`, a long poll until the registry changes.
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let app = &*x.names()?[0];
     let (after, wait) = x.seen()?;
@@ -34,7 +34,8 @@ async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     };
     let mut instances = Vec::new();
     for node in &nodes {
-        instances.extend(node.apps.iter().filter(|app| meant(app)).map(|app| shown(node, app)));
+        instances
+            .extend(node.apps.iter().filter(|app| meant(app)).map(|app| instance_json(node, app)));
     }
     let mut body = json!({ "revision": revision, "instances": instances });
     if app.is_empty() {
@@ -44,10 +45,10 @@ async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     json(&body)
 }
 
-fn host(HostStanding { place, silence, skew }: &HostStanding) -> Value {
+fn host(HostStatus { address, silent_for, skew }: &HostStatus) -> Value {
     json!({
-        "host": place,
-        "silentMs": millis(*silence),
+        "host": address,
+        "silentMs": millis(*silent_for),
         "clockSkewMs": skew.map(|skew| skew.ahead_ms),
         "clockSkewWithinMs": skew.map(|skew| millis(skew.within)),
     })
@@ -61,8 +62,8 @@ fn named(namespace: &str) -> &str {
     if namespace.is_empty() { "default" } else { namespace }
 }
 
-fn shown(node: &RegisteredNode, app: &App) -> Value {
-    let suspected = node.standing.as_ref().is_some_and(|standing| standing.suspected);
+fn instance_json(node: &RegisteredNode, app: &App) -> Value {
+    let suspected = node.status.as_ref().is_some_and(|status| status.suspected);
     let profile = &app.profile;
     let health = match (suspected, &app.protocol, profile.ready) {
         (true, ..) => "silent",
@@ -95,10 +96,10 @@ fn shown(node: &RegisteredNode, app: &App) -> Value {
             all[name] = json!(word);
         }
     }
-    if let Some(standing) = &node.standing {
-        all["silentMs"] = json!(millis(standing.silence));
-        all["suspicions"] = json!(standing.suspicions);
-        all["clockSkewMs"] = json!(standing.skew.map(|skew| skew.ahead_ms));
+    if let Some(status) = &node.status {
+        all["silentMs"] = json!(millis(status.silence));
+        all["suspicions"] = json!(status.suspicions);
+        all["clockSkewMs"] = json!(status.skew.map(|skew| skew.ahead_ms));
     }
     all
 }

@@ -6,4 +6,4 @@ mod http;
 mod operation;
 
 pub(crate) use http::ROUTES;
-pub use operation::{HostStanding, RegisteredNode, RegistryView};
+pub use operation::{HostStatus, RegisteredNode, RegistryView};

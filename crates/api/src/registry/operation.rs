@@ -12,39 +12,39 @@ use outrigger_kernel::{Deadline, within};
 use std::{fmt, time::Duration};
 use tokio::sync::watch;
 
-/// One process, as this one knows it.
+/// A process in the registry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RegisteredNode {
     /// The process.
     pub instance: Instance,
-    /// Which of all starts it is.
+    /// Its incarnation number, which identifies one start.
     pub incarnation: u64,
     /// Its apps.
     pub apps: Vec<App>,
-    /// What is heard of it; `None` for this process itself, and for one that sends no heartbeats.
-    pub standing: Option<NodeStatus>,
+    /// Its status in the failure detector; `None` for this process itself, and for one that sends no heartbeats.
+    pub status: Option<NodeStatus>,
     /// Whether it is this process.
     pub own: bool,
 }
 
-/// A host whose apps are called from here, as this process knows it.
+/// The status of another host whose apps this process calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostStanding {
-    /// Where its runtime is reached.
-    pub place: String,
-    /// How long it has been silent.
-    pub silence: Duration,
+pub struct HostStatus {
+    /// The address of its runtime.
+    pub address: String,
+    /// The time since its last response.
+    pub silent_for: Duration,
     /// How far its clock is from ours, once that is known.
     pub skew: Option<Skew>,
 }
 
-/// How the binary, which keeps the registry, is asked.
+/// Read access to the registry, which the binary maintains.
 pub struct RegistryView {
     /// All processes, as of now.
     pub read: Box<dyn Fn() -> Vec<RegisteredNode> + Send + Sync>,
     /// The other hosts.
-    pub hosts: Box<dyn Fn() -> Vec<HostStanding> + Send + Sync>,
-    /// Another number whenever a process or app came, went, changed, fell silent or was heard again.
+    pub hosts: Box<dyn Fn() -> Vec<HostStatus> + Send + Sync>,
+    /// Changes whenever a process or app joins, leaves, changes, is suspected or recovers.
     pub changes: watch::Receiver<u64>,
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn read(
         let other = async { drop(changes.wait_for(|number| *number != seen).await.map(drop)) };
         let _ = within(&*host.world, until, other).await;
     }
-    // The number first: a change in between is told again, and not missed.
+    // The number first: a change in between is then reported twice, not missed.
     let number = *changes.borrow_and_update();
     Ok((number, (view.read)()))
 }

@@ -1,4 +1,4 @@
-//! Stored topics, those with a schema, and those that the app subscribes to, as an AsyncAPI document.
+//! Generates an AsyncAPI document of the stored topics, those with a schema, and those that the app subscribes to.
 
 use super::http::answer;
 use crate::{

@@ -1,4 +1,4 @@
-//! Whether an event has the form that is registered for its topic.
+//! Validates a published event against the schema registered for its topic.
 
 use crate::host::Host;
 use base64::{Engine, prelude::BASE64_STANDARD};

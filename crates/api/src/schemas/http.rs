@@ -1,4 +1,4 @@
-//! The protocol of Confluent's schema registry: its paths, answers and error codes.
+//! HTTP routes of the schema registry, with the paths, responses and error codes of Confluent's.
 
 use super::asyncapi;
 use crate::{
@@ -100,7 +100,7 @@ pub(crate) static ROUTES: &[Route] = &[
 
 any_case! {
     /// A schema, as clients send it.
-    Asked<'a> {
+    SchemaBody<'a> {
         text: String = "schema",
         kind: String = "schemaType",
         references: Value = "references",
@@ -110,7 +110,7 @@ any_case! {
 
 any_case! {
     /// `PUT config`.
-    AskedLevel<'a> {
+    ConfigBody<'a> {
         level: String = "compatibility",
     }
 }
@@ -146,7 +146,7 @@ fn refuse(status: StatusCode, code: u32, message: &str) -> Result<Reply, Fault> 
 
 async fn asked(x: &Exchange<'_>, body: Body) -> Result<Result<NewSchema, SchemaError>, Fault> {
     let body = x.read(body).await?;
-    let asked: Asked<'_> = parse(&body)?;
+    let asked: SchemaBody<'_> = parse(&body)?;
     let kind = match asked.kind.as_deref().unwrap_or("AVRO").to_ascii_uppercase().as_str() {
         "AVRO" => Kind::Avro,
         "JSON" => Kind::Json,
@@ -179,8 +179,8 @@ fn kind(schema: &Schema) -> &'static str {
     }
 }
 
-/// A schema as clients have it. Avro is not named, as the oldest of them expect it.
-fn told(schema: &Schema) -> Value {
+/// A schema in its wire form. Avro is not named, as the oldest of them expect it.
+fn to_json(schema: &Schema) -> Value {
     let mut out = json!({ "schema": schema.text });
     if schema.kind() != Kind::Avro {
         out["schemaType"] = kind(schema).into();
@@ -193,7 +193,7 @@ fn told(schema: &Schema) -> Value {
 }
 
 fn registered(found: &Registered) -> Value {
-    let mut out = told(&found.schema);
+    let mut out = to_json(&found.schema);
     out["subject"] = found.subject.as_str().into();
     out["version"] = found.version.into();
     out["id"] = found.id.into();
@@ -280,7 +280,7 @@ async fn by_id(x: &Exchange<'_>) -> Result<Reply, Fault> {
         Ok(all.into_iter().filter(|(.., one)| *one == id).collect::<Vec<_>>())
     };
     answer(match &*part {
-        "" => Ok(told(&schema)),
+        "" => Ok(to_json(&schema)),
         "schema" => Ok(text(&schema)),
         "subjects" => users().await.map(|users| users.into_iter().map(|user| user.0).collect()),
         "versions" => users().await.map(|users| {
@@ -313,7 +313,7 @@ async fn level(x: &Exchange<'_>) -> Result<Reply, Fault> {
 async fn set_level(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [subject, _] = x.names()?;
     let body = x.read(body).await?;
-    let asked: AskedLevel<'_> = parse(&body)?;
+    let asked: ConfigBody<'_> = parse(&body)?;
     let level: Compatibility = match asked.level.unwrap_or_default().parse() {
         Ok(level) => level,
         Err(why) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, 42203, &why),

@@ -1,6 +1,6 @@
-//! Schemas of events: a registry that the clients of Confluent's use, the check of what is published, and upcasting.
+//! Event schemas: a Confluent-compatible schema registry, validation on publish, and upcasting on delivery.
 //!
-//! Their URL for it is `http://localhost:3500/v1.0-alpha1/schema-registry`.
+//! The registry's URL for clients is `http://localhost:3500/v1.0-alpha1/schema-registry`.
 
 mod asyncapi;
 mod check;

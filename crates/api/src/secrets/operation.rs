@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 pub struct SecretComponent {
     /// The component's name.
     pub name: Arc<str>,
-    /// Where the secrets are.
+    /// The backing store.
     pub store: Arc<dyn SecretStore>,
 }
 

@@ -1,5 +1,5 @@
-//! One bound for all bodies that are held in memory: those of requests while they are read and worked on, those of answers
-//! until they are sent.
+//! A shared memory limit for all buffered bodies: of requests while they are read and processed, of responses until they
+//! are sent.
 //!
 //! Each body has a limit of its own; this is for many of them at once, from clients that send or read slowly. Bodies that are
 //! only passed on count nowhere, as little of them is here at a time.

@@ -1,4 +1,4 @@
-//! One connection: hyper's, with our limits and timeouts.
+//! Serves one HTTP connection with hyper, under our limits and timeouts.
 
 use super::{
     Shutdown,
@@ -59,7 +59,7 @@ impl Limits {
             header_bytes: settings.max_header_bytes,
             streams: settings.max_streams,
             connections: settings.max_connections,
-            unread: settings.stream_silence.min(STREAM_IDLE_DEFAULT),
+            unread: settings.stream_idle_timeout.min(STREAM_IDLE_DEFAULT),
         }
     }
 }

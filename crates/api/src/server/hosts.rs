@@ -1,20 +1,19 @@
-//! The listener for runtimes of other hosts: HTTP/2 inside TLS 1.3, where both sides prove who they are.
+//! The mutual TLS listener for runtimes on other hosts: HTTP/2 over TLS 1.3.
 //!
 //! ```text
 //!   accept --> the name asked for --> which app's certificate to show --> handshake --> who calls, by their certificate
 //!                   `-- the authority's name --> requests for certificates
 //! ```
 //!
-//! Who calls is what the certificate says and nothing else; a header that says otherwise is not looked at. A connection
-//! is for the one app whose certificate it was made with, and it ends in order when the caller's certificate does.
+//! The caller's identity comes from its certificate alone; headers that claim another are ignored. A connection serves only
+//! the app whose certificate it was made with, and closes gracefully when the caller's certificate expires.
 //!
-//! What a stranger can do is bounded before it has proved anything: handshakes have a number and a time of their own, so
-//! that callers that never finish one take nothing away from those that have.
+//! Unauthenticated clients are limited separately: handshakes have their own concurrency limit and timeout, so that clients
+//! that never finish one take nothing from those that have.
 
 use super::{
-    Listener, Server, Shutdown, Socket,
+    Listener, Server, Shutdown, Socket, authenticated,
     connection::{Limits, builder, connection},
-    proven,
     quota::Quota,
 };
 use bytes::Bytes;
@@ -67,7 +66,7 @@ const ENROL_REQUEST_MAX: Duration = Duration::from_secs(10);
 /// How long a connection on which certificates are asked for lasts.
 const ENROL_CONNECTION_MAX: Duration = Duration::from_secs(30);
 /// After how long every caller proves itself anew, on another connection.
-const PROVEN_FOR: Duration = Duration::from_secs(60 * 60);
+const REAUTHENTICATE_AFTER: Duration = Duration::from_secs(60 * 60);
 /// How long calls on a connection that is told to end may go on.
 const LINGER: Duration = Duration::from_secs(60 * 60);
 /// How often at most a refused caller is logged as a warning.
@@ -257,7 +256,7 @@ impl HostServer {
                 if !who.as_ref().is_some_and(|who| who.is_app(STORE.0, STORE.1)) {
                     return Err("its certificate is not one for the store".to_owned());
                 }
-                (Purpose::Store(requests), left.unwrap_or_default().min(PROVEN_FOR))
+                (Purpose::Store(requests), left.unwrap_or_default().min(REAUTHENTICATE_AFTER))
             }
             SniTarget::App { namespace, app_id, skew, .. } => {
                 let who = who.as_ref().ok_or("no certificate was shown")?;
@@ -266,7 +265,7 @@ impl HostServer {
                     namespace: who.namespace().to_owned(),
                     trust_domain: who.trust_domain().to_owned(),
                 };
-                let lasts = left.unwrap_or_default().saturating_add(skew).min(PROVEN_FOR);
+                let lasts = left.unwrap_or_default().saturating_add(skew).min(REAUTHENTICATE_AFTER);
                 (Purpose::App(PeerIdentity { caller, namespace, app_id }), lasts)
             }
         };
@@ -341,8 +340,8 @@ impl HostServer {
 
     async fn answer(&self, purpose: &Purpose, request: Request<Incoming>) -> Response<Body> {
         match purpose {
-            Purpose::App(proven) if Relay::is_meant(request.headers()) => {
-                self.pass_on(proven, request.map(body::streamed)).await
+            Purpose::App(identity) if Relay::is_peer_request(request.headers()) => {
+                self.pass_on(identity, request.map(body::streamed)).await
             }
             Purpose::Authority(authority, who)
                 if request.method() == Method::POST && request.uri().path() == ENROL_PATH =>
@@ -354,13 +353,15 @@ impl HostServer {
         }
     }
 
-    async fn pass_on(&self, proven: &PeerIdentity, mut request: Request<Body>) -> Response<Body> {
-        proven::dress(request.headers_mut(), proven);
-        if !self.relay.judges(proven) {
-            return self.relay.answer_proven(request, proven, None).await;
+    async fn pass_on(&self, identity: &PeerIdentity, mut request: Request<Body>) -> Response<Body> {
+        authenticated::set_identity_headers(request.headers_mut(), identity);
+        if !self.relay.has_access_list(identity) {
+            return self.relay.answer_authenticated(request, identity, None).await;
         }
-        match proven::operation(request, proven).await {
-            Ok((request, judged)) => self.relay.answer_proven(request, proven, judged).await,
+        match authenticated::operation(request, identity).await {
+            Ok((request, judged)) => {
+                self.relay.answer_authenticated(request, identity, judged).await
+            }
             Err(error) => Relay::refuse(&error),
         }
     }

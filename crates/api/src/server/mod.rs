@@ -1,4 +1,4 @@
-//! Listeners, connections and their end.
+//! Listeners, the accept loop, and graceful shutdown of connections.
 //!
 //! hyper does the protocols: HTTP/1.1 and HTTP/2 (without TLS) on one port, told apart by the first bytes. What is ours is
 //! around it: how many connections, their [`timeouts`], and how they end.
@@ -7,13 +7,13 @@
 //! [`crate::Settings::drain`] what is left is cut. [`serve_http`] and [`serve_grpc`] return when that is done, so
 //! that their caller knows when it may stop what requests need.
 
+mod authenticated;
 pub(crate) mod body_memory;
 mod connection;
 pub(crate) mod grpc;
 mod hosts;
 pub(crate) mod http;
 mod peers;
-mod proven;
 mod quota;
 mod refused_head;
 mod scrape;
@@ -22,7 +22,7 @@ mod unread_response;
 
 use crate::host::Host;
 use connection::{Limits, builder, connection, serve_until_end};
-use grpc::Front;
+use grpc::GrpcRouter;
 use hyper::{Request, body::Incoming};
 use hyper_util::server::graceful::GracefulConnection;
 use outrigger_calls::body;
@@ -56,7 +56,7 @@ pub use scrape::serve_metrics;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long a connection is silent before the other end is asked whether it is still there.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
 
 type Socket = Either<TcpStream, UnixStream>;
 
@@ -77,8 +77,9 @@ impl Listener {
                 // Small answers must not wait for company.
                 stream.set_nodelay(true)?;
                 // A client whose machine or network went without a word is noticed.
-                let keepalive =
-                    TcpKeepalive::new().with_time(SILENCE_MAX).with_interval(SILENCE_MAX / 4);
+                let keepalive = TcpKeepalive::new()
+                    .with_time(KEEP_ALIVE_AFTER)
+                    .with_interval(KEEP_ALIVE_AFTER / 4);
                 SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
                 Ok(Either::Left(stream))
             }
@@ -122,7 +123,7 @@ pub async fn serve_grpc(host: Arc<Host>, listener: Listener, stop: CancellationT
     let builder = builder(&host.world, limits).http2_only();
     let world = Arc::clone(&host.world);
     let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
-    let front = Front::new(host, stop.clone());
+    let front = GrpcRouter::new(host, stop.clone());
     let answer = move |request: Request<Incoming>| {
         let front = front.clone();
         // Boxed: every future around it would otherwise hold it twice, and copy it.

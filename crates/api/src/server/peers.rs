@@ -1,5 +1,5 @@
-//! The socket for other processes of this machine, which only this user can reach: calls to the apps of this process, and
-//! connections that are upgraded to something else.
+//! The Unix socket server for other processes of this machine and user: calls to the apps of this process, and protocol
+//! upgrades.
 //!
 //! What comes through it has been through an API of ours already, in the process of the caller: its policy, its headers,
 //! its trace. So nothing of that happens a second time here; the call goes on to the app, by the app's own rules
@@ -50,7 +50,7 @@ pub async fn serve_peers(
         let (relay, upgrades, world) =
             (Arc::clone(&relay), Arc::clone(&upgrades), Arc::clone(&made));
         async move {
-            match Relay::is_meant(request.headers()) {
+            match Relay::is_peer_request(request.headers()) {
                 true => relay.answer(request.map(body::streamed)).await,
                 false => upgrade(&upgrades, &*world, request),
             }

@@ -1,4 +1,4 @@
-//! How many of one kind there may be at once, so that one of many cannot take the places of all.
+//! A concurrency quota per key, so that one client cannot use up the capacity of all.
 
 use std::{
     collections::HashMap,

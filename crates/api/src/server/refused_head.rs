@@ -1,7 +1,7 @@
-//! What a client is told whose request never became one: too many headers, too long a head, no HTTP.
+//! Error responses for requests that cannot be parsed: too many headers, too long a head, not HTTP.
 //!
-//! The protocol library refuses these by itself, with a bare status, before any handler sees them. The answer is given the
-//! code and the advice here that all other errors have.
+//! hyper refuses these by itself, with a bare status, before any handler sees them. Here that response gets the error code
+//! and remedy that all other errors have.
 
 use crate::{
     errors::{Entry, Fault, catalogue},

@@ -1,4 +1,4 @@
-//! The port that a metrics collector asks.
+//! The metrics port: serves `/metrics` to Prometheus.
 
 use super::{
     Listener, Server, builder,

@@ -1,4 +1,4 @@
-//! The timeouts of a connection.
+//! Connection timeouts (request head, idle, stalled write) and detection of half-closed clients.
 //!
 //! Three waits are bounded, each where the peer is to blame: for the rest of a request's head, for the next request, and
 //! for the peer to read what is sent to it. While a request is under way nothing is bounded here: its handler knows better.
@@ -6,7 +6,7 @@
 //! The end of what a client sends is ambiguous: it may have gone, or have said everything and be waiting for its answer.
 //! Nothing but time tells the two apart. A client that is done says so with its request or right after it; that end is held
 //! back while the request is under way, for as long as most answers take. An end that comes later is that of the client: it
-//! counts as gone, and what is done for it is dropped, its place in the queue for a lock among it.
+//! counts as gone, and what is done for it is dropped, including its wait for a lock.
 
 use super::refused_head::explained;
 use outrigger_calls::LazyTimer;

@@ -1,4 +1,4 @@
-//! Streams whose caller takes no more of its response.
+//! Timeout for HTTP/2 streams whose client stops reading the response.
 //!
 //! Over HTTP/1.1 a peer that does not read stalls its socket, which [`super::timeouts`] sees. HTTP/2 has a window per
 //! stream: the socket stays busy with other streams, or with pings, while one response waits for room. Its body is not even

@@ -1,7 +1,7 @@
 //! State over gRPC.
 
 use super::{
-    operation::{self, BULK_DELETE, DELETE, SAVE, StateStore, Terms, answer_metadata, find},
+    operation::{self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, find},
     outbox::Transaction,
 };
 use crate::{
@@ -184,14 +184,14 @@ fn terms(
     options: Option<StateOptions>,
     own: Metadata,
     metadata: &Metadata,
-) -> Terms {
+) -> WriteOptions {
     let own = operation::merged(own, metadata);
     let concurrency = options.and_then(|options| match options.concurrency() {
         StateConcurrency::ConcurrencyUnspecified => None,
         StateConcurrency::ConcurrencyFirstWrite => Some(Concurrency::FirstWrite),
         StateConcurrency::ConcurrencyLastWrite => Some(Concurrency::LastWrite),
     });
-    Terms { etag: etag.map(|etag| etag.value), concurrency, metadata: own }
+    WriteOptions { etag: etag.map(|etag| etag.value), concurrency, metadata: own }
 }
 
 fn content_type(metadata: &Metadata) -> Option<String> {

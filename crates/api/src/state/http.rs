@@ -1,8 +1,10 @@
 //! State over HTTP.
 
 use super::{
-    operation::{self, DELETE, SAVE, StateStore, Terms, answer_metadata, check_consistency, find},
-    outbox::Transaction as Changes,
+    operation::{
+        self, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, check_consistency, find,
+    },
+    outbox::TransactionBody as Changes,
 };
 use crate::{
     errors::{Fault, malformed},
@@ -68,7 +70,7 @@ any_case! {
 
 any_case! {
     /// `POST state/{store}/transaction`.
-    Transaction<'a> besides [] {
+    TransactionBody<'a> besides [] {
         operations: Vec<Operation<'a>> = "operations",
         metadata: Metadata = "metadata",
     }
@@ -118,7 +120,7 @@ async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
     }
     check_consistency(x.query.get("consistency").as_deref())?;
     let concurrency = concurrency(x.query.get("concurrency").as_deref())?;
-    let terms = Terms { etag: etag.transpose()?, concurrency, metadata: x.metadata() };
+    let terms = WriteOptions { etag: etag.transpose()?, concurrency, metadata: x.metadata() };
     let fences = fences(x.host, &x.parts.headers)?;
     store.apply(DELETE, vec![store.delete(&key, terms)?], fences, x.deadline).await?;
     Ok(with_revision(empty(), &store))
@@ -157,7 +159,7 @@ fn changes(
 async fn transact(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = find(x.host, &x.names()?[0])?;
     let body = x.read(body).await?;
-    let transaction: Transaction<'_> = parse(&body)?;
+    let transaction: TransactionBody<'_> = parse(&body)?;
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
     metadata.extend(x.metadata());
     let mut changes = Changes::new(&store);
@@ -185,7 +187,7 @@ async fn get_many(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let asked: BulkGet<'_> = parse(&body)?;
     let keys = asked.keys.unwrap_or_default();
     let items = store.get_many(&keys, x.deadline).await?;
-    let rows = keys.iter().zip(&items).map(|(key, item)| Row::new(key, item.as_ref()));
+    let rows = keys.iter().zip(&items).map(|(key, item)| BulkItem::new(key, item.as_ref()));
     Ok(with_revision(json(&rows.collect::<Vec<_>>())?, &store))
 }
 
@@ -195,10 +197,10 @@ async fn query(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 /// An element of the answer to `POST state/{store}/bulk`.
 #[derive(Serialize)]
-struct Row<'a> {
+struct BulkItem<'a> {
     key: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    data: Option<Embedded<'a>>,
+    data: Option<EmbeddedValue<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     etag: Option<&'a str>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -208,20 +210,20 @@ struct Row<'a> {
 /// A stored value inside a JSON answer: as it is when it is JSON, else as a string.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Embedded<'a> {
+enum EmbeddedValue<'a> {
     Json(&'a RawValue),
     Text(Cow<'a, str>),
 }
 
-impl<'a> Row<'a> {
+impl<'a> BulkItem<'a> {
     fn new(key: &'a str, item: Option<&'a Item>) -> Self {
         let metadata = item.map(answer_metadata).unwrap_or_default();
-        let data = item.map(|item| Embedded::new(&item.data));
+        let data = item.map(|item| EmbeddedValue::new(&item.data));
         Self { key, data, etag: item.map(|item| item.etag.as_str()), metadata }
     }
 }
 
-impl<'a> Embedded<'a> {
+impl<'a> EmbeddedValue<'a> {
     fn new(data: &'a Bytes) -> Self {
         use base64::{Engine, engine::general_purpose::STANDARD};
         match (serde_json::from_slice(data), std::str::from_utf8(data)) {
@@ -247,7 +249,7 @@ fn change(
     let Metadata(mut own) = item.metadata.unwrap_or_default();
     own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
     let concurrency = concurrency(options.concurrency.as_deref())?;
-    let terms = Terms { etag: item.etag, concurrency, metadata: own };
+    let terms = WriteOptions { etag: item.etag, concurrency, metadata: own };
     let Some(body) = body else { return store.delete(&key, terms) };
     let value = item.value.map(|value| body.slice_ref(value.get().as_bytes()));
     let value = value.unwrap_or(Bytes::from_static(b"null"));

@@ -1,9 +1,9 @@
-//! The inbox: a transaction with an id is made once, however often it is sent.
+//! Idempotent state transactions (inbox pattern): a transaction with an id is applied once, however often it is sent.
 //!
-//! The id is a key of the store, written by the commit of the transaction itself, if it is not there: `inbox:<id>`. So what a
-//! handler of an event changes is changed once, though the event comes several times.
+//! The id is a key of the store, `inbox:<id>`, which the transaction's own commit writes if it is absent. So an event
+//! handler changes state once, even if the event is delivered several times.
 
-use super::{operation::Terms, outbox::Transaction};
+use super::{operation::WriteOptions, outbox::Transaction};
 use crate::{errors::Fault, names, trace::Trace};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const REMEMBERED: &str = "604800";
 
 impl Transaction<'_> {
-    /// Makes all changes, or does nothing where `metadata` has an id that was committed before. Answers whether it was.
+    /// Makes all changes, or does nothing where `metadata` has an id that was committed before. Returns whether it was.
     pub(super) async fn commit_once(
         mut self,
         metadata: &BTreeMap<String, String>,
@@ -33,7 +33,7 @@ impl Transaction<'_> {
         };
         let (store, key) = (self.store, format!("inbox:{id}"));
         let lasts = entry(names::INBOX_TTL).unwrap_or(REMEMBERED).to_owned();
-        let terms = Terms {
+        let terms = WriteOptions {
             etag: None,
             concurrency: Some(Concurrency::FirstWrite),
             metadata: BTreeMap::from([(names::TTL_IN_SECONDS.to_owned(), lasts)]),

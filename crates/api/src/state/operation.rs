@@ -1,4 +1,4 @@
-//! State stores as one app uses them: under its own keys, the store's policy and its counters.
+//! State operations shared by HTTP and gRPC: applies key prefix and TTL, the store's resiliency policy, and metrics.
 
 use super::outbox::Outbox;
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     host::Host,
     metrics::ComponentKind,
     names,
-    policies::{Policed, given_up},
+    policies::{ComponentPolicy, given_up},
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
@@ -38,16 +38,16 @@ pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL", "DELETE_WITH
 pub struct StateComponent {
     /// The component's name.
     pub name: Arc<str>,
-    /// Where the keys are.
+    /// The backing store.
     pub store: AnyStore,
-    /// Whose keys they are.
+    /// The key prefix.
     pub prefix: KeyPrefix,
     /// Lifetime of values whose writer names none.
     pub ttl_default_seconds: Option<i64>,
     /// Where transactions publish what they set.
     pub outbox: Option<Outbox>,
     /// `components.<name>.outbound` of the resiliency resources.
-    pub outbound: Policed,
+    pub outbound: ComponentPolicy,
 }
 
 impl fmt::Debug for StateComponent {
@@ -56,7 +56,7 @@ impl fmt::Debug for StateComponent {
     }
 }
 
-/// A state store in the hands of one app.
+/// A state store, bound to one app.
 pub(super) struct StateStore<'a> {
     host: &'a Host,
     component: Arc<StateComponent>,
@@ -66,25 +66,26 @@ pub(super) struct StateStore<'a> {
     revision: AtomicU64,
 }
 
-/// What a change demands and brings along, beside key and value.
+/// The options of a change, besides key and value.
 #[derive(Debug, Default)]
-pub(super) struct Terms {
+pub(super) struct WriteOptions {
     pub(super) etag: Option<String>,
     /// `None` where the client says nothing: then an etag counts, as with the first write.
     pub(super) concurrency: Option<Concurrency>,
     pub(super) metadata: BTreeMap<String, String>,
 }
 
-/// Which call the changes come from: its name for metrics, the code of its failure, and how that begins.
-pub(super) struct Verb(&'static str, &'static Entry, &'static str);
+/// The kind of write: its name in metrics, its error code, and the start of its error message.
+pub(super) struct WriteKind(&'static str, &'static Entry, &'static str);
 
-pub(super) const SAVE: Verb = Verb("set", &catalogue::STATE_SAVE, "save state in state store");
-pub(super) const DELETE: Verb =
-    Verb("delete", &catalogue::STATE_DELETE, "delete state in state store");
-pub(super) const BULK_DELETE: Verb =
-    Verb("bulk_delete", &catalogue::STATE_BULK_DELETE, "delete state in state store");
-pub(super) const TRANSACT: Verb =
-    Verb("transaction", &catalogue::STATE_TRANSACTION, "execute the transaction on");
+pub(super) const SAVE: WriteKind =
+    WriteKind("set", &catalogue::STATE_SAVE, "save state in state store");
+pub(super) const DELETE: WriteKind =
+    WriteKind("delete", &catalogue::STATE_DELETE, "delete state in state store");
+pub(super) const BULK_DELETE: WriteKind =
+    WriteKind("bulk_delete", &catalogue::STATE_BULK_DELETE, "delete state in state store");
+pub(super) const TRANSACT: WriteKind =
+    WriteKind("transaction", &catalogue::STATE_TRANSACTION, "execute the transaction on");
 
 /// The store called `name`.
 pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<StateStore<'a>, Fault> {
@@ -95,7 +96,7 @@ pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<StateStore<'a>, Fau
     Ok(StateStore { host, component, oldest: None, revision: AtomicU64::new(0) })
 }
 
-/// Refuses what is neither of the two. Writes are strongly consistent with either.
+/// Rejects a consistency other than `strong` and `eventual`. Writes are strongly consistent with either.
 pub(super) fn check_consistency(consistency: Option<&str>) -> Result<(), Fault> {
     match consistency {
         None | Some("" | "strong" | "eventual") => Ok(()),
@@ -159,7 +160,7 @@ impl StateStore<'_> {
         }
     }
 
-    /// Why there are no queries.
+    /// The error for the unsupported query API.
     pub(super) fn no_queries(&self) -> Fault {
         let message = "state store does not support querying";
         let name = &self.component.name;
@@ -192,7 +193,7 @@ impl StateStore<'_> {
         key: &str,
         data: Bytes,
         content_type: Option<String>,
-        terms: Terms,
+        terms: WriteOptions,
     ) -> Result<Change, Fault> {
         let is_ttl =
             |(name, _): &(&String, &String)| name.eq_ignore_ascii_case(names::TTL_IN_SECONDS);
@@ -207,7 +208,7 @@ impl StateStore<'_> {
     }
 
     /// The change that removes a key.
-    pub(super) fn delete(&self, key: &str, terms: Terms) -> Result<Change, Fault> {
+    pub(super) fn delete(&self, key: &str, terms: WriteOptions) -> Result<Change, Fault> {
         let (key, (etag, concurrency)) = (self.physical(key)?, terms.condition());
         Ok(Change::Delete(Delete { key, etag, concurrency }))
     }
@@ -215,7 +216,7 @@ impl StateStore<'_> {
     /// Makes all changes, or none; none unless all of `fences` hold.
     pub(super) async fn apply(
         &self,
-        verb: Verb,
+        verb: WriteKind,
         changes: Vec<Change>,
         fences: Vec<Fence>,
         deadline: Deadline,
@@ -226,7 +227,7 @@ impl StateStore<'_> {
     /// The same, with `also` in the same commit.
     pub(super) async fn apply_with(
         &self,
-        verb: Verb,
+        verb: WriteKind,
         mut changes: Vec<Change>,
         fences: Vec<Fence>,
         mut also: Vec<Write>,
@@ -251,7 +252,7 @@ impl StateStore<'_> {
             };
             store.apply_with(changes, fences.clone(), also, due)
         };
-        let Verb(operation, entry, what) = verb;
+        let WriteKind(operation, entry, what) = verb;
         let what = format!("could not {what} {}", self.component.name);
         let answer = self.run(operation, deadline, apply_class, applying).await;
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{what}: {gave_up}"));
@@ -261,7 +262,7 @@ impl StateStore<'_> {
         Ok(())
     }
 
-    /// Works on the store under its policy, and counts it. `attempt` is told by when it must be done.
+    /// Runs an operation under the store's policy and records its metrics. `attempt` is given its deadline.
     async fn run<T, E, F>(
         &self,
         operation: &'static str,
@@ -278,7 +279,12 @@ impl StateStore<'_> {
         let answer = component.outbound.run(host, place, deadline, class, attempt).await;
         let ok = matches!(answer, Ok(Ok(_)));
         let took = host.world.mono().since(started);
-        host.metrics.worked((ComponentKind::State, &component.name), operation, ok, took);
+        host.metrics.component_operation(
+            (ComponentKind::State, &component.name),
+            operation,
+            ok,
+            took,
+        );
         answer
     }
 
@@ -380,8 +386,8 @@ impl StateStore<'_> {
     }
 }
 
-impl Terms {
-    /// Which etag the key must have, and what a missing one means. Who says that the last write counts wants no etag compared.
+impl WriteOptions {
+    /// The etag that the key must have, and what a missing one means. With last-write concurrency no etag is compared.
     fn condition(self) -> (Option<String>, Concurrency) {
         let etag = self.etag.filter(|_| self.concurrency != Some(Concurrency::LastWrite));
         (etag, self.concurrency.unwrap_or_default())
@@ -407,7 +413,7 @@ pub(super) fn flag(metadata: &BTreeMap<String, String>, name: &str) -> Result<bo
     spellings::switch(text).map_err(|_| wrong())
 }
 
-/// What a client is told about a value beside the value.
+/// The response metadata of a value.
 pub(super) fn answer_metadata(item: &Item) -> BTreeMap<String, String> {
     let expiry = item.expires_at.map(crate::clock::rfc3339);
     expiry.map(|time| (names::TTL_EXPIRE_TIME.to_owned(), time)).into_iter().collect()

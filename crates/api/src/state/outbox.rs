@@ -1,8 +1,8 @@
-//! The outbox: what a transaction sets is published as well, by the commit that sets it.
+//! Transactional outbox: the values that a state transaction sets are published as events, atomically with its commit.
 
 use super::{
-    courier::Courier,
     operation::{StateStore, TRANSACT, flag},
+    outbox_publisher::OutboxPublisher,
 };
 use crate::{
     errors::{Fault, malformed},
@@ -24,10 +24,10 @@ pub struct Outbox {
     pub pubsub: String,
     /// The topic.
     pub topic: String,
-    /// The way there, where the topic is not in the same store as the state.
+    /// Forwards the events if the topic is not in the same store as the state.
     pub relay: Option<Relay>,
-    /// The way there, where another system keeps the state.
-    pub courier: Option<Courier>,
+    /// Publishes the events if the state is in an external store.
+    pub publisher: Option<OutboxPublisher>,
 }
 
 /// Attributes and the like, by name.
@@ -37,13 +37,13 @@ type Metadata = BTreeMap<String, String>;
 pub(super) struct Transaction<'a> {
     pub(super) store: &'a StateStore<'a>,
     pub(super) changes: Vec<Change>,
-    events: Vec<Event>,
+    events: Vec<OutboxEvent>,
     /// What is published instead of the value that a key is set to.
-    projections: BTreeMap<String, Event>,
+    projections: BTreeMap<String, OutboxEvent>,
 }
 
 /// What is published of one operation.
-struct Event {
+struct OutboxEvent {
     key: String,
     data: Bytes,
     content_type: Option<String>,
@@ -64,7 +64,7 @@ impl<'a> Transaction<'a> {
         if let (Change::Set(set), Some(_)) = (&change, self.store.outbox()) {
             let metadata = metadata();
             let is_projection = flag(&metadata, names::OUTBOX_PROJECTION)?;
-            let event = Event::of(set, metadata);
+            let event = OutboxEvent::of(set, metadata);
             if is_projection {
                 self.projections.insert(event.key.clone(), event);
                 return Ok(());
@@ -96,14 +96,14 @@ impl<'a> Transaction<'a> {
         let topic = Topic::find(store.host(), &outbox.pubsub, &outbox.topic)?;
         let count = events.len();
         let events = events.into_iter().map(|event| event.message(&projections)).collect();
-        let (mut also, mut parcel) = (Vec::new(), None);
-        match (store.space(), &outbox.courier) {
-            (None, Some(courier)) => {
+        let (mut also, mut record) = (Vec::new(), None);
+        match (store.space(), &outbox.publisher) {
+            (None, Some(publisher)) => {
                 let beside = changes.first().map_or("", Change::key);
                 let messages = topic.messages(events, trace).await?;
-                let (change, packed) = courier.pack(messages, beside);
+                let (change, packed) = publisher.pack(messages, beside);
                 changes.push(change);
-                parcel = Some((courier, packed));
+                record = Some((publisher, packed));
             }
             (space, _) => {
                 also = topic.plan(events, trace, space, outbox.relay.as_ref()).await?;
@@ -112,14 +112,14 @@ impl<'a> Transaction<'a> {
         let started = store.host().world.mono();
         let answer = store.apply_with(TRANSACT, changes, fences, also, deadline).await;
         topic.planned(count, answer.is_ok(), started);
-        if let (Ok(()), Some((courier, parcel))) = (&answer, parcel) {
-            courier.take(parcel);
+        if let (Ok(()), Some((publisher, record))) = (&answer, record) {
+            publisher.enqueue(record);
         }
         answer
     }
 }
 
-impl Event {
+impl OutboxEvent {
     fn of(set: &Set, metadata: Metadata) -> Self {
         let Set { key, data, content_type, .. } = set;
         Self { key: key.clone(), data: data.clone(), content_type: content_type.clone(), metadata }
@@ -175,7 +175,7 @@ const OF_THE_PUBLISH: [&str; 6] = [
 
 #[cfg(test)]
 mod tests {
-    use super::{Event, Metadata};
+    use super::{Metadata, OutboxEvent};
     use outrigger_state::Set;
     use std::collections::BTreeMap;
 
@@ -192,7 +192,8 @@ mod tests {
             ("datacontenttype", "application/json"),
             ("outbox.projection", "false"),
         ];
-        let event = Event::of(&Set::new("k", "1"), metadata(&given)).message(&BTreeMap::new());
+        let event =
+            OutboxEvent::of(&Set::new("k", "1"), metadata(&given)).message(&BTreeMap::new());
         assert_eq!(event.content_type, "application/json");
         assert_eq!(
             event.metadata,
@@ -203,7 +204,7 @@ mod tests {
     #[test]
     fn a_projection_replaces_the_payload() {
         let event = |value: &'static str, attribute: &str| {
-            Event::of(&Set::new("k", value), metadata(&[("a", attribute), (attribute, "1")]))
+            OutboxEvent::of(&Set::new("k", value), metadata(&[("a", attribute), (attribute, "1")]))
         };
         let projections = BTreeMap::from([("k".to_owned(), event("published", "p"))]);
         let event = event("saved", "s").message(&projections);

@@ -1,11 +1,11 @@
-//! One event per unit of work, and its span.
+//! The access log: one log event and one span per request.
 //!
 //! At debug, or at info where API logging is on; always with the trace id, so that a line can be found from a trace and
 //! the other way round.
 
 use crate::{
     host::Host,
-    metrics::code_word,
+    metrics::code_label,
     server::{grpc::Call, http::Exchange},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
@@ -24,7 +24,7 @@ macro_rules! event {
     };
 }
 
-/// Whether requests are logged at info: a flag says so for good, the configuration while it runs.
+/// Whether requests are logged at info: by a flag, or by the configuration, which can be reloaded.
 fn is_asked_for(host: &Host) -> bool {
     let configured = || host.configuration.load().api_logging.enabled.unwrap_or_default();
     host.settings.log_requests || configured()
@@ -85,7 +85,7 @@ pub(crate) fn grpc(x: &Call, operation: &'static str, took: Duration, code: Code
             app_id = &*host.app_id,
             trace_id = %format_args!("{:032x}", x.trace.context.trace_id),
             method = operation,
-            code = code_word(code),
+            code = code_label(code),
             error = if code == Code::Ok { None } else { Some(message) },
             duration_us = micros(took),
             "gRPC API called"

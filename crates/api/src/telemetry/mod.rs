@@ -1,4 +1,4 @@
-//! What the runtime tells of its work: numbers, spans, and one log line per request.
+//! Telemetry: metrics, traces, and the access log.
 
 pub(crate) mod access_log;
 pub mod metrics;

@@ -1,4 +1,4 @@
-//! Where a request stands in a distributed trace, and what becomes of its span when it ends.
+//! Distributed tracing: context propagation, sampling, and the sink for finished spans.
 //!
 //! W3C Trace Context comes in by header or gRPC metadata (or, from older gRPC clients, in binary form), goes into every
 //! event published and every call passed on, and ends as a [`FinishedSpan`] in a [`TelemetrySink`] that the binary
@@ -101,7 +101,7 @@ impl From<&str> for AttributeValue {
     }
 }
 
-/// A request's place in its trace, with the parts that are only passed on.
+/// The trace context of a request, with the parts that are only propagated.
 #[derive(Clone, Debug)]
 pub struct Trace {
     /// The span this request runs in.
@@ -119,7 +119,7 @@ pub struct Trace {
 pub struct Sampling {
     /// The share of new traces, 0 to 1.
     pub rate: f64,
-    /// Whether the share is one of the callers' traces too, whatever they say of theirs.
+    /// Whether the rate also applies to incoming traces, whatever their sampled flag says.
     pub overrules_callers: bool,
 }
 
@@ -244,7 +244,8 @@ impl Trace {
         }
     }
 
-    /// Tells a caller that traces, or whose request is recorded, under which id; an app's own word stands.
+    /// Adds the trace id to the response, if the caller traces or the request is sampled. A header that the app has set
+    /// stays.
     pub(crate) fn answer(&self, headers: &mut HeaderMap) {
         let of_interest = self.parent.is_some() || self.context.sampled;
         if of_interest
@@ -313,7 +314,7 @@ impl Started {
     }
 }
 
-/// Says in the binary form too what `headers` say of the trace: some clients of gRPC know no other.
+/// Adds the trace context of `headers` in binary form too: some gRPC clients know no other.
 pub(crate) fn add_binary(headers: &mut HeaderMap) {
     use base64::{Engine, engine::general_purpose};
     let parent = headers.get(names::TRACEPARENT).and_then(|value| value.to_str().ok());
@@ -372,7 +373,7 @@ mod tests {
         assert!(trace.context.sampled && trace.context.span_id != 0x00f0_67aa_0ba9_02b7);
         let mut next = HeaderMap::new();
         trace.write(&mut next, false);
-        assert_eq!(next[names::TRACEPARENT], PARENT, "a span that nobody keeps leaves a gap");
+        assert_eq!(next[names::TRACEPARENT], PARENT, "a span that is not exported leaves a gap");
         trace.write(&mut next, true);
         assert_eq!(next[names::TRACEPARENT], trace.context.to_string());
         assert_eq!(

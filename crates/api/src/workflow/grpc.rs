@@ -1,4 +1,4 @@
-//! Workflows over gRPC, as clients that are no workers start and steer them.
+//! gRPC methods of the workflow management API: start, get, pause, resume, terminate, purge, raise an event.
 
 use super::operation::{fault, find, properties, status, trace, unknown};
 use crate::{

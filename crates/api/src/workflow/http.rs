@@ -1,6 +1,6 @@
-//! Workflows over HTTP.
+//! HTTP routes of the workflow management API.
 //!
-//! The component in the path is not looked at: there is one engine.
+//! The component name in the path is ignored: there is one engine.
 
 use super::{
     grpc::text,
@@ -93,7 +93,7 @@ async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
 }
 
 /// An instance as lists have it.
-fn told(id: &str, instance: &Instance) -> Value {
+fn to_json(id: &str, instance: &Instance) -> Value {
     json!({
         "instanceID": id,
         "workflowName": instance.name,
@@ -129,7 +129,7 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
                     && created.contains(&Wall(instance.created_us / 1_000))
                     && tags.iter().all(|(name, value)| instance.tags.get(name) == Some(value));
             if is_meant {
-                found.push(told(&id, &instance));
+                found.push(to_json(&id, &instance));
             }
             after = Some(id);
             if found.len() >= limit {
@@ -150,10 +150,10 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
 async fn stuck(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let found = find(x.host, x.query.get("appID").as_deref())?.stuck().await;
     let (stuck, is_all) = found.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
-    let told = stuck.into_iter().map(|Stuck { id, name, why }| {
+    let to_json = stuck.into_iter().map(|Stuck { id, name, why }| {
         json!({ "instanceID": id, "workflowName": name, "why": why.to_string() })
     });
-    json(&json!({ "workflows": told.collect::<Vec<_>>(), "all": is_all }))
+    json(&json!({ "workflows": to_json.collect::<Vec<_>>(), "all": is_all }))
 }
 
 async fn history(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -165,7 +165,7 @@ async fn history(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 any_case! {
     /// `POST workflows/{component}/{id}/rerun`.
-    Again<'a> besides [] {
+    RerunBody<'a> besides [] {
         event: u32 = "event",
         id: String = "instanceID",
         input: Value = "input",
@@ -175,7 +175,7 @@ any_case! {
 async fn rerun(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [_, id] = x.names()?;
     let body = x.read(body).await?;
-    let asked: Again<'_> = parse(&body)?;
+    let asked: RerunBody<'_> = parse(&body)?;
     let rerun = Rerun {
         of: id.into_owned(),
         event: asked.event.unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Workflows: what clients ask for over HTTP and gRPC, and the service that workers and the workflow SDKs speak.
+//! Workflow API: management over HTTP and gRPC, and the durabletask service that workers and the workflow SDKs use.
 
 mod grpc;
 mod http;

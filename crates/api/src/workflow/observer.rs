@@ -1,4 +1,4 @@
-//! What metrics and traces say of workflows: a span for each instance, and one below it for each of its activities.
+//! Metrics and traces of workflows: a span for each instance, and a child span for each of its activities.
 
 use super::operation::status;
 use crate::{

@@ -1,4 +1,4 @@
-//! Workflows as one app uses them.
+//! Workflow operations shared by HTTP and gRPC: finding the app's engine, status names, mapping errors.
 
 use crate::{
     errors::{Entry, Fault, catalogue},

@@ -1,4 +1,4 @@
-//! The service that the workflow SDKs speak, as workers and as clients.
+//! The durabletask gRPC service (`TaskHubSidecarService`), which the workflow SDKs use as workers and as clients.
 
 use super::operation::{fault, find, trace};
 use crate::{

@@ -1,4 +1,5 @@
-//! The history of an instance for people: what happened when, how long it took, and what failed.
+//! Renders the history of a workflow instance as a readable timeline: what happened when, how long it took, and what
+//! failed.
 
 use crate::clock::rfc3339;
 use bytes::Bytes;
@@ -21,7 +22,7 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<Value> {
     let mut out = Vec::new();
     for event in events {
         let at_us = event.timestamp.as_ref().map(micros).unwrap_or_default();
-        let Some((what, number, name, said, error)) = told(&event) else { continue };
+        let Some((what, number, name, said, error)) = summary(&event) else { continue };
         let mut entry = json!({ "at": rfc3339(Wall(at_us / 1_000)), "event": what });
         let begun = number.and_then(|number| asked.get(&number).cloned());
         let name =
@@ -52,9 +53,9 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<Value> {
 }
 
 /// What happened, the number it goes by, a name, what was said, and what failed.
-type Told = (&'static str, Option<i32>, String, Option<String>, Option<String>);
+type EventSummary = (&'static str, Option<i32>, String, Option<String>, Option<String>);
 
-fn told(event: &HistoryEvent) -> Option<Told> {
+fn summary(event: &HistoryEvent) -> Option<EventSummary> {
     let none = String::new;
     let number = Some(event.event_id);
     let failed = |details: &Option<outrigger_proto::workflows::TaskFailureDetails>| {
@@ -108,7 +109,7 @@ fn told(event: &HistoryEvent) -> Option<Told> {
 }
 
 /// A timer that the code set, or one that bounds its wait for an event.
-fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> Told {
+fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> EventSummary {
     let due_us = set.fire_at.as_ref().map(micros);
     let until = |due_us| rfc3339(Wall(due_us / 1_000));
     match &set.origin {
@@ -132,13 +133,13 @@ mod tests {
     use serde_json::{Value, json};
 
     /// What is said of a timer that is due then.
-    fn told(due_us: u64, origin: Option<Origin>) -> Value {
+    fn summary(due_us: u64, origin: Option<Origin>) -> Value {
         let set =
             TimerCreatedEvent { fire_at: Some(timestamp(due_us)), origin, ..Default::default() };
         let event =
             HistoryEvent { event_type: Some(EventType::TimerCreated(set)), ..Default::default() };
-        let mut told = timeline(&[event.encode_to_vec().into()]).remove(0);
-        json!([told["event"].take(), told["name"].take(), told["data"].take()])
+        let mut summary = timeline(&[event.encode_to_vec().into()]).remove(0);
+        json!([summary["event"].take(), summary["name"].take(), summary["data"].take()])
     }
 
     #[test]
@@ -146,8 +147,8 @@ mod tests {
         let awaited =
             || Some(Origin::ExternalEvent(TimerOriginExternalEvent { name: "packed".to_owned() }));
         let soon = "1970-01-01T00:00:01Z";
-        assert_eq!(told(NEVER_US, awaited()), json!(["event awaited", "packed", null]));
-        assert_eq!(told(1_000_000, awaited()), json!(["event awaited", "packed", soon]));
-        assert_eq!(told(1_000_000, None), json!(["timer set", null, soon]));
+        assert_eq!(summary(NEVER_US, awaited()), json!(["event awaited", "packed", null]));
+        assert_eq!(summary(1_000_000, awaited()), json!(["event awaited", "packed", soon]));
+        assert_eq!(summary(1_000_000, None), json!(["timer set", null, soon]));
     }
 }

@@ -50,7 +50,7 @@ pub(crate) struct App {
     pub(crate) protocol: AppProtocol,
     requests: mpsc::Receiver<Seen>,
     /// While false, `/slow` does not answer.
-    pub(crate) gate: watch::Sender<bool>,
+    pub(crate) release: watch::Sender<bool>,
     task: Option<TaskHandle>,
 }
 
@@ -66,13 +66,13 @@ impl App {
     /// An app that speaks HTTP. `subscriptions` is what it answers when asked for them.
     pub(crate) async fn http(world: &Arc<dyn World>, subscriptions: &'static str) -> Self {
         let (seen, requests) = mpsc::channel(1024);
-        let (gate, open) = watch::channel(false);
+        let (release, open) = watch::channel(false);
         let answer = move |request: Request<Incoming>| {
             let (seen, open) = (seen.clone(), open.clone());
             async move { echo(request, subscriptions, &seen, open).await }
         };
         let (port, task) = serve(world, answer).await;
-        Self { port, protocol: AppProtocol::Http, requests, gate, task: Some(task) }
+        Self { port, protocol: AppProtocol::Http, requests, release, task: Some(task) }
     }
 
     /// An app that speaks gRPC.
@@ -95,8 +95,8 @@ impl App {
             }
         };
         let (port, task) = serve(world, answer).await;
-        let (gate, _) = watch::channel(true);
-        Self { port, protocol: AppProtocol::Grpc, requests, gate, task: Some(task) }
+        let (release, _) = watch::channel(true);
+        Self { port, protocol: AppProtocol::Grpc, requests, release, task: Some(task) }
     }
 
     /// The next request that is not about subscriptions or health.

@@ -299,11 +299,11 @@ async fn other_services_are_passed_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_call_ends_when_nobody_names_a_time() {
+async fn every_call_ends_without_a_client_deadline() {
     let plan = |app: &App| {
         let settings = Settings {
             call_timeout: Duration::from_millis(100),
-            stream_silence: Duration::from_millis(200),
+            stream_idle_timeout: Duration::from_millis(200),
             ..Settings::default()
         };
         Plan { settings, app: Some((app.port, app.protocol)), ..Plan::default() }

@@ -1,5 +1,5 @@
-//! The door for other hosts, over real TLS on the loopback address: who calls is proved, and nothing that a caller writes
-//! changes who it is, whom it calls or what is judged.
+//! The listener for other hosts, over real TLS on the loopback address: callers are authenticated, and nothing that a
+//! caller sends changes its identity, its target or what the access list checks.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri};
@@ -239,7 +239,7 @@ async fn who_calls_is_proved_and_an_access_list_knows_it() {
         let error = hosts.call(caller, "b", path).await.unwrap_err();
         assert_eq!(error.kind(), outrigger_kernel::Kind::Forbidden, "{caller} {path}: {error}");
     }
-    // Somebody else is behind that name; nothing was sent, so that another place can be tried.
+    // Another app is behind that name; nothing was sent, so that another place can be tried.
     let error = hosts.call("a", "missing", "/path").await.unwrap_err();
     assert!(matches!(error, CallError::Tls { .. }) && error.nothing_sent(), "{error}");
     assert_eq!(hosts.keeper.apps.len(), 2);
@@ -344,7 +344,7 @@ async fn an_invocation_by_message_is_judged_by_its_message() {
 }
 
 #[tokio::test]
-async fn the_authority_answers_who_has_a_token_and_nobody_else() {
+async fn the_authority_answers_only_callers_with_a_token() {
     let world = SimWorld::new(7);
     let app = App::http(&(world.clone() as Arc<dyn World>), "[]").await;
     let hosts = Hosts::new(&world, &app).await;

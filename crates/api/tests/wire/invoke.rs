@@ -90,7 +90,7 @@ async fn the_target_by_header_and_by_basic_authentication() {
     let basic = vec![("authorization", basic)];
     assert_eq!(ask(node.http, "GET", "/path", basic, "").await.text(), "/path");
     assert_eq!(app.next().await.header("authorization"), "");
-    // Somebody's own credentials are no target.
+    // The client's own credentials are no target.
     let own = vec![("authorization", format!("Basic {}", STANDARD.encode("user:secret")))];
     assert_eq!(ask(node.http, "GET", "/path", own, "").await.status, 404);
     // A route is a route, whatever the header says.
@@ -133,7 +133,7 @@ async fn bodies_stream_both_ways() {
     let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
     let port = node.http;
     // The app sends back what comes as it comes. The first piece is there before the second is sent, and in the end more
-    // has gone through than anybody on the way may hold.
+    // has gone through than any buffer on the way may hold.
     tokio::task::spawn_blocking(move || {
         let mut writing = TcpStream::connect(("127.0.0.1", port)).unwrap();
         let mut reading = BufReader::new(writing.try_clone().unwrap());
@@ -242,7 +242,7 @@ async fn a_deadline_named_by_the_client_is_kept() {
     let answer = ask(node.http, "GET", "/v1.0/invoke/compat/method/slow", headers, "").await;
     assert_eq!((answer.status, answer.code().as_str()), (504, "ERR_DIRECT_INVOKE"));
     let later = ask(node.http, "GET", "/v1.0/invoke/compat/method/slow", vec![], "");
-    app.gate.send_replace(true);
+    app.release.send_replace(true);
     assert_eq!(later.await.text(), "at last");
 }
 
@@ -297,7 +297,7 @@ async fn a_call_over_its_limit_is_told_when_to_come_back() {
         refused.header("ratelimit").is_some_and(|value| value.starts_with("\"compat\";r=0;t="))
     );
     assert!(refused.header("retry-after").is_some_and(|value| value.parse::<u64>().is_ok()));
-    // Reading the same once more, or more of it, does not let anybody in.
+    // Reading the same once more, or more of it, does not let any caller in.
     under(Policy { timeout: Some(Duration::from_secs(5)), ..limited });
     assert_eq!(call().await.status, 429);
     let counted = "outrigger_policy_decisions_total{app_id=\"compat\",namespace=\"\",flow_direction=\"outbound\",reason=\"rate.limited\",target=\"app_compat\"} 2\n";
@@ -316,7 +316,7 @@ async fn an_app_that_starts_again_is_not_missed() {
     let node = Node::start(Plan { app, ..Plan::default() }).await;
     let asking = ask(node.http, "POST", "/v1.0/invoke/compat/method/echo", vec![], "hello");
     let (answer, ()) = tokio::join!(asking, async {
-        // Long enough for the first attempt to find nobody; were it not, the test would only say less.
+        // Long enough for the first attempt to find no listener; were it not, the test would only say less.
         node.world.sleep(Duration::from_millis(200)).await;
         let listener = std::net::TcpListener::bind(address).unwrap();
         let serving = tokio::task::spawn_blocking(move || {
@@ -337,7 +337,8 @@ async fn an_app_that_starts_again_is_not_missed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_caller_that_takes_nothing_of_its_answer_is_given_up() {
     let app = App::http(&world(), "").await;
-    let settings = Settings { stream_silence: Duration::from_millis(200), ..Settings::default() };
+    let settings =
+        Settings { stream_idle_timeout: Duration::from_millis(200), ..Settings::default() };
     let node = Node::start(Plan { settings, app: of(&app), ..Plan::default() }).await;
     let socket = tokio::net::TcpStream::connect(("127.0.0.1", node.http)).await.unwrap();
     let io = hyper_util::rt::TokioIo::new(socket);

@@ -1,8 +1,8 @@
 //! A host on loopback ports, with everything in memory.
 
 use outrigger_api::{
-    AppConnection, Components, Host, HostParts, Listener, Policed, PubsubComponent, Registered,
-    SecretComponent, Settings, Shutdown, StateComponent, Surface,
+    AppConnection, ComponentPolicy, Components, Host, HostParts, Listener, PubsubComponent,
+    Registered, SecretComponent, Settings, Shutdown, StateComponent, Surface,
     metrics::Metrics,
     serve_grpc, serve_http,
     trace::{FinishedSpan, TelemetrySink},
@@ -168,7 +168,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
             prefix: KeyPrefix::AppId,
             ttl_default_seconds: None,
             outbox: None,
-            outbound: Policed::default(),
+            outbound: ComponentPolicy::default(),
         };
         (name.to_owned(), Arc::new(component))
     };
@@ -178,7 +178,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
             broker: Broker::open(space.clone(), name, BrokerSettings::default()).into(),
             scopes,
             consumer_group: app_id.to_owned(),
-            outbound: Policed::default(),
+            outbound: ComponentPolicy::default(),
             inbound: Policy::default(),
             policies: Vec::new(),
             max_in_flight: 16,

@@ -5,7 +5,7 @@ use crate::{
     http::{Response, send},
     node::{Node, Plan, world},
 };
-use outrigger_api::{CallPolicies, Components, Policed, StateComponent};
+use outrigger_api::{CallPolicies, ComponentPolicy, Components, StateComponent};
 use outrigger_calls::CallPolicy;
 use outrigger_resilience::{BreakerSettings, Policy};
 use std::{collections::BTreeMap, sync::Arc};
@@ -28,7 +28,7 @@ async fn breakers_are_held_of_apps_and_components_and_of_nothing_else() {
         prefix: store.prefix.clone(),
         ttl_default_seconds: None,
         outbox: None,
-        outbound: Policed::new(broken.clone()),
+        outbound: ComponentPolicy::new(broken.clone()),
     };
     let mut components = Components::clone(&before);
     components.state.insert("statestore".to_owned(), Arc::new(store));

@@ -4,7 +4,7 @@ use crate::{
     http::{Response, send},
     node::{Node, Plan},
 };
-use outrigger_api::{Components, Courier, Outbox, Policed, StateComponent};
+use outrigger_api::{ComponentPolicy, Components, Outbox, OutboxPublisher, StateComponent};
 use outrigger_events::{
     Broker, BrokerSettings, Consumer, Delivery, Relay, SubscribeOptions, SubscriptionHandle,
     Verdict,
@@ -87,18 +87,18 @@ async fn node(away: Away) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
         broker: Arc::clone(&broker).into(),
         scopes: components.pubsub["pubsub"].scopes.clone(),
         consumer_group: "g".to_owned(),
-        outbound: Policed::default(),
+        outbound: ComponentPolicy::default(),
         inbound: outrigger_resilience::Policy::default(),
         policies: Vec::new(),
         max_in_flight: 1,
         deduplication_window: Duration::from_secs(60),
     };
-    let (mut store, mut courier) = (AnyStore::Embedded(embedded.clone()), None);
+    let (mut store, mut publisher) = (AnyStore::Embedded(embedded.clone()), None);
     if away == Away::State {
         let outside: Arc<dyn OutsideStore> = Arc::new(Elsewhere(embedded));
         let to = (Arc::clone(&broker).into(), "orders".to_owned());
         let world = Arc::clone(&node.world);
-        courier = Some(Courier::start(Arc::clone(&outside), to, "compat", world));
+        publisher = Some(OutboxPublisher::start(Arc::clone(&outside), to, "compat", world));
         store = AnyStore::Outside(outside);
     }
     let state = StateComponent {
@@ -106,8 +106,8 @@ async fn node(away: Away) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
         prefix: components.state["statestore"].prefix.clone(),
         store,
         ttl_default_seconds: None,
-        outbox: Some(Outbox { pubsub: "pubsub".into(), topic: "orders".into(), relay, courier }),
-        outbound: Policed::default(),
+        outbox: Some(Outbox { pubsub: "pubsub".into(), topic: "orders".into(), relay, publisher }),
+        outbound: ComponentPolicy::default(),
     };
     components.pubsub.insert("pubsub".to_owned(), Arc::new(pubsub));
     components.state.insert("statestore".to_owned(), Arc::new(state));

@@ -119,7 +119,7 @@ async fn metrics_count_what_happened() {
     let metrics = Arc::clone(node.host.metrics.node());
     let serving = serve_metrics(metrics, Arc::clone(&node.world), listener, node.stop.clone());
     let _task = node.world.spawn("metrics", Box::pin(serving));
-    // Who connects and says nothing keeps nobody else out.
+    // A client that connects and sends nothing blocks no other.
     let silent = (0..100).map(|_| std::net::TcpStream::connect(("127.0.0.1", port)).unwrap());
     let _silent: Vec<_> = silent.collect();
     let answer = ask(port, "GET", "/metrics", &[]).await;
@@ -161,7 +161,7 @@ async fn a_drain_lets_requests_finish() {
     let asked = tokio::task::spawn_blocking(asked);
     assert_eq!(app.next().await.path, "/slow");
     stop.cancel();
-    app.gate.send_replace(true);
+    app.release.send_replace(true);
     assert_eq!(asked.await.unwrap(), "at last");
     drained.await.expect("the server returns once everything has ended");
     assert!(Connection::open(port).is_err(), "nothing new is accepted");

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-/// Drops what it is given, unless it is mended.
+/// Drops what it is given, unless it was edited.
 struct Picky(mpsc::Sender<Value>);
 
 impl Consumer for Picky {
@@ -58,7 +58,7 @@ async fn node() -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_letters_are_listed_mended_and_given_back() {
+async fn dead_letters_are_listed_edited_and_redriven() {
     let (node, mut events, _subscription) = node().await;
     let letters = loop {
         let listed = ask(&node, "GET", "dead-letters/pubsub/dead?group=g", Value::Null).await;
@@ -80,10 +80,10 @@ async fn dead_letters_are_listed_mended_and_given_back() {
     for wrong in [json!({}), json!({ "all": true, "data": 1 }), json!({ "rate": 0, "all": true })] {
         assert_eq!(redrive(wrong.clone()).await.status, 400, "{wrong}");
     }
-    let mended = json!({ "ids": [id], "data": { "good": true } });
-    assert_eq!(redrive(mended.clone()).await.json()["redriven"], 1);
+    let edited = json!({ "ids": [id], "data": { "good": true } });
+    assert_eq!(redrive(edited.clone()).await.json()["redriven"], 1);
     assert_eq!(events.recv().await.unwrap(), json!({ "good": true }));
-    let again = redrive(mended).await;
+    let again = redrive(edited).await;
     assert_eq!((again.status, &*again.code()), (404, "ERR_DEAD_LETTER_NOT_FOUND"));
     let all = json!({ "reason": "good" });
     let gone = ask(&node, "POST", "dead-letters/pubsub/dead/discard", all).await;

@@ -1,7 +1,6 @@
-//! The consumers of one group, and which of them is next. Pure: the time comes in as an argument.
+//! Round-robin choice among the consumers of one group, with credit-based flow control. Pure: the time is an argument.
 //!
-//! Consumers take turns. One that holds as much as it asked for is passed over, so a slow one gets less without being
-//! measured.
+//! A consumer that holds as many messages as it asked for is skipped, so a slow one gets less without being measured.
 
 use crate::{
     error::SubscribeError,

@@ -1,4 +1,4 @@
-//! From messages to deliveries, and from verdicts to changes of the ledger.
+//! Starts the dispatcher's deliveries to consumers, and records their verdicts in the ledger.
 
 use super::{
     Delivered, Dispatcher,
@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     claim_check::Downloader,
-    dead_letter::{self, Cause, Story, clipped},
+    dead_letter::{self, Cause, Provenance, clipped},
     error::SubscribeError,
     ledger::Pending,
     message::{Consumer, Delivery, Verdict, id},
@@ -240,7 +240,7 @@ impl Dispatcher {
         };
         add(&counters.dead_lettered, 1);
         let world = self.start.shared.space.world();
-        let story = Story { cause, reason, topic, group, id: &id, attempts };
+        let story = Provenance { cause, reason, topic, group, id: &id, attempts };
         let value = dead_letter::write(&message.value, story, world.wall());
         let writes =
             vec![publish::append(keys, value), publish::count(keys, 1), publish::exists(keys)];

@@ -1,4 +1,4 @@
-//! Loading failed messages whose pause is over, and those whose key is free again.
+//! Reloads messages for redelivery: failed ones whose backoff is over, and those whose key is unblocked.
 
 use super::{Dispatcher, GATHERS, Loaded, READ_PAUSE, store};
 use crate::tables::stamped;

@@ -1,4 +1,4 @@
-//! The dispatcher: hands the messages of one topic to the consumers of one group, and keeps their verdicts.
+//! The dispatcher: delivers the messages of one topic to the consumers of one group, and commits their verdicts.
 //!
 //! One task per (broker, topic, group), which owns all it decides on, so nothing is locked:
 //!
@@ -22,13 +22,13 @@
 //! | `loading.rs` | reading failed messages again |
 //! | `suspects.rs` | messages at which a consumer died |
 //! | `urgent.rs` | finding messages that overtake others |
-//! | `hearing.rs` | what was changed for the group beside it |
+//! | `notices.rs` | reading notices: changes to the group that others have committed |
 //! | `store.rs` | what it reads and commits |
 
 pub(crate) mod consumers;
 pub(crate) mod deliveries;
-mod hearing;
 mod loading;
+mod notices;
 pub(crate) mod store;
 mod suspects;
 mod urgent;
@@ -140,10 +140,10 @@ struct Dispatcher {
     /// Tells of what was changed for the group beside this dispatcher.
     notices: Watch,
     /// Whether all notices were read, as far as we were told.
-    heard: bool,
-    hearing: Running<Result<Notices, StoreError>>,
+    notices_read: bool,
+    reading_notices: Running<Result<Notices, StoreError>>,
     /// The last change that follows from what was heard.
-    heard_to: u64,
+    notices_applied_to: u64,
     /// Tells of urgent messages.
     urgent: Watch,
     /// Whether all of them were looked at, as far as we were told, and up to which.
@@ -197,7 +197,7 @@ impl Dispatcher {
         let world = start.shared.space.world();
         let (mono, wall) = (world.mono(), world.wall());
         for (stamp, attempts) in &opened.parked {
-            ledger.restore(*stamp, attempts, mono.plus(hearing::pause(attempts, wall)));
+            ledger.restore(*stamp, attempts, mono.plus(notices::pause(attempts, wall)));
         }
         Self {
             start,
@@ -214,9 +214,9 @@ impl Dispatcher {
             deliveries: 0,
             watch,
             notices,
-            heard: false,
-            hearing: None,
-            heard_to: 0,
+            notices_read: false,
+            reading_notices: None,
+            notices_applied_to: 0,
             urgent,
             searched: false,
             // They have the revisions of their messages.
@@ -248,7 +248,7 @@ impl Dispatcher {
             while let Ok(order) = self.inbox.try_recv() {
                 self.obey(order);
             }
-            self.start_hearing();
+            self.start_reading_notices();
             self.start_load();
             self.hand_out();
             self.start_page();
@@ -272,22 +272,22 @@ impl Dispatcher {
                 saved = finished(&mut self.saving) => self.on_saved(saved),
                 page = finished(&mut self.reading) => self.on_page(page),
                 loaded = finished(&mut self.loading) => self.on_loaded(loaded),
-                notices = finished(&mut self.hearing) => self.on_heard(notices),
+                notices = finished(&mut self.reading_notices) => self.on_notices(notices),
                 found = finished(&mut self.searching) => self.on_found(found),
                 Some(order) = self.inbox.recv() => self.obey(order),
                 revision = self.watch.changed(), if self.caught_up => {
                     self.seen = self.seen.max(revision);
                     self.caught_up = false;
                 }
-                revision = self.notices.changed(), if self.heard => {
+                revision = self.notices.changed(), if self.notices_read => {
                     self.seen = self.seen.max(revision);
-                    self.heard = false;
+                    self.notices_read = false;
                 }
                 revision = self.urgent.changed(), if self.searched => {
                     self.seen = self.seen.max(revision);
                     self.searched = false;
                 }
-                () = rung(&mut self.timer) => self.timer = None,
+                () = elapsed(&mut self.timer) => self.timer = None,
             }
         }
     }
@@ -495,7 +495,7 @@ async fn finished<T>(slot: &mut Running<T>) -> T {
     answer
 }
 
-async fn rung(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {
+async fn elapsed(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {
     match timer {
         Some((_, sleep)) => sleep.await,
         None => pending().await,

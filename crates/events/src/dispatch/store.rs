@@ -1,4 +1,4 @@
-//! What a dispatcher reads and commits, each as one future that owns what it needs.
+//! The dispatcher's reads and commits in the key space, fenced by its claim. Each is one future that owns its inputs.
 //!
 //! A dispatcher begins by writing its *claim*: a record whose revision every commit of its rests on. A second
 //! dispatcher of the same group, in this process or another, writes a claim of its own, and from then on the first

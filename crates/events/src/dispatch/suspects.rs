@@ -1,5 +1,5 @@
-//! Messages at which a consumer died. Which of those that it held killed it is not known, so they are handed out again one at a
-//! time; the others go on beside them.
+//! Isolation of possible poison messages. Which of a crashed consumer's messages caused the crash is not known, so they are
+//! redelivered one at a time; other messages continue in parallel.
 
 use crate::ledger::Pending;
 use outrigger_keyspace::Stamp;

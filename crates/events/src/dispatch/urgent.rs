@@ -1,4 +1,4 @@
-//! Finding urgent messages that lie behind others which are not read yet.
+//! Finds urgent (high-priority) messages in the part of the log that the dispatcher has not read yet.
 //!
 //! Where the log was read to its end there is nothing to find, and nothing is done.
 

@@ -1,4 +1,4 @@
-//! Several events in one envelope, for apps that take them so.
+//! The envelope of a bulk delivery: several events in one request to the app.
 
 use super::{CONTENT_TYPE, Data, is_content_type, json_of};
 use base64::{Engine, engine::general_purpose::STANDARD};

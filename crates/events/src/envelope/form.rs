@@ -1,4 +1,4 @@
-//! In which form a payload stands in its envelope.
+//! How a payload is encoded in its CloudEvents envelope, as its content type decides.
 
 /// How a payload stands in its envelope. Its content type decides, never its bytes, so that a consumer finds all payloads of a
 /// type in the same place.

@@ -1,4 +1,4 @@
-//! What is to be committed: changes in two queues, and how many of them go into one commit.
+//! The ledger's uncommitted changes, in two queues, and how they are batched into commits.
 //!
 //! Acknowledgements of messages in the log are no changes: they are in the cursor. A change has writes of its own. It is
 //! *light* when it only deletes, and *heavy* when it needs room: the copy of a failed message, or a dead letter. Changes are

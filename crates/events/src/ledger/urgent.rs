@@ -1,4 +1,4 @@
-//! Urgent messages that lie further back in the log than was read.
+//! The ledger's handling of urgent (high-priority) messages that lie beyond its read position in the log.
 //!
 //! Each leaves the log as a failed one does, with a copy in the tables of failed messages, and is the next to be handed out. The
 //! log is done with it in the same commit. When the reader comes to its place, it passes over it, as over any run that was

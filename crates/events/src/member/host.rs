@@ -1,4 +1,4 @@
-//! The dispatcher's end of a connection: a consumer like any other, whose verdicts come from another process.
+//! The dispatcher's end of a connection between processes: a proxy for a consumer in the other process.
 
 use super::{
     Connection,

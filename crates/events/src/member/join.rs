@@ -1,4 +1,5 @@
-//! The consumer's end of a connection: what comes goes to the consumer here, and its verdicts go back.
+//! The consumer's end of a connection between processes: passes deliveries to the local consumer and sends its verdicts
+//! back.
 
 use super::{
     Connection, Held, Peers,

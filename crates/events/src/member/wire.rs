@@ -1,4 +1,4 @@
-//! What two processes say to each other about a subscription: frames, each a length and a record.
+//! The wire protocol of a subscription between two processes: length-prefixed frames.
 
 use crate::{
     limits::MESSAGE_BYTES_MAX,

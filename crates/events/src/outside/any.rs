@@ -1,4 +1,4 @@
-//! A broker, ours or another system's.
+//! [`AnyBroker`]: one type for the embedded broker and external ones.
 
 use super::{
     OutsideBroker,

@@ -1,11 +1,12 @@
-//! Listing and redriving the dead letters of another system's broker.
+//! Listing and redriving the dead letters of an external broker.
 //!
 //! Such systems cannot search a topic or delete from it, so an embedded topic keeps a copy of each dead letter. A redrive
 //! publishes the message to its original topic, marked for the group that gave it up, and then discards the copy.
 
 use super::AnyBroker;
 use crate::{
-    Broker, DeadLetter, DeadLetterError, Fate, Filter, Letters, Moved, NewMessage, StoreError,
+    Broker, DeadLetter, DeadLetterError, DeadLetterPage, Fate, Filter, Moved, NewMessage,
+    StoreError,
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
@@ -51,7 +52,7 @@ impl AnyBroker {
         let (Self::Outside(outside), Fate::Redrive { delay, pause, data }) = (self, fate) else {
             return store.settle_dead_letters(topic, filter, limit, fate).await;
         };
-        let Letters { letters, next } = store.dead_letters(topic, filter, limit).await?;
+        let DeadLetterPage { letters, next } = store.dead_letters(topic, filter, limit).await?;
         let Some(stored) = outside.stored.as_ref().filter(|_| !letters.is_empty()) else {
             return Ok(Moved { next, ..Moved::default() });
         };

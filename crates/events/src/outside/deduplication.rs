@@ -1,4 +1,4 @@
-//! Deduplication by message id for the broker of another system.
+//! Deduplication by message id for an external broker.
 //!
 //! The id and the message cannot share a commit. So an id is reserved in our store, the message is published, and then the id is
 //! confirmed, or released if the publish failed. A duplicate waits while its id is reserved. A reservation expires, so a crash

@@ -1,4 +1,4 @@
-//! Messages for later of a topic that another system keeps: they wait in our store, and are published when they are due.
+//! Delayed messages for an external broker: they wait in the key space, and are published when they are due.
 //!
 //! The table and its order are those of our own topics (`crate::later`). What is due cannot move in one commit, so a process
 //! first puts it off by [`LEASE`], which no other one can do at the same time, then publishes it, then deletes it. If it fails

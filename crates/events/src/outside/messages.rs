@@ -1,4 +1,5 @@
-//! What a subscription has read of a topic and not settled. Pure: no clock, no input or output.
+//! The delivery state of the unsettled messages that a subscription has read from an external broker. Pure: no clock, no
+//! I/O.
 //!
 //! ```text
 //!   read --> waiting in its lane --take--> handed out --done--> settled, in the order of the lane

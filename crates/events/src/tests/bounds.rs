@@ -20,19 +20,19 @@ async fn verdicts_fit_the_bounds_of_a_commit() {
         let name = "n".repeat(length);
         let broker = Broker::open(setup.space(), &name, setup.settings.clone());
         broker.publish(&name, vec![message("x"); 2_000], setup.soon()).await.unwrap();
-        let gate = Arc::new(Semaphore::new(0));
-        let inner = Arc::clone(&gate);
+        let permits = Arc::new(Semaphore::new(0));
+        let inner = Arc::clone(&permits);
         let recorder = Recorder::slow(&setup, move |_| {
-            let gate = Arc::clone(&inner);
+            let permits = Arc::clone(&inner);
             async move {
-                gate.acquire().await.unwrap().forget();
+                permits.acquire().await.unwrap().forget();
                 Verdict::retry("r".repeat(2 * limits::REASON_BYTES_MAX))
             }
         });
         let asked = SubscribeOptions { max_in_flight: 3_000, ..options(&name, &name) };
         let handle = subscribe(&broker, asked, &recorder).await;
         recorder.count(2_000).await;
-        gate.add_permits(2_000);
+        permits.add_permits(2_000);
         setup.pass(Duration::from_millis(100)).await;
         assert!(handle.stop(LONG).await.settled, "names of {length}");
         let stats = broker.stats().await.unwrap();
@@ -59,12 +59,12 @@ async fn what_consumers_hold_is_bounded_in_bytes() {
         setup.settings.in_flight_bytes = 4 * 1024 * 1024;
         let broker = setup.broker();
         publish_large(&setup, &broker, 20).await;
-        let gate = Arc::new(Semaphore::new(0));
-        let inner = Arc::clone(&gate);
+        let permits = Arc::new(Semaphore::new(0));
+        let inner = Arc::clone(&permits);
         let recorder = Recorder::slow(&setup, move |_| {
-            let gate = Arc::clone(&inner);
+            let permits = Arc::clone(&inner);
             async move {
-                gate.acquire().await.unwrap().forget();
+                permits.acquire().await.unwrap().forget();
                 Verdict::Ack
             }
         });
@@ -73,7 +73,7 @@ async fn what_consumers_hold_is_bounded_in_bytes() {
         recorder.count(4).await;
         setup.pass(Duration::from_secs(1)).await;
         assert_eq!(recorder.texts().len(), 4, "{batch:?}");
-        gate.add_permits(20);
+        permits.add_permits(20);
         recorder.count(20).await;
     }
 }
@@ -97,7 +97,7 @@ async fn one_message_larger_than_the_bound_is_delivered_alone() {
 
 /// A broker that keeps nothing for groups to come: what is published, and what is given up, needs a subscriber.
 #[tokio::test(start_paused = true)]
-async fn what_nobody_hears_is_not_kept_in_memory() {
+async fn topics_without_a_subscription_are_not_kept_in_memory() {
     let mut setup = Setup::new();
     setup.settings.keeps_unheard = false;
     let broker = setup.broker();

@@ -123,12 +123,12 @@ async fn credits_bound_what_a_consumer_holds() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["0", "1", "2", "3", "4"]).await;
-    let gate = Arc::new(tokio::sync::Semaphore::new(0));
-    let inner = Arc::clone(&gate);
+    let permits = Arc::new(tokio::sync::Semaphore::new(0));
+    let inner = Arc::clone(&permits);
     let recorder = Recorder::slow(&setup, move |_| {
-        let gate = Arc::clone(&inner);
+        let permits = Arc::clone(&inner);
         async move {
-            gate.acquire().await.unwrap().forget();
+            permits.acquire().await.unwrap().forget();
             Verdict::Ack
         }
     });
@@ -140,11 +140,11 @@ async fn credits_bound_what_a_consumer_holds() {
     let stats = broker.stats().await.unwrap();
     let dispatch = stats[0].groups[0].dispatch;
     assert_eq!((dispatch.in_flight, dispatch.waiting, dispatch.consumers), (2, 3, 1));
-    gate.add_permits(1);
+    permits.add_permits(1);
     recorder.count(3).await;
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(recorder.texts().len(), 3);
-    gate.add_permits(4);
+    permits.add_permits(4);
     recorder.count(5).await;
     assert!(handle.stop(LONG).await.settled);
 }

@@ -1,4 +1,4 @@
-//! Retries, panics and silence.
+//! Retries, panics and timeouts.
 
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
 use crate::{Consumer, Delivery, Filter, SubscribeOptions, Verdict};
@@ -105,7 +105,7 @@ impl Consumer for Unruly {
 }
 
 #[tokio::test(start_paused = true)]
-async fn panics_and_silence_are_failed_attempts() {
+async fn panics_and_timeouts_are_failed_attempts() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a"]).await;

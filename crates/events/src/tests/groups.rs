@@ -77,12 +77,12 @@ async fn leaving_finishes_what_is_held_and_takes_nothing_new() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a", "b", "c"]).await;
-    let gate = Arc::new(Semaphore::new(0));
-    let inner = Arc::clone(&gate);
+    let permits = Arc::new(Semaphore::new(0));
+    let inner = Arc::clone(&permits);
     let slow = Recorder::slow(&setup, move |_| {
-        let gate = Arc::clone(&inner);
+        let permits = Arc::clone(&inner);
         async move {
-            gate.acquire().await.unwrap().forget();
+            permits.acquire().await.unwrap().forget();
             Verdict::Ack
         }
     });
@@ -91,7 +91,7 @@ async fn leaving_finishes_what_is_held_and_takes_nothing_new() {
     slow.count(2).await;
     let leaving = tokio::join!(handle.stop(LONG), async {
         setup.pass(Duration::from_secs(5)).await;
-        gate.add_permits(9);
+        permits.add_permits(9);
     });
     assert_eq!(leaving.0, Left { abandoned: 0, settled: true });
     assert_eq!(slow.texts(), ["a", "b"]);
@@ -128,12 +128,12 @@ async fn failures_of_an_app_that_is_going_down_do_not_count() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a", "b"]).await;
-    let gate = Arc::new(Semaphore::new(0));
-    let inner = Arc::clone(&gate);
+    let permits = Arc::new(Semaphore::new(0));
+    let inner = Arc::clone(&permits);
     let failing = Recorder::slow(&setup, move |seen| {
-        let (gate, drop) = (Arc::clone(&inner), seen.text == "b");
+        let (permits, drop) = (Arc::clone(&inner), seen.text == "b");
         async move {
-            gate.acquire().await.unwrap().forget();
+            permits.acquire().await.unwrap().forget();
             if drop { Verdict::drop("unwanted") } else { Verdict::retry("going down") }
         }
     });
@@ -142,7 +142,7 @@ async fn failures_of_an_app_that_is_going_down_do_not_count() {
     asked.dead_letter_topic = Some("dead".to_owned());
     let handle = subscribe(&broker, asked, &failing).await;
     failing.count(2).await;
-    let (left, ()) = tokio::join!(handle.stop(LONG), async { gate.add_permits(2) });
+    let (left, ()) = tokio::join!(handle.stop(LONG), async { permits.add_permits(2) });
     assert_eq!(left, Left { abandoned: 1, settled: true });
     let (next, dead) = (Recorder::acks(&setup), Recorder::acks(&setup));
     let _handle = subscribe(&broker, options("t", "g"), &next).await;

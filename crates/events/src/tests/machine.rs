@@ -47,7 +47,7 @@ impl Machine {
     /// Starts a process; no two may have the same name.
     pub(crate) fn start(&self, name: &str) -> Arc<Broker> {
         let space = Space::new(Arc::clone(&self.engine), Arc::clone(&self.world) as _);
-        let peers = Reach { own: name.to_owned(), machine: self.me.clone() };
+        let peers = MachinePeers { own: name.to_owned(), machine: self.me.clone() };
         let broker = Broker::open_among(space, "b", self.settings.clone(), Arc::new(peers));
         let (connections, wires) = (Vec::new(), Vec::new());
         let process = Process { broker: Arc::clone(&broker), connections, wires };
@@ -74,12 +74,12 @@ impl Machine {
     }
 }
 
-struct Reach {
+struct MachinePeers {
     own: String,
     machine: Weak<Machine>,
 }
 
-impl Peers for Reach {
+impl Peers for MachinePeers {
     fn own(&self) -> &str {
         &self.own
     }

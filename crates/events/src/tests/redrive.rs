@@ -24,10 +24,10 @@ fn with_dead_letters() -> SubscribeOptions {
 async fn a_dead_letter_goes_back_to_its_group_and_to_no_other() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let mended = Arc::new(AtomicBool::new(false));
-    let is_mended = Arc::clone(&mended);
+    let fixed = Arc::new(AtomicBool::new(false));
+    let is_fixed = Arc::clone(&fixed);
     let failing = Recorder::new(&setup, move |seen| {
-        if is_mended.load(Ordering::Relaxed) {
+        if is_fixed.load(Ordering::Relaxed) {
             Verdict::Ack
         } else {
             Verdict::retry(format!("attempt {}", seen.attempt))
@@ -47,7 +47,7 @@ async fn a_dead_letter_goes_back_to_its_group_and_to_no_other() {
     assert_eq!((&*notes.cause, notes.attempts, &*notes.group), ("exhausted", 4, "g"));
     assert!(first.metadata.is_empty() && notes.first_at.unwrap() < notes.at);
 
-    mended.store(true, Ordering::Relaxed);
+    fixed.store(true, Ordering::Relaxed);
     let chosen = Filter { text: Some("b".to_owned()), ..Filter::default() };
     let moved = broker.settle_dead_letters("dead", &chosen, 10, &AT_ONCE).await.unwrap();
     assert_eq!(moved, Moved { moved: 1, ..Moved::default() });
@@ -78,8 +78,8 @@ async fn each_comes_once_however_many_there_are() {
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
     unwanted.count(100).await;
     assert!(handle.stop(LONG).await.settled);
-    let mended = Recorder::acks(&setup);
-    let _handle = subscribe(&broker, with_dead_letters(), &mended).await;
+    let fixed = Recorder::acks(&setup);
+    let _handle = subscribe(&broker, with_dead_letters(), &fixed).await;
     faulty.set(Fault::Slow(Duration::from_millis(10)));
     let operator = setup.broker();
     for _ in 0..10 {
@@ -88,7 +88,7 @@ async fn each_comes_once_however_many_there_are() {
         setup.pass(Duration::from_millis(3)).await;
     }
     setup.pass(LONG).await;
-    assert_eq!(mended.texts().len(), 100);
+    assert_eq!(fixed.texts().len(), 100);
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
 }
 
@@ -117,7 +117,7 @@ async fn they_come_at_the_rate_asked_for_and_after_a_restart() {
     assert!(seen[1].at.since(seen[0].at) >= pause - Duration::from_millis(1));
     setup.pass(LONG).await;
     assert_eq!(consumer.texts().len(), 2);
-    // The group is forgotten: there is nobody to give a dead letter back to.
+    // The group is forgotten: there is no group to give a dead letter back to.
     assert!(broker.dead_letters("dead", &all, 9).await.unwrap().letters.is_empty());
 }
 

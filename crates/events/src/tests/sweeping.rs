@@ -9,13 +9,13 @@ use tokio::sync::Semaphore;
 async fn what_every_group_is_done_with_is_deleted() {
     let setup = Setup::new();
     let broker = setup.broker();
-    let gate = Arc::new(Semaphore::new(0));
-    let inner = Arc::clone(&gate);
+    let permits = Arc::new(Semaphore::new(0));
+    let inner = Arc::clone(&permits);
     let fast = Recorder::acks(&setup);
     let slow = Recorder::slow(&setup, move |_| {
-        let gate = Arc::clone(&inner);
+        let permits = Arc::clone(&inner);
         async move {
-            gate.acquire().await.unwrap().forget();
+            permits.acquire().await.unwrap().forget();
             Verdict::Ack
         }
     });
@@ -28,11 +28,11 @@ async fn what_every_group_is_done_with_is_deleted() {
     fast.count(2_500).await;
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(setup.lag(&broker, "t", "fast").await, (0, 2_500), "the slow group needs it all");
-    gate.add_permits(2_200);
+    permits.add_permits(2_200);
     slow.count(2_201).await;
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(setup.lag(&broker, "t", "slow").await, (300, 300));
-    gate.add_permits(300);
+    permits.add_permits(300);
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(setup.lag(&broker, "t", "slow").await, (0, 0));
     assert_eq!(stored(&setup).await, 0);

@@ -1,4 +1,4 @@
-//! Avro, by the `apache-avro` crate.
+//! Avro schemas: parsing, compatibility and validation, with the `apache-avro` crate.
 
 use super::Referenced;
 use apache_avro::{Schema, schema_compatibility::SchemaCompatibility, types};
@@ -16,7 +16,7 @@ impl Avro {
         let named = referenced.iter().map(|(name, text)| Ok((name.as_str(), read(text)?)));
         let mut named = named.collect::<Result<HashMap<_, _>, String>>()?;
         let mut schema = read(text)?;
-        put_in(&mut schema, &mut named);
+        inline_references(&mut schema, &mut named);
         Schema::parse(schema).map(Self).map_err(|error| error.to_string())
     }
 
@@ -31,27 +31,27 @@ impl Avro {
     }
 }
 
-/// Puts the schemas that are referred to into the places of their names, each where it comes first.
-fn put_in(schema: &mut Value, named: &mut HashMap<&str, Value>) {
+/// Replaces the first use of each referenced name with its schema.
+fn inline_references(schema: &mut Value, named: &mut HashMap<&str, Value>) {
     match schema {
         Value::String(name) => {
             if let Some(mut other) = named.remove(name.as_str()) {
-                put_in(&mut other, named);
+                inline_references(&mut other, named);
                 *schema = other;
             }
         }
-        Value::Array(union) => union.iter_mut().for_each(|one| put_in(one, named)),
+        Value::Array(union) => union.iter_mut().for_each(|one| inline_references(one, named)),
         Value::Object(members) => {
             for place in ["type", "items", "values"] {
                 if let Some(inner) = members.get_mut(place) {
-                    put_in(inner, named);
+                    inline_references(inner, named);
                 }
             }
             for field in
                 members.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten()
             {
                 if let Some(inner) = field.get_mut("type") {
-                    put_in(inner, named);
+                    inline_references(inner, named);
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! JSON Schema, by the `jsonschema` crate.
+//! JSON Schema: parsing, compatibility and validation, with the `jsonschema` crate.
 
 use super::Referenced;
 use jsonschema::{
@@ -22,7 +22,7 @@ impl Json {
             let schema = serde_json::from_str(text).map_err(|error| error.to_string())?;
             Ok((name.clone(), schema))
         });
-        let others = Others(others.collect::<Result<_, String>>()?);
+        let others = ReferencedSchemas(others.collect::<Result<_, String>>()?);
         let validator = jsonschema::options().with_retriever(others.clone()).build(&schema);
         let values = canonical::options().with_retriever(others).canonicalize(&schema);
         Ok(Self {
@@ -68,9 +68,9 @@ impl std::fmt::Debug for Json {
 
 /// The schemas that one refers to. Nothing is fetched from anywhere else.
 #[derive(Clone)]
-struct Others(Vec<(String, Value)>);
+struct ReferencedSchemas(Vec<(String, Value)>);
 
-impl Retrieve for Others {
+impl Retrieve for ReferencedSchemas {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
         let uri = uri.as_str();
         let is_it = |name: &str| {

@@ -1,4 +1,4 @@
-//! The languages of schemas, behind one type.
+//! One type for a parsed schema of any format: Avro, JSON Schema or Protobuf.
 
 mod avro;
 mod json;

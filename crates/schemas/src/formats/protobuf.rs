@@ -1,4 +1,5 @@
-//! Protobuf, by the `protox` and `prost-reflect` crates. The rules for what may change are those of Confluent's registry.
+//! Protobuf schemas: parsing, compatibility and validation, with the `protox` and `prost-reflect` crates. The compatibility
+//! rules are those of Confluent's registry.
 
 use super::Referenced;
 use prost_reflect::{

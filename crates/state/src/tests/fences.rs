@@ -1,4 +1,4 @@
-//! Changes that rest on a lock.
+//! Changes that are fenced by a lock.
 
 use crate::{ApplyError, Change, Set, Store};
 use outrigger_coordination::{Fence, LockRequest, Locks};

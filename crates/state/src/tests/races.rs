@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Time enough for the slowest machine; a race that hangs fails instead of waiting for ever.
-fn patient(store: &Store) -> Deadline {
+fn long_deadline(store: &Store) -> Deadline {
     Deadline::after(&**store.space().world(), Duration::from_secs(60))
 }
 
@@ -28,7 +28,7 @@ async fn increment(store: &Store) {
     loop {
         let read = store.get("counter").await.unwrap();
         let change = guarded("counter", read.as_ref(), number(read.as_ref()) + 1);
-        match store.apply(vec![change], patient(store)).await {
+        match store.apply(vec![change], long_deadline(store)).await {
             Ok(_) => return,
             Err(ApplyError::EtagMismatch { .. }) => tokio::task::yield_now().await,
             Err(error) => panic!("{error}"),
@@ -62,7 +62,7 @@ async fn first_write_has_one_winner() {
         let store = store.clone();
         tasks.spawn(async move {
             let mine = Change::Set(Set::new("leader", me.to_string()).first_write());
-            store.apply(vec![mine], patient(&store)).await.is_ok().then_some(me)
+            store.apply(vec![mine], long_deadline(&store)).await.is_ok().then_some(me)
         });
     }
     let mut winners = Vec::new();
@@ -83,7 +83,7 @@ async fn transfer(store: &Store, from: &str, to: &str) {
     }
     let changes =
         vec![guarded(from, source, number(source) - 1), guarded(to, target, number(target) + 1)];
-    match store.apply(changes, patient(store)).await {
+    match store.apply(changes, long_deadline(store)).await {
         Ok(_) | Err(ApplyError::EtagMismatch { .. }) => {}
         Err(error) => panic!("{error}"),
     }

@@ -1,4 +1,4 @@
-//! Having a worker run a turn, and activities.
+//! Sends a turn or an activity to a worker, and waits for the result.
 
 use super::{Fresh, Gathered, Next, Nudge, Runner, load::decoded};
 use crate::{
@@ -23,7 +23,7 @@ const HOLD: Duration = Duration::from_millis(30);
 /// For how long a client that starts an instance is kept until its first turn is done.
 const BEGUN_WITHIN: Duration = Duration::from_secs(5);
 /// How long a worker may take to answer an instance that is told to end.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TERMINATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a turn is done with once it is committed.
 pub(super) struct Done {
@@ -174,7 +174,7 @@ impl Runner {
         let world = Arc::clone(self.hub.world());
         let mut hold = self.creating.is_some().then(|| world.sleep(HOLD));
         let mut is_held = true;
-        let mut patience = ends.then(|| world.sleep(PATIENCE));
+        let mut terminate_timer = ends.then(|| world.sleep(TERMINATE_TIMEOUT));
         loop {
             tokio::select! {
                 biased;
@@ -192,7 +192,7 @@ impl Runner {
                     }
                     hold = self.creating.is_some().then(|| world.sleep(BEGUN_WITHIN));
                 }
-                () = up(&mut patience) => return Ok(Answer::Late),
+                () = up(&mut terminate_timer) => return Ok(Answer::Late),
                 nudge = self.nudges.recv() => {
                     let looks = matches!(nudge.as_deref(), Some(Nudge::Look));
                     nudge.into_iter().for_each(|nudge| self.hear(*nudge));
@@ -204,8 +204,8 @@ impl Runner {
                         let told = self.fresh.iter().any(|fresh| {
                             termination(std::slice::from_ref(&fresh.event)).is_some()
                         });
-                        if told && patience.is_none() {
-                            patience = Some(world.sleep(PATIENCE));
+                        if told && terminate_timer.is_none() {
+                            terminate_timer = Some(world.sleep(TERMINATE_TIMEOUT));
                         }
                     }
                 }

@@ -1,4 +1,4 @@
-//! Reading an instance and its inbox.
+//! Loads a workflow instance and its inbox from the key space.
 
 use super::{Begin, Fresh, Runner};
 use crate::{
@@ -92,7 +92,7 @@ impl Loaded {
 }
 
 impl Runner {
-    /// Reads the instance, and has its activities run that nobody is at.
+    /// Reads the instance, and starts those of its activities that no worker is running.
     pub(super) async fn load(&mut self) -> Result<(), StoreFault> {
         let keys = [self.keys.record.clone(), self.keys.start(), self.keys.mark()];
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;

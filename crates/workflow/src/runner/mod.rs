@@ -1,4 +1,5 @@
-//! The task that drives one instance: it gathers what happened, has a worker run the turn, and commits what that comes to.
+//! The runner, the task that drives one instance: it collects new events, has a worker run the turn, and commits the
+//! result.
 //!
 //! ```text
 //!   nudges, inbox --> gathered --> turn by a worker --> conclude (pure) --> one commit --> activities, messages

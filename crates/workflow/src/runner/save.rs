@@ -1,4 +1,4 @@
-//! What is committed for an instance, and what follows from it.
+//! Commits the result of a turn, and then starts its activities and passes on its messages.
 
 use super::{Begin, Loaded, Next, Nudge, Runner, ask::Done, load};
 use crate::{

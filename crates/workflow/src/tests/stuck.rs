@@ -9,7 +9,7 @@ use outrigger_proto::workflows::{
 };
 
 #[tokio::test(start_paused = true)]
-async fn a_version_that_nobody_knows_and_then_no_worker_at_all() {
+async fn a_version_that_no_worker_knows_and_then_no_worker_at_all() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
     let mut items = workflows.connect(&[], crate::AT_ONCE);

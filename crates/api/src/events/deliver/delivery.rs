@@ -1,4 +1,4 @@
-//! One delivery to an app: from a batch of messages to a verdict for each.
+//! Delivers a batch of messages to an app through the policy stack, and returns a verdict (ack, retry, drop) for each.
 //!
 //! ```text
 //!   batch --open, group by path--> requests --policy stack--> transport --> the app
@@ -178,8 +178,8 @@ impl Context {
         for (place, delivery) in batch.into_iter().enumerate() {
             match self.reader.open(delivery, self.world().wall()) {
                 Ok(event) => {
-                    let apart = if self.bulk { 0 } else { place };
-                    let request = requests.entry((apart, event.path.clone())).or_default();
+                    let request_index = if self.bulk { 0 } else { place };
+                    let request = requests.entry((request_index, event.path.clone())).or_default();
                     request.0.push(place);
                     request.1.push(event);
                 }

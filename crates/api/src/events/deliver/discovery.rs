@@ -1,6 +1,7 @@
-//! Asking an app which topics it wants.
+//! Discovery of programmatic subscriptions: asks the app by `GET /dapr/subscribe` or `ListTopicSubscriptions`.
 //!
-//! The app may not listen yet, listen but not answer yet, or answer errors while it starts. Each has its own patience:
+//! The app may not listen yet, listen but not answer yet, or answer errors while it starts. Each case has its own retry
+//! rule:
 //!
 //! | what happens | what follows |
 //! |---|---|
@@ -47,7 +48,7 @@ const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// How asking once ended.
-pub(crate) enum Asked {
+pub(crate) enum Discovery {
     /// The app said what it wants; perhaps nothing.
     Wants(Vec<Subscription>),
     /// It is not there yet.
@@ -75,26 +76,26 @@ pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<
             ask_http(channel, deadline, world).await
         };
         match asked {
-            Asked::Wants(list) => {
+            Discovery::Wants(list) => {
                 tracing::info!(topics = list.len(), "the app was asked for its subscriptions");
                 warn_of_doubles(&list, "the last");
                 return Some(list);
             }
-            Asked::Refused(reason) => {
+            Discovery::Refused(reason) => {
                 tracing::warn!(%reason, "the app did not say what it subscribes to; it gets what files subscribe it to");
                 return None;
             }
-            Asked::Troubled(reason) if troubles >= TROUBLES_MAX => {
+            Discovery::Troubled(reason) if troubles >= TROUBLES_MAX => {
                 tracing::error!(%reason, "the app did not say what it subscribes to");
                 return None;
             }
-            Asked::Troubled(reason) => {
+            Discovery::Troubled(reason) => {
                 if troubles == 0 {
                     tracing::warn!(%reason, "the app could not say what it subscribes to; it is asked again");
                 }
                 troubles += 1;
             }
-            Asked::Away(reason) => tracing::debug!(%reason, "the app does not answer yet"),
+            Discovery::Away(reason) => tracing::debug!(%reason, "the app does not answer yet"),
         }
         round = round.saturating_add(1);
         world.sleep(pauses.delay(round, world.random())).await;
@@ -102,33 +103,33 @@ pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<
 }
 
 /// Asks by `ListTopicSubscriptions`.
-async fn ask_grpc(channel: &Arc<AppChannel>, deadline: Deadline, world: &dyn World) -> Asked {
+async fn ask_grpc(channel: &Arc<AppChannel>, deadline: Deadline, world: &dyn World) -> Discovery {
     let mut client = AppCallbackClient::new(AppService::new(channel, deadline));
     let status = match within(world, deadline, client.list_topic_subscriptions(())).await {
         Ok(Ok(answer)) => return read_grpc(answer.into_inner().subscriptions),
         Ok(Err(status)) => status,
-        Err(elapsed) => return Asked::Away(elapsed.to_string()),
+        Err(elapsed) => return Discovery::Away(elapsed.to_string()),
     };
     if let Some(error) = call_error(&status) {
-        return Asked::Away(error.to_string());
+        return Discovery::Away(error.to_string());
     }
     let reason =
         format!("ListTopicSubscriptions answered {:?}: {}", status.code(), status.message());
     match status.code() {
         // A server that knows nothing of callbacks wants no events.
-        Code::Unimplemented => Asked::Wants(Vec::new()),
-        Code::Unavailable | Code::DeadlineExceeded => Asked::Away(reason),
+        Code::Unimplemented => Discovery::Wants(Vec::new()),
+        Code::Unavailable | Code::DeadlineExceeded => Discovery::Away(reason),
         Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => {
-            Asked::Refused(reason)
+            Discovery::Refused(reason)
         }
-        _ => Asked::Troubled(reason),
+        _ => Discovery::Troubled(reason),
     }
 }
 
-fn read_grpc(list: Vec<pb::TopicSubscription>) -> Asked {
+fn read_grpc(list: Vec<pb::TopicSubscription>) -> Discovery {
     if list.len() > SUBSCRIPTIONS_MAX {
         let count = list.len();
-        return Asked::Refused(format!(
+        return Discovery::Refused(format!(
             "ListTopicSubscriptions answered {count} subscriptions, more than {SUBSCRIPTIONS_MAX}"
         ));
     }
@@ -140,7 +141,7 @@ fn read_grpc(list: Vec<pb::TopicSubscription>) -> Asked {
         }
         Some(from_grpc(one))
     };
-    Asked::Wants(list.into_iter().enumerate().filter_map(usable).collect())
+    Discovery::Wants(list.into_iter().enumerate().filter_map(usable).collect())
 }
 
 fn from_grpc(one: pb::TopicSubscription) -> Subscription {
@@ -164,46 +165,46 @@ fn from_grpc(one: pb::TopicSubscription) -> Subscription {
 }
 
 /// Asks by `GET /dapr/subscribe`.
-async fn ask_http(channel: &AppChannel, deadline: Deadline, world: &dyn World) -> Asked {
+async fn ask_http(channel: &AppChannel, deadline: Deadline, world: &dyn World) -> Discovery {
     let request = Request::get(names::SUBSCRIBE_PATH).header(ACCEPT, names::JSON);
     let request = match request.body(body::empty()) {
         Ok(request) => request,
-        Err(error) => return Asked::Refused(error.to_string()),
+        Err(error) => return Discovery::Refused(error.to_string()),
     };
     // Past the concurrency limit: an app that is busy with calls is asked nevertheless.
     let exchange = async {
         let response =
-            channel.probe(request, deadline).await.map_err(|e| Asked::Away(e.to_string()))?;
+            channel.probe(request, deadline).await.map_err(|e| Discovery::Away(e.to_string()))?;
         let (parts, content) = response.into_parts();
         let content =
             body::collect(content, ANSWER_BYTES_MAX).await.map_err(|error| match error {
-                body::CollectError::TooLong { .. } => Asked::Refused(error.to_string()),
-                body::CollectError::Broken(_) => Asked::Away(error.to_string()),
+                body::CollectError::TooLong { .. } => Discovery::Refused(error.to_string()),
+                body::CollectError::Broken(_) => Discovery::Away(error.to_string()),
             })?;
         Ok((parts.status, content))
     };
     let (status, content) = match within(world, deadline, exchange).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(asked)) => return asked,
-        Err(elapsed) => return Asked::Away(elapsed.to_string()),
+        Err(elapsed) => return Discovery::Away(elapsed.to_string()),
     };
     if status.is_success() {
         return match listing::read(&content) {
-            Ok(list) => Asked::Wants(list),
+            Ok(list) => Discovery::Wants(list),
             Err(reason) => {
-                Asked::Refused(format!("GET {} answered {reason}", names::SUBSCRIBE_PATH))
+                Discovery::Refused(format!("GET {} answered {reason}", names::SUBSCRIBE_PATH))
             }
         };
     }
     let reason = format!("GET {} answered {status}: {}", names::SUBSCRIBE_PATH, words(&content));
     match status {
-        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Asked::Wants(Vec::new()),
+        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Discovery::Wants(Vec::new()),
         StatusCode::REQUEST_TIMEOUT
         | StatusCode::TOO_EARLY
         | StatusCode::TOO_MANY_REQUESTS
         | StatusCode::BAD_GATEWAY
         | StatusCode::SERVICE_UNAVAILABLE
-        | StatusCode::GATEWAY_TIMEOUT => Asked::Troubled(reason),
-        _ => Asked::Refused(reason),
+        | StatusCode::GATEWAY_TIMEOUT => Discovery::Troubled(reason),
+        _ => Discovery::Refused(reason),
     }
 }

@@ -1,4 +1,4 @@
-//! From a message to an event with a path, or to the verdict that it cannot be one.
+//! Decodes a message into a CloudEvent and chooses its route, or returns the verdict for an undeliverable message.
 //!
 //! A message is opened once and then only passed on: the app gets the publisher's bytes, not a copy that was parsed and
 //! written again. What is no event (not a JSON object, an `expiration` that has passed, no rule that wants it) never

@@ -1,4 +1,4 @@
-//! What goes along with an event as headers.
+//! Forwards message metadata to the app as request headers.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::collections::BTreeMap;

@@ -1,16 +1,16 @@
-//! All who hear the events of one topic for an app: its route, if there is one, and its streams. Each gets every event, which
-//! is done once none of them wants it again.
+//! Fan-out of a topic's events to an app's route (if any) and its streaming subscriptions. Each listener gets every event,
+//! which is settled once none of them asks for a retry.
 //!
-//! A stream that ends while it has an event is asked no more; the others decide. Who is done with an event that another one
-//! wants again is remembered, so that it does not get it twice.
+//! A stream that ends while it has an event is not asked again; the others decide. Listeners that have finished an event
+//! are remembered, so that a retry for another listener does not reach them twice.
 //!
-//! Streams that are slower than the others may keep half of what is under way waiting. Beyond that, events are done without
-//! them, and they get these from memory, up to a bound. One that is too far behind for a minute is ended.
+//! Slow streams may hold up half of the events in flight. Beyond that, events are settled without them and buffered for
+//! them in memory, up to a limit. A stream that is too far behind for a minute is closed.
 
 use super::{
     delivery::{AppConsumer, Context, DeliveryTarget},
-    seat::{Place, Queue, Seat},
     stream::Streams,
+    stream_channel::{Membership, Queue, StreamChannel},
     subscription::{Key, Subscription},
 };
 use crate::schemas::upcast;
@@ -54,16 +54,16 @@ struct Listener {
 }
 
 /// What the route or a stream said of events, by their places in the batch.
-struct Heard {
+struct ListenerVerdicts {
     number: u64,
     verdicts: Vec<(usize, Verdict)>,
 }
 
-type Hearing = BoxFuture<'static, Heard>;
+type PendingVerdicts = BoxFuture<'static, ListenerVerdicts>;
 
 impl Listener {
     /// Has the app judge an event; says nothing if the stream ends first.
-    fn hear(&self, place: usize, delivery: Delivery) -> Hearing {
+    fn deliver(&self, place: usize, delivery: Delivery) -> PendingVerdicts {
         let (number, consumer, gone) = (self.number, Arc::clone(&self.consumer), self.gone.clone());
         Box::pin(async move {
             let verdicts = tokio::select! {
@@ -72,7 +72,7 @@ impl Listener {
                 () = gone.cancelled() => Vec::new(),
             };
             let verdicts = verdicts.into_iter().map(|verdict| (place, verdict)).collect();
-            Heard { number, verdicts }
+            ListenerVerdicts { number, verdicts }
         })
     }
 }
@@ -91,7 +91,7 @@ pub(crate) struct Listeners {
     /// Most events that one stream has unsettled.
     in_flight: usize,
     /// One for each batch that may wait for slow streams.
-    patience: Semaphore,
+    slow_waits: Semaphore,
     /// One token for each batch under way.
     under_way: TaskTracker,
     /// Cancelled once no stream is to get anything new.
@@ -117,7 +117,7 @@ impl Listeners {
             next: AtomicU64::new(0),
             done: Mutex::default(),
             in_flight,
-            patience: Semaphore::new(in_flight / 2),
+            slow_waits: Semaphore::new(in_flight / 2),
             under_way: TaskTracker::new(),
             quiet: CancellationToken::new(),
             ended: CancellationToken::new(),
@@ -129,17 +129,17 @@ impl Listeners {
         self: &Arc<Self>,
         subscription: Arc<Subscription>,
         mut context: Context,
-    ) -> Seat {
+    ) -> StreamChannel {
         let (gone, quiet) = (self.ended.child_token(), self.quiet.clone());
         context.leaving = gone.clone();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let place = Place { listeners: Arc::clone(self), number, gone: gone.clone(), quiet };
-        let (seat, transport) = Seat::new(place, self.in_flight);
+        let place = Membership { listeners: Arc::clone(self), number, gone: gone.clone(), quiet };
+        let (channel, transport) = StreamChannel::new(place, self.in_flight);
         let consumer = Arc::new(AppConsumer { context, transport });
         let behind = Arc::new(Semaphore::new(BEHIND_MAX));
         let listener = Listener { number, subscription, consumer, gone, behind };
         self.present.send_modify(|present| drop(present.insert(number, listener)));
-        seat
+        channel
     }
 
     /// The stream `number` has ended.
@@ -218,13 +218,13 @@ impl Listeners {
 
     /// What most apps have is one stream, whose verdict is the whole answer. `None` if there are others, or it ended.
     async fn ask_the_only_one(&self, event: &Delivery) -> Option<Verdict> {
-        let hearing = {
+        let pending = {
             let (present, done) = (self.present.borrow(), self.done());
             let mut present = present.values();
             let only = present.next().filter(|_| done.is_empty())?;
-            present.next().is_none().then(|| only.hear(0, event.clone()))?
+            present.next().is_none().then(|| only.deliver(0, event.clone()))?
         };
-        hearing.await.verdicts.pop().map(|(_, verdict)| verdict)
+        pending.await.verdicts.pop().map(|(_, verdict)| verdict)
     }
 
     /// Asks all who are not done with the events; answers what they said of each.
@@ -234,26 +234,26 @@ impl Listeners {
         route: Option<Arc<dyn Consumer>>,
         batch: &[Delivery],
     ) -> Vec<Vec<Verdict>> {
-        let (mut asked, mut slow) = (FuturesUnordered::<Hearing>::new(), Slow::new());
+        let (mut asked, mut slow) = (FuturesUnordered::<PendingVerdicts>::new(), Slow::new());
         let (places, events) = self.undone(ROUTE, batch);
         let route = route.filter(|_| !places.is_empty());
         let mut waits_for_route = route.is_some();
         if let Some(route) = route {
             asked.push(Box::pin(async move {
                 let verdicts = places.into_iter().zip(route.deliver(events).await).collect();
-                Heard { number: ROUTE, verdicts }
+                ListenerVerdicts { number: ROUTE, verdicts }
             }));
         }
         let streams = self.present.borrow().clone();
         for (number, listener) in streams {
             let (places, events) = self.undone(number, batch);
             for (place, event) in places.into_iter().zip(events) {
-                asked.push(listener.hear(place, event.clone()));
+                asked.push(listener.deliver(place, event.clone()));
                 slow.insert((number, place), (listener.clone(), event));
             }
         }
-        let (mut said, mut patience) = (vec![Vec::new(); batch.len()], None);
-        while let Some(Heard { number, verdicts }) = asked.next().await {
+        let (mut said, mut wait_permit) = (vec![Vec::new(); batch.len()], None);
+        while let Some(ListenerVerdicts { number, verdicts }) = asked.next().await {
             waits_for_route &= number != ROUTE;
             if verdicts.is_empty() {
                 slow.retain(|(gone, _), _| *gone != number);
@@ -266,8 +266,8 @@ impl Listeners {
             if waits_for_route || slow.is_empty() || self.are_open(batch, &said) {
                 continue;
             }
-            patience = patience.or_else(|| self.patience.try_acquire().ok());
-            if patience.is_none() {
+            wait_permit = wait_permit.or_else(|| self.slow_waits.try_acquire().ok());
+            if wait_permit.is_none() {
                 self.go_on_without(world, slow, asked).await;
                 break;
             }
@@ -280,7 +280,7 @@ impl Listeners {
         &self,
         world: &Arc<dyn World>,
         slow: Slow,
-        mut asked: FuturesUnordered<Hearing>,
+        mut asked: FuturesUnordered<PendingVerdicts>,
     ) {
         let mut room = Vec::with_capacity(slow.len());
         for (listener, event) in slow.values() {
@@ -300,14 +300,14 @@ impl Listeners {
         let pause = Arc::clone(world);
         let rest = async move {
             let _room = room;
-            while let Some(Heard { number, verdicts }) = asked.next().await {
+            while let Some(ListenerVerdicts { number, verdicts }) = asked.next().await {
                 for (place, verdict) in verdicts {
                     let again = slow.get(&(number, place));
                     let again = again.filter(|_| verdict.is_failure());
                     if let Some((listener, event)) = again {
                         pause.sleep(AGAIN_PAUSE).await;
                         let deadline = Deadline(Mono(u64::MAX));
-                        asked.push(listener.hear(place, Delivery { deadline, ..event.clone() }));
+                        asked.push(listener.deliver(place, Delivery { deadline, ..event.clone() }));
                     }
                 }
             }
@@ -323,7 +323,7 @@ impl Listeners {
         undone.map(|(place, event)| (place, event.clone())).unzip()
     }
 
-    /// Whether nobody has judged one of the events yet.
+    /// Whether one of the events has no verdict yet.
     fn are_open(&self, batch: &[Delivery], said: &[Vec<Verdict>]) -> bool {
         let done = self.done();
         let mut both = batch.iter().zip(said);
@@ -367,7 +367,7 @@ impl Listeners {
 
 /// Who a broker hands the events of a topic to: the subscription of the route, or that of the streams. Either way they are for
 /// all.
-pub(super) struct Everyone {
+pub(super) struct FanOut {
     pub(super) key: Key,
     pub(super) streams: Arc<Streams>,
     pub(super) target: DeliveryTarget,
@@ -375,7 +375,7 @@ pub(super) struct Everyone {
     pub(super) listeners: Option<Arc<Listeners>>,
 }
 
-impl Consumer for Everyone {
+impl Consumer for FanOut {
     fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
             let mut failure = None;
@@ -390,7 +390,7 @@ impl Consumer for Everyone {
     }
 }
 
-impl Everyone {
+impl FanOut {
     async fn fan_out(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
         let route = self.route.clone().or_else(|| self.streams.route(&self.key));
         let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));

@@ -1,11 +1,11 @@
-//! The way out: from topics to apps.
+//! Event delivery: subscribes to topics on behalf of an app and pushes their events to it.
 //!
 //! ```text
 //!   resource files --.
 //!   the app's answer +--> merge --> reconciler --> events::Broker::subscribe --> AppConsumer
 //!                                                                              |  HttpApp    POST the envelope
 //!   the app's streams ------------> stream ------> events::Broker::subscribe --+  GrpcApp    OnTopicEvent
-//!                                                                              |  Seat       its streams
+//!                                                                              |  Queue      its streams
 //!                                                       answer --> Verdict <---'
 //! ```
 //!
@@ -15,14 +15,14 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `subscriptions.rs`, `reconciler.rs` | what should be served, and the task that makes it so |
-//! | `subscription.rs` | what an app wants, and under which terms it is served |
-//! | `discovery.rs` | asking the app |
+//! | `subscriptions.rs`, `reconciler.rs` | the desired subscriptions, and the task that applies them |
+//! | `subscription.rs` | the definition of a subscription, and its retry defaults |
+//! | `discovery.rs` | asking the app for its subscriptions |
 //! | `delivery.rs` | one delivery, through the policy stack |
 //! | `event.rs`, `headers.rs` | from a message to an event, its path, and what goes along |
 //! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and what its answer means |
-//! | `stream.rs`, `seat.rs` | apps that call us |
-//! | `listeners.rs` | one event for a route and streams |
+//! | `stream.rs`, `stream_channel.rs` | streaming subscriptions |
+//! | `listeners.rs` | fan-out of an event to a route and streams |
 //! | `slow_start.rs` | a growing limit for many subscriptions that open together |
 //!
 //! The invariants: an event is acknowledged only because the app said so; whatever is no event is given up with a reason
@@ -39,9 +39,9 @@ mod headers;
 mod http_app;
 mod listeners;
 mod reconciler;
-mod seat;
 mod slow_start;
 mod stream;
+mod stream_channel;
 mod subscription;
 mod subscriptions;
 #[cfg(test)]
@@ -50,7 +50,7 @@ mod tests;
 pub use delivery::DeliveryTarget;
 pub(crate) use grpc_app::convert;
 pub(crate) use headers::attach;
-pub(crate) use seat::{Events, Verdicts};
 pub(crate) use stream::{StreamOpening, StreamRefused};
+pub(crate) use stream_channel::{Events, Verdicts};
 pub(crate) use subscription::retry;
 pub use subscriptions::Subscriptions;

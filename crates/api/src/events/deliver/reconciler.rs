@@ -1,4 +1,5 @@
-//! The task that makes an app's subscriptions what they should be: it compares what is wanted with what is served.
+//! The reconciler: the task that compares an app's desired subscriptions with the active ones, and opens or closes the
+//! difference.
 //!
 //! ```text
 //!   waiting for the app to listen, to be healthy --> asking it --> serving
@@ -15,7 +16,7 @@ use super::{
     discovery,
     grpc_app::GrpcApp,
     http_app::HttpApp,
-    listeners::Everyone,
+    listeners::FanOut,
     slow_start::{self, SlowStart},
     subscription::{Key, Subscription, is_same, merge},
     subscriptions::{Desired, Progress, Shared, Stage},
@@ -156,7 +157,7 @@ impl Reconciler {
         }
         let failed = !held_back && self.serve(&wanted, desired, &channel).await;
         self.try_again = failed.then(|| self.shared.target.world.sleep(TRY_AGAIN));
-        self.list(&wanted, "the app is not well, or paused");
+        self.list(&wanted, "the app is unhealthy or paused");
         !failed && (held_back || self.app.asking.is_none())
     }
 
@@ -288,7 +289,7 @@ impl Reconciler {
             } else {
                 Arc::new(AppConsumer { context, transport: HttpApp(channel) })
             };
-            let mut consumer: Arc<dyn Consumer> = Arc::new(Everyone {
+            let mut consumer: Arc<dyn Consumer> = Arc::new(FanOut {
                 key: key.clone(),
                 streams,
                 target,

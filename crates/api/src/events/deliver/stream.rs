@@ -1,7 +1,7 @@
-//! Subscriptions that an app opens itself: events go down a stream, verdicts come back up, matched by the event's id.
+//! Streaming subscriptions, which an app opens itself: events go down a stream, verdicts come back up, matched by event id.
 //!
 //! ```text
-//!   dispatcher --> Everyone --> Listeners --[bounded queue]--> events --> the app
+//!   dispatcher ---> FanOut ---> Listeners --[bounded queue]--> events --> the app
 //!                     |             ^ '-----[bounded queue]--> events --> the app, another stream
 //!                     v             '---------- Unsettled <-------------'  settle(id)
 //!                 the route, if there is one
@@ -16,8 +16,8 @@
 
 use super::{
     delivery::{Context, DeliveryTarget},
-    listeners::{Everyone, Listeners},
-    seat::{Events, Seat, Verdicts},
+    listeners::{FanOut, Listeners},
+    stream_channel::{Events, StreamChannel, Verdicts},
     subscription::{Key, Kind, Subscription, in_flight, is_same},
 };
 use crate::{components::Components, events::PubsubComponent};
@@ -132,12 +132,12 @@ impl Streams {
         if let Some(reason) = subscription.refused_pattern() {
             return Err(StreamRefused::Pattern(reason));
         }
-        let (topic, seat) = self.enter(target, subscription, component)?;
+        let (topic, channel) = self.enter(target, subscription, component)?;
         let mut opened = topic.opened.subscribe();
         // The sender is in `topic`.
         let opened = opened.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
         opened.unwrap_or(Err(SubscribeError::Closed))?;
-        Ok(seat.into_stream())
+        Ok(channel.into_stream())
     }
 
     /// Takes a place among the streams of the same topic, whose subscription begins with the first of them.
@@ -146,7 +146,7 @@ impl Streams {
         target: &DeliveryTarget,
         subscription: Subscription,
         component: Arc<PubsubComponent>,
-    ) -> Result<(Arc<Topic>, Seat), StreamRefused> {
+    ) -> Result<(Arc<Topic>, StreamChannel), StreamRefused> {
         let mut open = self.open();
         if open.closed {
             return Err(StreamRefused::Stopping);
@@ -174,11 +174,11 @@ impl Streams {
         let number = open.next;
         open.next += 1;
         open.topics.insert(number, Arc::clone(&topic));
-        let seat = topic.listeners.join(subscription, context);
-        let place = Place { streams: Arc::clone(self), number, _tracked: self.tasks.token() };
+        let channel = topic.listeners.join(subscription, context);
+        let place = TopicGuard { streams: Arc::clone(self), number, _tracked: self.tasks.token() };
         let serving = serve(place, Arc::clone(&topic), target.clone());
         let _task = target.world.spawn("topic stream", Box::pin(serving));
-        Ok((topic, seat))
+        Ok((topic, channel))
     }
 
     /// What the streams listen to.
@@ -251,13 +251,13 @@ impl Topic {
 }
 
 /// One topic's place among the open ones.
-struct Place {
+struct TopicGuard {
     streams: Arc<Streams>,
     number: u64,
     _tracked: TaskTrackerToken,
 }
 
-impl Place {
+impl TopicGuard {
     /// Lets no more streams join, unless one has come meanwhile. Whether it did.
     fn close_if_deserted(&self, listeners: &Listeners) -> bool {
         let mut open = self.streams.open();
@@ -269,14 +269,14 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TopicGuard {
     fn drop(&mut self) {
         self.streams.open().topics.remove(&self.number);
     }
 }
 
 /// Sees to it that the streams of `topic` get its events, until they have ended.
-async fn serve(place: Place, topic: Arc<Topic>, target: DeliveryTarget) {
+async fn serve(place: TopicGuard, topic: Arc<Topic>, target: DeliveryTarget) {
     let (key, streams) = (topic.subscription.key(), Arc::clone(&place.streams));
     let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
     loop {
@@ -294,7 +294,7 @@ async fn serve(place: Place, topic: Arc<Topic>, target: DeliveryTarget) {
             }
             continue;
         }
-        let consumer = Arc::new(Everyone {
+        let consumer = Arc::new(FanOut {
             key: key.clone(),
             streams: Arc::clone(&streams),
             target: target.clone(),
@@ -335,7 +335,7 @@ async fn until_routed(routes: &mut watch::Receiver<Routes>, key: &Key, has_one: 
 }
 
 /// Waits until the streams are to end; answers how long they may go on.
-async fn until_ended(place: &Place, topic: &Topic) -> Duration {
+async fn until_ended(place: &TopicGuard, topic: &Topic) -> Duration {
     let mut stop = topic.stop.subscribe();
     loop {
         tokio::select! {

@@ -1,4 +1,4 @@
-//! What an app wants to hear: one topic of one broker, and where its events go.
+//! The definition of a subscription (broker, topic, routes), how duplicates are merged, and its retry defaults.
 //!
 //! Subscriptions come from three places and look the same from here on: resource files ([`Subscription::declared`]), the
 //! app itself when it is asked (`discovery`), and streams that the app opens. A broker and topic that is wanted twice is

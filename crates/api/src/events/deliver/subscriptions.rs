@@ -1,13 +1,13 @@
-//! All subscriptions of one app.
+//! The handle to all subscriptions of one app: start, reload, pause and stop.
 //!
-//! Callers say what should be ([`Desired`]); a task of its own (`reconciler.rs`) makes it so, and goes on trying
-//! where it cannot. Changes overwrite each other, so a burst of reloads is one change, and no caller waits for the app.
+//! Callers set the desired state ([`Desired`]); a task (`reconciler.rs`) applies it, and keeps retrying what fails. Changes
+//! overwrite each other, so a burst of reloads is one change, and no caller waits for the app.
 
 use super::{
     delivery::DeliveryTarget,
     reconciler::Reconciler,
-    seat::{Events, Verdicts},
     stream::{StreamOpening, StreamRefused, Streams},
+    stream_channel::{Events, Verdicts},
     subscription::{Subscription, warn_of_doubles},
 };
 use crate::{components::Components, events::PubsubComponent};
@@ -72,7 +72,7 @@ pub(crate) struct Shared {
     pub(crate) target: DeliveryTarget,
     pub(crate) desired: watch::Sender<Desired>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// What is wanted and whether it is served, streams apart.
+    /// What is wanted and whether it is served, except streams.
     pub(crate) listed: ArcSwap<Vec<pb::PubsubSubscription>>,
     pub(crate) streams: Arc<Streams>,
     started: AtomicBool,

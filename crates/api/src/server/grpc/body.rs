@@ -1,8 +1,8 @@
-//! The body of a call whose answer may be there before the last of it.
+//! The request body of a gRPC call, which is drained before an early refusal.
 //!
-//! A call that is refused is refused at once, often while its client still sends the message. By the letter of HTTP/2 the answer may
-//! come first; some clients then fail, or wait for ever (curl 7.88 does both). So a short message is taken in before its call is
-//! refused. Clients that send their whole message with the call, as those of gRPC do, do not wait for that.
+//! A call is often refused while its client still sends the message. HTTP/2 allows the response to come first, but some
+//! clients then fail or wait for ever (curl 7.88 does both). So a short message is read before its call is refused. Clients
+//! that send their whole message with the call, as gRPC libraries do, do not wait for that.
 
 use crate::server::body_memory::{BodyMemory, Held};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
-//! The gRPC port: which service is asked for, and what holds for every call.
+//! The gRPC server: routes a call to its service and method, and applies token check, access lists, metrics and tracing.
 //!
 //! ```text
-//!   Front -- token? --+-- the API: the method's row --> its handler
+//!   router -- token? -+-- the API: the method's row --> its handler
 //!                     +-- health, reflection
 //!                     '-- any other service: passed on to another app, undecoded
 //! ```
@@ -116,7 +116,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    fn new(front: &Front, headers: &HeaderMap) -> Self {
+    fn new(front: &GrpcRouter, headers: &HeaderMap) -> Self {
         let host = Arc::clone(&front.host);
         let world = &*host.world;
         let named = headers.get(&GRPC_TIMEOUT).and_then(parse_timeout);
@@ -271,13 +271,13 @@ where
 
 /// Every service of the port. Cheap to clone: one clone per connection.
 #[derive(Clone)]
-pub(crate) struct Front {
+pub(crate) struct GrpcRouter {
     host: Arc<Host>,
     stop: CancellationToken,
     health: HealthServer<GrpcHealth>,
 }
 
-impl Front {
+impl GrpcRouter {
     /// The services of `host`. Open streams end at `stop`.
     pub(crate) fn new(host: Arc<Host>, stop: CancellationToken) -> Self {
         let health = HealthServer::new(GrpcHealth(Arc::clone(&host)));

@@ -1,6 +1,7 @@
-//! Cross-origin requests (CORS): what browsers let the scripts of other origins do.
+//! Cross-origin resource sharing (CORS): preflight responses and `Access-Control-*` headers.
 //!
-//! Without allowed origins nothing is said, and browsers refuse. What an app says of its own answers stays as it is.
+//! Without allowed origins no header is added, and browsers refuse. Headers that an app sets on its own responses stay as
+//! they are.
 
 use super::{Reply, empty};
 use http::{HeaderMap, HeaderValue, Method, header, request::Parts};

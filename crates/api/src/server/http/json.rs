@@ -1,4 +1,4 @@
-//! The JSON that requests are made of, and answers.
+//! Parsing of JSON request bodies (with case-insensitive field names), and JSON responses.
 
 use super::{Exchange, Reply, reply};
 use crate::{

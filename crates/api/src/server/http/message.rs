@@ -1,4 +1,4 @@
-//! What a request brings and what an answer is made of: path and query, decoded; bodies, read within bounds.
+//! HTTP request and response primitives: decoding path and query, reading a body within limits, building a reply.
 
 use crate::{
     errors::{Fault, catalogue, malformed},

@@ -1,4 +1,5 @@
-//! The way of every HTTP request, and what its handler has at hand.
+//! The HTTP request pipeline (CORS, middleware, routing, token check, telemetry), and [`Exchange`], the context of a
+//! handler.
 //!
 //! ```text
 //!   handle -- cross-origin -- pipeline -- route -- allowed? -- token? --> the route's handler

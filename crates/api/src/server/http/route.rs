@@ -1,4 +1,5 @@
-//! The routes of the API: every block declares its own, one row each, and one search goes over all of them.
+//! The HTTP route table and its matching: every block declares its own routes, one row each, and one search covers them
+//! all.
 
 use super::{Exchange, Reply};
 use crate::errors::Fault;

@@ -1,4 +1,4 @@
-//! Hours of silence in milliseconds.
+//! Connection timeouts, on a simulated clock.
 
 use super::{
     DONE_WITHIN, FIRST_MAX, HALF_CLOSED_MAX, HEAD_MAX, IDLE_MAX, RequestCount, STALL_MAX,
@@ -86,7 +86,7 @@ async fn a_head_that_drips_has_no_more_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_a_request_is_served_nobody_is_hurried() {
+async fn no_timeout_applies_while_a_request_is_served() {
     let mut set = set();
     let busy = set.asks().await;
     let mut buffer = [0; 64];

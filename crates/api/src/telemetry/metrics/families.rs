@@ -1,8 +1,8 @@
-//! The metrics there are: names, labels, buckets. Names are those that existing dashboards ask for.
+//! Declarations of all metric families: names, labels, buckets. The names are those that existing dashboards query.
 
 use super::{
-    kinds::{Bounds, Level, Spread, Tally},
-    labels::{App, Names, Set, Word},
+    kinds::{AtomicCounter, AtomicGauge, AtomicHistogram, Bounds},
+    labels::{AppLabels, LabelNames, LabelSet, LabelValue},
 };
 use prometheus_client::{
     encoding::EncodeMetric,
@@ -48,37 +48,37 @@ const SERIES_MAX: usize = 2_000;
 
 /// A family of metrics of one kind, by `N` labels and those of the app.
 #[derive(Clone, Debug)]
-pub(crate) struct Labelled<K, const N: usize> {
-    family: Family<Set<N>, K, Bounds>,
-    known: Arc<Mutex<Known>>,
-    names: &'static Names<N>,
+pub(crate) struct MetricFamily<K, const N: usize> {
+    family: Family<LabelSet<N>, K, Bounds>,
+    known: Arc<Mutex<SeenLabels>>,
+    names: &'static LabelNames<N>,
 }
 
-pub(crate) type Counts<const N: usize> = Labelled<Tally, N>;
-pub(crate) type Levels<const N: usize> = Labelled<Level, N>;
-pub(crate) type Spreads<const N: usize> = Labelled<Spread, N>;
+pub(crate) type Counters<const N: usize> = MetricFamily<AtomicCounter, N>;
+pub(crate) type Gauges<const N: usize> = MetricFamily<AtomicGauge, N>;
+pub(crate) type Histograms<const N: usize> = MetricFamily<AtomicHistogram, N>;
 
 impl<K: Clone + EncodeMetric + TypedMetric + fmt::Debug + Send + Sync + 'static, const N: usize>
-    Labelled<K, N>
+    MetricFamily<K, N>
 where
     Bounds: MetricConstructor<K>,
 {
     fn register(
         registry: &mut Registry,
         (name, help): (&str, &str),
-        names: &'static Names<N>,
+        names: &'static LabelNames<N>,
         bounds: &[&Arc<[f64]>],
     ) -> Self {
         let bounds = bounds.first().map(|bounds| Arc::clone(bounds)).unwrap_or_default();
         let family = Family::new_with_constructor(Bounds(bounds));
         registry.register(name, help, family.clone());
-        let known = Known { values: vec![HashSet::new(); N], series: 0 };
+        let known = SeenLabels { values: vec![HashSet::new(); N], series: 0 };
         Self { family, known: Arc::new(Mutex::new(known)), names }
     }
 
     /// The metric with these labels.
-    pub(crate) fn of(&self, app: &App, values: [Word; N]) -> K {
-        let set = Set { app: app.clone(), names: self.names, values };
+    pub(crate) fn of(&self, app: &AppLabels, values: [LabelValue; N]) -> K {
+        let set = LabelSet { app: app.clone(), names: self.names, values };
         if let Some(metric) = self.family.get(&set) {
             return metric.clone();
         }
@@ -90,7 +90,7 @@ where
         if known.series < SERIES_MAX {
             known.series += 1;
         } else {
-            set.values.iter_mut().for_each(|value| sum_up(value, |_| true));
+            set.values.iter_mut().for_each(|value| replace_with_other(value, |_| true));
         }
         self.family.get_or_create_owned(&set)
     }
@@ -98,18 +98,18 @@ where
 
 /// What a family has seen so far.
 #[derive(Debug)]
-struct Known {
+struct SeenLabels {
     /// The values of each label that users choose.
     values: Vec<HashSet<Arc<str>>>,
     /// How many combinations there are.
     series: usize,
 }
 
-impl Known {
+impl SeenLabels {
     /// The set with `other` for values that there is no room for.
-    fn bounded<const N: usize>(&mut self, mut set: Set<N>) -> Set<N> {
+    fn bounded<const N: usize>(&mut self, mut set: LabelSet<N>) -> LabelSet<N> {
         for (value, known) in set.values.iter_mut().zip(&mut self.values) {
-            sum_up(value, |text| {
+            replace_with_other(value, |text| {
                 let has_room = known.contains(text) || known.len() < VALUES_MAX;
                 if has_room {
                     known.insert(Arc::clone(text));
@@ -122,47 +122,48 @@ impl Known {
 }
 
 /// Turns a value that users choose into `other`, if it is too much.
-fn sum_up(value: &mut Word, is_too_much: impl FnOnce(&Arc<str>) -> bool) {
-    if let Word::Shared(text) = value
+fn replace_with_other(value: &mut LabelValue, is_too_much: impl FnOnce(&Arc<str>) -> bool) {
+    if let LabelValue::Shared(text) = value
         && is_too_much(text)
     {
-        *value = Word::Fixed("other");
+        *value = LabelValue::StaticStrId("other");
     }
 }
 
-const fn plain<const N: usize>(names: [&'static str; N]) -> Names<N> {
-    Names { namespace: false, names }
+const fn plain<const N: usize>(names: [&'static str; N]) -> LabelNames<N> {
+    LabelNames { namespace: false, names }
 }
 
-const fn of_component<const N: usize>(names: [&'static str; N]) -> Names<N> {
-    Names { namespace: true, names }
+const fn of_component<const N: usize>(names: [&'static str; N]) -> LabelNames<N> {
+    LabelNames { namespace: true, names }
 }
 
-static APP: Names<0> = plain([]);
-static ROUTE: Names<2> = plain(["method", "path"]);
-static ANSWER: Names<3> = plain(["method", "path", "status"]);
-static STATUS: Names<1> = plain(["status"]);
-static GRPC_SERVER: Names<2> = plain(["grpc_server_method", "grpc_server_status"]);
-static GRPC_CLIENT: Names<2> = plain(["grpc_client_method", "grpc_client_status"]);
-static OPERATION: Names<3> = of_component(["component", "operation", "success"]);
-static INPUT: Names<2> = of_component(["component", "success"]);
-static SUCCESS: Names<1> = of_component(["success"]);
-static WORKFLOW: Names<2> = of_component(["workflow_name", "status"]);
-static ACTIVITY: Names<2> = of_component(["activity_name", "status"]);
-static EGRESS: Names<3> = of_component(["component", "success", "topic"]);
-static INGRESS: Names<4> = of_component(["component", "process_status", "status", "topic"]);
-static BULK_INGRESS: Names<3> = of_component(["component", "process_status", "topic"]);
-static COMPONENT: Names<1> = plain(["component"]);
-static COMPONENT_FAILED: Names<2> = plain(["component", "reason"]);
-static TO_APP: Names<2> = plain(["dst_app_id", "type"]);
-static FROM_APP: Names<2> = plain(["src_app_id", "type"]);
-static ANSWER_TO: Names<2> = plain(["dst_app_id", "status"]);
-static ANSWER_FROM: Names<3> = plain(["src_app_id", "status", "type"]);
-static ANSWER_TIME: Names<2> = plain(["src_app_id", "status"]);
-static POLICIES: Names<1> = of_component(["name"]);
-static POLICY: Names<5> = of_component(["flow_direction", "name", "policy", "status", "target"]);
-static DECISION: Names<3> = of_component(["flow_direction", "reason", "target"]);
-static ERROR: Names<2> = plain(["category", "error_code"]);
+static APP: LabelNames<0> = plain([]);
+static ROUTE: LabelNames<2> = plain(["method", "path"]);
+static ANSWER: LabelNames<3> = plain(["method", "path", "status"]);
+static STATUS: LabelNames<1> = plain(["status"]);
+static GRPC_SERVER: LabelNames<2> = plain(["grpc_server_method", "grpc_server_status"]);
+static GRPC_CLIENT: LabelNames<2> = plain(["grpc_client_method", "grpc_client_status"]);
+static OPERATION: LabelNames<3> = of_component(["component", "operation", "success"]);
+static INPUT: LabelNames<2> = of_component(["component", "success"]);
+static SUCCESS: LabelNames<1> = of_component(["success"]);
+static WORKFLOW: LabelNames<2> = of_component(["workflow_name", "status"]);
+static ACTIVITY: LabelNames<2> = of_component(["activity_name", "status"]);
+static EGRESS: LabelNames<3> = of_component(["component", "success", "topic"]);
+static INGRESS: LabelNames<4> = of_component(["component", "process_status", "status", "topic"]);
+static BULK_INGRESS: LabelNames<3> = of_component(["component", "process_status", "topic"]);
+static COMPONENT: LabelNames<1> = plain(["component"]);
+static COMPONENT_FAILED: LabelNames<2> = plain(["component", "reason"]);
+static TO_APP: LabelNames<2> = plain(["dst_app_id", "type"]);
+static FROM_APP: LabelNames<2> = plain(["src_app_id", "type"]);
+static ANSWER_TO: LabelNames<2> = plain(["dst_app_id", "status"]);
+static ANSWER_FROM: LabelNames<3> = plain(["src_app_id", "status", "type"]);
+static ANSWER_TIME: LabelNames<2> = plain(["src_app_id", "status"]);
+static POLICIES: LabelNames<1> = of_component(["name"]);
+static POLICY: LabelNames<5> =
+    of_component(["flow_direction", "name", "policy", "status", "target"]);
+static DECISION: LabelNames<3> = of_component(["flow_direction", "reason", "target"]);
+static ERROR: LabelNames<2> = plain(["category", "error_code"]);
 
 /// Declares the fields and registers each under its name, so that a field cannot be forgotten in the registry.
 macro_rules! families {
@@ -175,9 +176,9 @@ macro_rules! families {
 
         impl Families {
             pub(crate) fn register(registry: &mut Registry, latency_ms: &Arc<[f64]>) -> Self {
-                let bounds = Buckets { latency_ms, size_bytes: &Arc::from(SIZE_BYTES) };
+                let bounds = BucketBounds { latency_ms, size_bytes: &Arc::from(SIZE_BYTES) };
                 Self {
-                    $($field: Labelled::register(registry, ($name, $help), &$labels, &[$(bounds.$bounds)?]),)*
+                    $($field: MetricFamily::register(registry, ($name, $help), &$labels, &[$(bounds.$bounds)?]),)*
                 }
             }
         }
@@ -188,69 +189,69 @@ macro_rules! families {
     };
 }
 
-struct Buckets<'a> {
+struct BucketBounds<'a> {
     latency_ms: &'a Arc<[f64]>,
     size_bytes: &'a Arc<[f64]>,
 }
 
 families! {
-    http_requests: Counts<2> = "dapr_http_server_request_count", ROUTE, "HTTP requests begun";
-    http_responses: Counts<3> = "dapr_http_server_response_count", ANSWER, "HTTP requests answered";
-    http_latency: Spreads<3> = "dapr_http_server_latency", ANSWER, latency_ms, "HTTP requests, in milliseconds";
-    http_request_bytes: Spreads<0> = "dapr_http_server_request_bytes", APP, size_bytes, "HTTP request bodies of known length";
-    http_response_bytes: Spreads<0> = "dapr_http_server_response_bytes", APP, size_bytes, "HTTP response bodies of known length";
-    client_completed: Counts<3> = "dapr_http_client_completed_count", ANSWER, "Calls to the app answered";
-    client_latency: Spreads<3> = "dapr_http_client_roundtrip_latency", ANSWER, latency_ms, "Calls to the app, in milliseconds";
-    client_sent_bytes: Spreads<0> = "dapr_http_client_sent_bytes", APP, size_bytes, "Bodies sent to the app, of known length";
-    client_received_bytes: Spreads<0> = "dapr_http_client_received_bytes", APP, size_bytes, "Bodies received from the app, of known length";
-    probes: Counts<1> = "dapr_http_healthprobes_completed_count", STATUS, "Health probes of the app";
-    probe_latency: Spreads<1> = "dapr_http_healthprobes_roundtrip_latency", STATUS, latency_ms, "Health probes of the app, in milliseconds";
-    grpc_completed: Counts<2> = "dapr_grpc_io_server_completed_rpcs", GRPC_SERVER, "gRPC calls answered";
-    grpc_latency: Spreads<2> = "dapr_grpc_io_server_server_latency", GRPC_SERVER, latency_ms, "gRPC calls, in milliseconds";
-    grpc_client_completed: Counts<2> = "dapr_grpc_io_client_completed_rpcs", GRPC_CLIENT, "gRPC calls to the app answered";
-    grpc_client_latency: Spreads<2> = "dapr_grpc_io_client_roundtrip_latency", GRPC_CLIENT, latency_ms, "gRPC calls to the app, in milliseconds";
-    state: Counts<3> = "dapr_component_state_count", OPERATION, "Operations on state stores";
-    state_latency: Spreads<3> = "dapr_component_state_latencies", OPERATION, latency_ms, "Operations on state stores, in milliseconds";
-    secret: Counts<3> = "dapr_component_secret_count", OPERATION, "Operations on secret stores";
-    configuration: Counts<3> = "dapr_component_configuration_count", OPERATION, "Operations on configuration stores";
-    configuration_latency: Spreads<3> = "dapr_component_configuration_latencies", OPERATION, latency_ms, "Operations on configuration stores, in milliseconds";
-    lock: Counts<3> = "outrigger_component_lock_count", OPERATION, "Operations on lock stores";
-    lock_latency: Spreads<3> = "outrigger_component_lock_latencies", OPERATION, latency_ms, "Operations on lock stores, waiting in line included, in milliseconds";
-    secret_latency: Spreads<3> = "dapr_component_secret_latencies", OPERATION, latency_ms, "Operations on secret stores, in milliseconds";
-    output_binding: Counts<3> = "dapr_component_output_binding_count", OPERATION, "Operations of output bindings";
-    output_binding_latency: Spreads<3> = "dapr_component_output_binding_latencies", OPERATION, latency_ms, "Operations of output bindings, in milliseconds";
-    input_binding: Counts<2> = "dapr_component_input_binding_count", INPUT, "Events of input bindings";
-    input_binding_latency: Spreads<2> = "dapr_component_input_binding_latencies", INPUT, latency_ms, "Handling of events of input bindings by the app, in milliseconds";
-    job: Counts<1> = "dapr_component_job_count", SUCCESS, "Calls of the app for jobs";
-    job_latency: Spreads<1> = "dapr_component_job_latencies", SUCCESS, latency_ms, "Calls of the app for jobs, in milliseconds";
-    workflow: Counts<2> = "dapr_runtime_workflow_execution_count", WORKFLOW, "Workflows that have ended";
-    workflow_latency: Spreads<2> = "dapr_runtime_workflow_execution_latency", WORKFLOW, latency_ms, "Workflows from their start to their end, in milliseconds";
-    activity: Counts<2> = "dapr_runtime_workflow_activity_execution_count", ACTIVITY, "Activities of workflows that were run";
-    activity_latency: Spreads<2> = "dapr_runtime_workflow_activity_execution_latency", ACTIVITY, latency_ms, "Activities from when they were wanted to their end, in milliseconds";
-    crypto: Counts<3> = "dapr_component_crypto_count", OPERATION, "Operations with keys";
-    crypto_latency: Spreads<3> = "dapr_component_crypto_latencies", OPERATION, latency_ms, "Operations with keys, in milliseconds";
-    egress: Counts<3> = "dapr_component_pubsub_egress_count", EGRESS, "Messages published";
-    egress_latency: Spreads<3> = "dapr_component_pubsub_egress_latencies", EGRESS, latency_ms, "Publishing, in milliseconds";
-    bulk_egress: Counts<3> = "dapr_component_pubsub_egress_bulk_count", EGRESS, "Bulk publish calls";
-    bulk_egress_events: Counts<3> = "dapr_component_pubsub_egress_bulk_event_count", EGRESS, "Messages published in bulk";
-    bulk_egress_latency: Spreads<3> = "dapr_component_pubsub_egress_bulk_latencies", EGRESS, latency_ms, "Bulk publishing, in milliseconds";
-    ingress: Counts<4> = "dapr_component_pubsub_ingress_count", INGRESS, "Messages delivered, by what became of them";
-    ingress_latency: Spreads<4> = "dapr_component_pubsub_ingress_latencies", INGRESS, latency_ms, "Handling of messages by the app, in milliseconds";
-    bulk_ingress: Counts<3> = "dapr_component_pubsub_ingress_bulk_count", BULK_INGRESS, "Bulk deliveries";
-    bulk_ingress_events: Counts<3> = "dapr_component_pubsub_ingress_bulk_event_count", BULK_INGRESS, "Messages delivered in bulk";
-    bulk_ingress_latency: Spreads<3> = "dapr_component_pubsub_ingress_bulk_latencies", BULK_INGRESS, latency_ms, "Handling of bulk deliveries, in milliseconds";
-    component_loaded: Counts<0> = "dapr_runtime_component_loaded", APP, "Components loaded";
-    component_init: Counts<1> = "dapr_runtime_component_init_total", COMPONENT, "Components initialised";
-    component_init_failed: Counts<2> = "dapr_runtime_component_init_fail_total", COMPONENT_FAILED, "Components that failed to initialise";
-    invoke_sent: Counts<2> = "dapr_runtime_service_invocation_req_sent_total", TO_APP, "Calls to other apps sent";
-    invoke_received: Counts<2> = "dapr_runtime_service_invocation_req_recv_total", FROM_APP, "Calls from other apps received";
-    invoke_answered: Counts<2> = "dapr_runtime_service_invocation_res_sent_total", ANSWER_TO, "Calls from other apps answered";
-    invoke_answer_received: Counts<3> = "dapr_runtime_service_invocation_res_recv_total", ANSWER_FROM, "Answers of other apps received";
-    invoke_latency: Spreads<2> = "dapr_runtime_service_invocation_res_recv_latency_ms", ANSWER_TIME, latency_ms, "Calls to other apps, in milliseconds";
-    policies_loaded: Counts<1> = "dapr_resiliency_loaded", POLICIES, "Resiliency resources loaded";
-    policies_applied: Counts<5> = "dapr_resiliency_count", POLICY, "Calls and attempts that a policy looked after";
-    policies_activated: Counts<5> = "dapr_resiliency_activations_total", POLICY, "Times a policy did something: a timeout cut off, a retry was made, a breaker changed";
-    policy_decisions: Counts<3> = "outrigger_policy_decisions_total", DECISION, "Decisions of policies that are not the usual one, by reason";
-    breaker_state: Levels<5> = "dapr_resiliency_cb_state", POLICY, "1 for the state that a circuit breaker is in, 0 for the others";
-    errors: Counts<2> = "dapr_error_code_total", ERROR, "Errors answered, by code";
+    http_requests: Counters<2> = "dapr_http_server_request_count", ROUTE, "HTTP requests begun";
+    http_responses: Counters<3> = "dapr_http_server_response_count", ANSWER, "HTTP requests answered";
+    http_latency: Histograms<3> = "dapr_http_server_latency", ANSWER, latency_ms, "HTTP requests, in milliseconds";
+    http_request_bytes: Histograms<0> = "dapr_http_server_request_bytes", APP, size_bytes, "HTTP request bodies of known length";
+    http_response_bytes: Histograms<0> = "dapr_http_server_response_bytes", APP, size_bytes, "HTTP response bodies of known length";
+    client_completed: Counters<3> = "dapr_http_client_completed_count", ANSWER, "Calls to the app answered";
+    client_latency: Histograms<3> = "dapr_http_client_roundtrip_latency", ANSWER, latency_ms, "Calls to the app, in milliseconds";
+    client_sent_bytes: Histograms<0> = "dapr_http_client_sent_bytes", APP, size_bytes, "Bodies sent to the app, of known length";
+    client_received_bytes: Histograms<0> = "dapr_http_client_received_bytes", APP, size_bytes, "Bodies received from the app, of known length";
+    probes: Counters<1> = "dapr_http_healthprobes_completed_count", STATUS, "Health probes of the app";
+    probe_latency: Histograms<1> = "dapr_http_healthprobes_roundtrip_latency", STATUS, latency_ms, "Health probes of the app, in milliseconds";
+    grpc_completed: Counters<2> = "dapr_grpc_io_server_completed_rpcs", GRPC_SERVER, "gRPC calls answered";
+    grpc_latency: Histograms<2> = "dapr_grpc_io_server_server_latency", GRPC_SERVER, latency_ms, "gRPC calls, in milliseconds";
+    grpc_client_completed: Counters<2> = "dapr_grpc_io_client_completed_rpcs", GRPC_CLIENT, "gRPC calls to the app answered";
+    grpc_client_latency: Histograms<2> = "dapr_grpc_io_client_roundtrip_latency", GRPC_CLIENT, latency_ms, "gRPC calls to the app, in milliseconds";
+    state: Counters<3> = "dapr_component_state_count", OPERATION, "Operations on state stores";
+    state_latency: Histograms<3> = "dapr_component_state_latencies", OPERATION, latency_ms, "Operations on state stores, in milliseconds";
+    secret: Counters<3> = "dapr_component_secret_count", OPERATION, "Operations on secret stores";
+    configuration: Counters<3> = "dapr_component_configuration_count", OPERATION, "Operations on configuration stores";
+    configuration_latency: Histograms<3> = "dapr_component_configuration_latencies", OPERATION, latency_ms, "Operations on configuration stores, in milliseconds";
+    lock: Counters<3> = "outrigger_component_lock_count", OPERATION, "Operations on lock stores";
+    lock_latency: Histograms<3> = "outrigger_component_lock_latencies", OPERATION, latency_ms, "Operations on lock stores, time in the queue included, in milliseconds";
+    secret_latency: Histograms<3> = "dapr_component_secret_latencies", OPERATION, latency_ms, "Operations on secret stores, in milliseconds";
+    output_binding: Counters<3> = "dapr_component_output_binding_count", OPERATION, "Operations of output bindings";
+    output_binding_latency: Histograms<3> = "dapr_component_output_binding_latencies", OPERATION, latency_ms, "Operations of output bindings, in milliseconds";
+    input_binding: Counters<2> = "dapr_component_input_binding_count", INPUT, "Events of input bindings";
+    input_binding_latency: Histograms<2> = "dapr_component_input_binding_latencies", INPUT, latency_ms, "Handling of events of input bindings by the app, in milliseconds";
+    job: Counters<1> = "dapr_component_job_count", SUCCESS, "Calls of the app for jobs";
+    job_latency: Histograms<1> = "dapr_component_job_latencies", SUCCESS, latency_ms, "Calls of the app for jobs, in milliseconds";
+    workflow: Counters<2> = "dapr_runtime_workflow_execution_count", WORKFLOW, "Workflows that have ended";
+    workflow_latency: Histograms<2> = "dapr_runtime_workflow_execution_latency", WORKFLOW, latency_ms, "Workflows from their start to their end, in milliseconds";
+    activity: Counters<2> = "dapr_runtime_workflow_activity_execution_count", ACTIVITY, "Activities of workflows that were run";
+    activity_latency: Histograms<2> = "dapr_runtime_workflow_activity_execution_latency", ACTIVITY, latency_ms, "Activities from when they were wanted to their end, in milliseconds";
+    crypto: Counters<3> = "dapr_component_crypto_count", OPERATION, "Operations with keys";
+    crypto_latency: Histograms<3> = "dapr_component_crypto_latencies", OPERATION, latency_ms, "Operations with keys, in milliseconds";
+    egress: Counters<3> = "dapr_component_pubsub_egress_count", EGRESS, "Messages published";
+    egress_latency: Histograms<3> = "dapr_component_pubsub_egress_latencies", EGRESS, latency_ms, "Publishing, in milliseconds";
+    bulk_egress: Counters<3> = "dapr_component_pubsub_egress_bulk_count", EGRESS, "Bulk publish calls";
+    bulk_egress_events: Counters<3> = "dapr_component_pubsub_egress_bulk_event_count", EGRESS, "Messages published in bulk";
+    bulk_egress_latency: Histograms<3> = "dapr_component_pubsub_egress_bulk_latencies", EGRESS, latency_ms, "Bulk publishing, in milliseconds";
+    ingress: Counters<4> = "dapr_component_pubsub_ingress_count", INGRESS, "Messages delivered, by what became of them";
+    ingress_latency: Histograms<4> = "dapr_component_pubsub_ingress_latencies", INGRESS, latency_ms, "Handling of messages by the app, in milliseconds";
+    bulk_ingress: Counters<3> = "dapr_component_pubsub_ingress_bulk_count", BULK_INGRESS, "Bulk deliveries";
+    bulk_ingress_events: Counters<3> = "dapr_component_pubsub_ingress_bulk_event_count", BULK_INGRESS, "Messages delivered in bulk";
+    bulk_ingress_latency: Histograms<3> = "dapr_component_pubsub_ingress_bulk_latencies", BULK_INGRESS, latency_ms, "Handling of bulk deliveries, in milliseconds";
+    component_loaded: Counters<0> = "dapr_runtime_component_loaded", APP, "Components loaded";
+    component_init: Counters<1> = "dapr_runtime_component_init_total", COMPONENT, "Components initialised";
+    component_init_failed: Counters<2> = "dapr_runtime_component_init_fail_total", COMPONENT_FAILED, "Components that failed to initialise";
+    invoke_sent: Counters<2> = "dapr_runtime_service_invocation_req_sent_total", TO_APP, "Calls to other apps sent";
+    invoke_received: Counters<2> = "dapr_runtime_service_invocation_req_recv_total", FROM_APP, "Calls from other apps received";
+    invoke_answered: Counters<2> = "dapr_runtime_service_invocation_res_sent_total", ANSWER_TO, "Calls from other apps answered";
+    invoke_answer_received: Counters<3> = "dapr_runtime_service_invocation_res_recv_total", ANSWER_FROM, "Answers of other apps received";
+    invoke_latency: Histograms<2> = "dapr_runtime_service_invocation_res_recv_latency_ms", ANSWER_TIME, latency_ms, "Calls to other apps, in milliseconds";
+    policies_loaded: Counters<1> = "dapr_resiliency_loaded", POLICIES, "Resiliency resources loaded";
+    policies_applied: Counters<5> = "dapr_resiliency_count", POLICY, "Calls and attempts that a policy looked after";
+    policies_activated: Counters<5> = "dapr_resiliency_activations_total", POLICY, "Times a policy did something: a timeout cut off, a retry was made, a breaker changed";
+    policy_decisions: Counters<3> = "outrigger_policy_decisions_total", DECISION, "Decisions of policies that are not the usual one, by reason";
+    breaker_state: Gauges<5> = "dapr_resiliency_cb_state", POLICY, "1 for the state that a circuit breaker is in, 0 for the others";
+    errors: Counters<2> = "dapr_error_code_total", ERROR, "Errors answered, by code";
 }

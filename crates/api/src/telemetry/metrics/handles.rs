@@ -1,10 +1,10 @@
-//! Metrics found once: what the hottest paths record into, looked up without a lock and without shared counters.
+//! A lock-free cache of metric handles for the hottest paths.
 //!
 //! A family finds a metric under a lock that every core has to touch; at tens of thousands of requests a second that
 //! costs more than the recording. Here the table is replaced whole when it grows, which it does a few dozen times in the
 //! life of a process, and readers only read.
 
-use super::kinds::{Spread, Tally};
+use super::kinds::{AtomicCounter, AtomicHistogram};
 use arc_swap::ArcSwap;
 use std::{collections::HashMap, fmt, hash::Hash, sync::Arc};
 
@@ -46,38 +46,38 @@ impl<K, V> fmt::Debug for Handles<K, V> {
     }
 }
 
-/// A fixed word by its address: the same word at two addresses has two entries that lead to one metric.
-pub(crate) type Fixed = usize;
+/// A static string, identified by its address: the same text at two addresses has two entries that lead to one metric.
+pub(crate) type StaticStrId = usize;
 
-/// The address of a fixed word.
-pub(crate) fn fixed(word: &'static str) -> Fixed {
+/// The address of a static string.
+pub(crate) fn static_str_id(word: &'static str) -> StaticStrId {
     word.as_ptr().addr()
 }
 
 /// What an answered HTTP request is recorded in.
 #[derive(Debug)]
-pub(crate) struct Http {
-    pub(crate) requests: Tally,
-    pub(crate) responses: Tally,
-    pub(crate) latency: Spread,
-    pub(crate) request_bytes: Spread,
-    pub(crate) response_bytes: Spread,
+pub(crate) struct HttpHandles {
+    pub(crate) requests: AtomicCounter,
+    pub(crate) responses: AtomicCounter,
+    pub(crate) latency: AtomicHistogram,
+    pub(crate) request_bytes: AtomicHistogram,
+    pub(crate) response_bytes: AtomicHistogram,
 }
 
 /// What an operation on a component is recorded in.
 #[derive(Debug)]
-pub(crate) struct Operation {
-    pub(crate) count: Tally,
-    pub(crate) latency: Spread,
+pub(crate) struct OperationHandles {
+    pub(crate) count: AtomicCounter,
+    pub(crate) latency: AtomicHistogram,
     /// The component's name, whose address is part of the key: kept, so that no other name can take the address.
     pub(crate) _name: Arc<str>,
 }
 
 /// The tables of one app.
 #[derive(Debug, Default)]
-pub(crate) struct Tables {
+pub(crate) struct HandleTables {
     /// By method, path and status.
-    pub(crate) http: Handles<(Fixed, Fixed, u16), Http>,
+    pub(crate) http: Handles<(StaticStrId, StaticStrId, u16), HttpHandles>,
     /// By component, operation and success.
-    pub(crate) components: Handles<(usize, Fixed, bool), Operation>,
+    pub(crate) components: Handles<(usize, StaticStrId, bool), OperationHandles>,
 }

@@ -1,4 +1,4 @@
-//! The kinds of metric that are recorded on the hot path, without a lock.
+//! Lock-free counter, gauge and histogram.
 
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
@@ -13,23 +13,23 @@ use std::{
     time::Duration,
 };
 
-/// A number that only grows. Unlike the library's counter it keeps the exact name it is registered under: half of the
-/// names that dashboards know do not end in `_total`.
+/// A counter. Unlike the library's it keeps the exact name it is registered under: half of the names that dashboards know
+/// do not end in `_total`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tally(Arc<AtomicU64>);
+pub(crate) struct AtomicCounter(Arc<AtomicU64>);
 
-impl Tally {
+impl AtomicCounter {
     pub(crate) fn add(&self, n: u64) {
         self.0.fetch_add(n, Ordering::Relaxed);
     }
 }
 
-impl TypedMetric for Tally {
+impl TypedMetric for AtomicCounter {
     // The text writer turns "unknown" into "counter": see `super::text`.
     const TYPE: MetricType = MetricType::Unknown;
 }
 
-impl EncodeMetric for Tally {
+impl EncodeMetric for AtomicCounter {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         encoder.encode_gauge(&self.0.load(Ordering::Relaxed))
     }
@@ -38,21 +38,21 @@ impl EncodeMetric for Tally {
     }
 }
 
-/// A number that says how something stands now.
+/// A gauge.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Level(Arc<AtomicU64>);
+pub(crate) struct AtomicGauge(Arc<AtomicU64>);
 
-impl Level {
+impl AtomicGauge {
     pub(crate) fn set(&self, n: u64) {
         self.0.store(n, Ordering::Relaxed);
     }
 }
 
-impl TypedMetric for Level {
+impl TypedMetric for AtomicGauge {
     const TYPE: MetricType = MetricType::Gauge;
 }
 
-impl EncodeMetric for Level {
+impl EncodeMetric for AtomicGauge {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         encoder.encode_gauge(&self.0.load(Ordering::Relaxed))
     }
@@ -61,9 +61,9 @@ impl EncodeMetric for Level {
     }
 }
 
-/// How values spread over buckets. Counts are atomics, so that observing never waits.
+/// A histogram. Its counts are atomics, so that observing never waits.
 #[derive(Clone, Debug)]
-pub(crate) struct Spread(Arc<Buckets>);
+pub(crate) struct AtomicHistogram(Arc<Buckets>);
 
 #[derive(Debug)]
 struct Buckets {
@@ -73,7 +73,7 @@ struct Buckets {
     sum_milli: AtomicU64,
 }
 
-impl Spread {
+impl AtomicHistogram {
     fn new(bounds: Arc<[f64]>) -> Self {
         let counts = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
         Self(Arc::new(Buckets { bounds, counts, sum_milli: AtomicU64::new(0) }))
@@ -108,11 +108,11 @@ fn lossy(n: u64) -> f64 {
     n as f64
 }
 
-impl TypedMetric for Spread {
+impl TypedMetric for AtomicHistogram {
     const TYPE: MetricType = MetricType::Histogram;
 }
 
-impl EncodeMetric for Spread {
+impl EncodeMetric for AtomicHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         let counts = self.0.counts.iter().map(|count| count.load(Ordering::Relaxed));
         let bounds = self.0.bounds.iter().copied().chain([f64::INFINITY]);
@@ -126,24 +126,24 @@ impl EncodeMetric for Spread {
     }
 }
 
-/// Makes metrics; spreads with these bounds.
+/// Constructs metrics; histograms get these bucket bounds.
 #[derive(Clone, Debug)]
 pub(crate) struct Bounds(pub(crate) Arc<[f64]>);
 
-impl MetricConstructor<Tally> for Bounds {
-    fn new_metric(&self) -> Tally {
-        Tally::default()
+impl MetricConstructor<AtomicCounter> for Bounds {
+    fn new_metric(&self) -> AtomicCounter {
+        AtomicCounter::default()
     }
 }
 
-impl MetricConstructor<Level> for Bounds {
-    fn new_metric(&self) -> Level {
-        Level::default()
+impl MetricConstructor<AtomicGauge> for Bounds {
+    fn new_metric(&self) -> AtomicGauge {
+        AtomicGauge::default()
     }
 }
 
-impl MetricConstructor<Spread> for Bounds {
-    fn new_metric(&self) -> Spread {
-        Spread::new(Arc::clone(&self.0))
+impl MetricConstructor<AtomicHistogram> for Bounds {
+    fn new_metric(&self) -> AtomicHistogram {
+        AtomicHistogram::new(Arc::clone(&self.0))
     }
 }

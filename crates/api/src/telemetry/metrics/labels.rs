@@ -1,4 +1,4 @@
-//! Label sets that cost little to make and to look up.
+//! Metric label sets that are cheap to build and to look up.
 
 use prometheus_client::encoding::{EncodeLabel, EncodeLabelSet, LabelSetEncoder};
 use std::{
@@ -7,11 +7,11 @@ use std::{
     sync::Arc,
 };
 
-/// The app a number belongs to. Compared by id, so that looking a label set up does not compare names.
+/// The labels that identify an app. Compared by id, so that looking a label set up does not compare names.
 #[derive(Clone, Debug)]
-pub(crate) struct App(Arc<(u32, Arc<str>, Arc<str>)>);
+pub(crate) struct AppLabels(Arc<(u32, Arc<str>, Arc<str>)>);
 
-impl App {
+impl AppLabels {
     pub(crate) fn new(id: u32, name: &str, namespace: &str) -> Self {
         Self(Arc::new((id, name.into(), namespace.into())))
     }
@@ -31,13 +31,13 @@ impl App {
 
 /// A label's value.
 #[derive(Clone, Debug)]
-pub(crate) enum Word {
-    Fixed(&'static str),
+pub(crate) enum LabelValue {
+    StaticStrId(&'static str),
     Shared(Arc<str>),
     Number(u16),
 }
 
-impl Word {
+impl LabelValue {
     pub(crate) fn shared(text: &str) -> Self {
         Self::Shared(text.into())
     }
@@ -45,46 +45,46 @@ impl Word {
     /// Text and number, of which one is empty; equal for equal texts, static or not.
     pub(super) fn parts(&self) -> (&str, u16) {
         match self {
-            Self::Fixed(text) => (text, 0),
+            Self::StaticStrId(text) => (text, 0),
             Self::Shared(text) => (text, 0),
             Self::Number(n) => ("", *n),
         }
     }
 }
 
-impl PartialEq for Word {
+impl PartialEq for LabelValue {
     fn eq(&self, other: &Self) -> bool {
         self.parts() == other.parts()
     }
 }
 
-impl Eq for Word {}
+impl Eq for LabelValue {}
 
-impl Hash for Word {
+impl Hash for LabelValue {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.parts().hash(state);
     }
 }
 
-impl From<&'static str> for Word {
+impl From<&'static str> for LabelValue {
     fn from(text: &'static str) -> Self {
-        Self::Fixed(text)
+        Self::StaticStrId(text)
     }
 }
 
-impl From<u16> for Word {
+impl From<u16> for LabelValue {
     fn from(number: u16) -> Self {
         Self::Number(number)
     }
 }
 
-impl From<bool> for Word {
+impl From<bool> for LabelValue {
     fn from(yes: bool) -> Self {
-        Self::Fixed(if yes { "true" } else { "false" })
+        Self::StaticStrId(if yes { "true" } else { "false" })
     }
 }
 
-impl From<&Arc<str>> for Word {
+impl From<&Arc<str>> for LabelValue {
     fn from(text: &Arc<str>) -> Self {
         Self::Shared(Arc::clone(text))
     }
@@ -92,37 +92,37 @@ impl From<&Arc<str>> for Word {
 
 /// The app's labels and `N` more.
 #[derive(Clone, Debug)]
-pub(crate) struct Set<const N: usize> {
-    pub(crate) app: App,
+pub(crate) struct LabelSet<const N: usize> {
+    pub(crate) app: AppLabels,
     /// Names of the values; the same for every set of one family, hence no part of a set's identity. A set of component
     /// metrics also carries the namespace.
-    pub(crate) names: &'static Names<N>,
-    pub(crate) values: [Word; N],
+    pub(crate) names: &'static LabelNames<N>,
+    pub(crate) values: [LabelValue; N],
 }
 
 /// The names of the labels of one family.
 #[derive(Debug)]
-pub(crate) struct Names<const N: usize> {
+pub(crate) struct LabelNames<const N: usize> {
     pub(crate) namespace: bool,
     pub(crate) names: [&'static str; N],
 }
 
-impl<const N: usize> PartialEq for Set<N> {
+impl<const N: usize> PartialEq for LabelSet<N> {
     fn eq(&self, other: &Self) -> bool {
         self.app.id() == other.app.id() && self.values == other.values
     }
 }
 
-impl<const N: usize> Eq for Set<N> {}
+impl<const N: usize> Eq for LabelSet<N> {}
 
-impl<const N: usize> Hash for Set<N> {
+impl<const N: usize> Hash for LabelSet<N> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.app.id().hash(state);
         self.values.hash(state);
     }
 }
 
-impl<const N: usize> EncodeLabelSet for Set<N> {
+impl<const N: usize> EncodeLabelSet for LabelSet<N> {
     fn encode(&self, encoder: &mut LabelSetEncoder<'_>) -> fmt::Result {
         ("app_id", &**self.app.name()).encode(encoder.encode_label())?;
         if self.names.namespace {

@@ -1,4 +1,4 @@
-//! What is counted, and how it is read.
+//! Prometheus metrics: recording them, and rendering the text format.
 //!
 //! One [`Metrics`] per process, one [`AppMetrics`] per app in it; the app's id is a label of every number, so that ten
 //! apps in one process read like ten sidecars. There are no globals: ten nodes in one test do not see each other.
@@ -19,10 +19,10 @@ mod tests;
 pub use reports::{ClusterReport, EngineReport, FolderReport, NodesReport, StoreReport};
 
 use arc_swap::ArcSwapOption;
-use families::{Counts, Families, Spreads};
-use handles::{Tables, fixed};
+use families::{Counters, Families, Histograms};
+use handles::{HandleTables, static_str_id};
 use http::{Method, StatusCode};
-use labels::{App, Word};
+use labels::{AppLabels, LabelValue};
 use outrigger_kernel::World;
 use paths::HttpLabels;
 use prometheus_client::registry::Registry;
@@ -37,14 +37,14 @@ use std::{
     time::Duration,
 };
 
-/// Every number of this process.
+/// All metrics of this process.
 pub struct Metrics {
     registry: Registry,
     families: Families,
     store: Source<StoreReport>,
     nodes: Source<NodesReport>,
     next_app: AtomicU32,
-    apps: RwLock<HashMap<String, App>>,
+    apps: RwLock<HashMap<String, AppLabels>>,
 }
 
 impl Metrics {
@@ -62,21 +62,21 @@ impl Metrics {
         Arc::new(Self { registry, families, store, nodes, next_app, apps })
     }
 
-    /// Where to ask how the store fares, at every scrape. The first source stays.
+    /// Sets the source of the store's metrics, which is called at every scrape. The first source stays.
     pub fn follow_store(&self, source: impl Fn() -> Option<StoreReport> + Send + Sync + 'static) {
         self.store.follow(Box::new(source));
     }
 
-    /// Where to ask how the other processes fare, at every scrape. The first source stays.
+    /// Sets the source of the metrics of other processes, which is called at every scrape. The first source stays.
     pub fn follow_nodes(&self, source: impl Fn() -> Option<NodesReport> + Send + Sync + 'static) {
         self.nodes.follow(Box::new(source));
     }
 
-    /// The numbers of one app.
+    /// The metrics of one app.
     #[must_use]
     pub fn for_app(self: &Arc<Self>, app_id: &str, namespace: &str) -> AppMetrics {
         let id = self.next_app.fetch_add(1, Ordering::Relaxed);
-        let app = App::new(id, app_id, namespace);
+        let app = AppLabels::new(id, app_id, namespace);
         let mut apps = self.apps.write().unwrap_or_else(PoisonError::into_inner);
         apps.insert(app_id.to_owned(), app.clone());
         drop(apps);
@@ -92,7 +92,7 @@ impl Metrics {
         {
             return String::new();
         }
-        // Tallies are registered as "unknown" to keep their names; in this format they can say what they are.
+        // Counters are registered as "unknown" to keep their names; their type is restored here.
         let mut text = String::with_capacity(encoded.len());
         for line in encoded.lines() {
             match line.strip_suffix(" unknown") {
@@ -117,18 +117,18 @@ impl fmt::Debug for Metrics {
     }
 }
 
-/// The numbers of one app. Cheap to clone.
+/// The metrics of one app. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct AppMetrics {
     node: Arc<Metrics>,
-    app: App,
-    tables: Arc<Tables>,
-    asked: Arc<Asked>,
+    app: AppLabels,
+    tables: Arc<HandleTables>,
+    asked: Arc<MetricsConfig>,
 }
 
-/// What the app's configuration says of its numbers.
+/// The metrics settings of the app's configuration.
 #[derive(Debug, Default)]
-struct Asked {
+struct MetricsConfig {
     http: ArcSwapOption<HttpLabels>,
     no_error_codes: AtomicBool,
 }
@@ -172,16 +172,16 @@ pub(crate) struct Served<'a> {
 }
 
 impl AppMetrics {
-    /// The process's numbers, this app's among them.
+    /// The metrics of the whole process.
     #[must_use]
     pub fn node(&self) -> &Arc<Metrics> {
         &self.node
     }
 
-    /// Does from now on what a configuration says of metrics.
+    /// Applies the metrics settings of a configuration.
     ///
     /// # Errors
-    /// What of it makes no sense and is left out.
+    /// Describes the invalid settings, which are ignored.
     pub fn configure(&self, metrics: &outrigger_resources::Metrics) -> Result<(), String> {
         let silent = metrics.record_error_codes == Some(false);
         self.asked.no_error_codes.store(silent, Ordering::Relaxed);
@@ -192,10 +192,10 @@ impl AppMetrics {
     /// Records a request; `asked` is its path as it came.
     pub(crate) fn http_served(&self, served: &Served<'_>, asked: &str) {
         let (method, status) = (verb(served.method), served.status.as_u16());
-        let make = |method: Word, path: Word| {
+        let make = |method: LabelValue, path: LabelValue| {
             let (families, app) = (&self.node.families, &self.app);
             let answer = || [method.clone(), path.clone(), status.into()];
-            handles::Http {
+            handles::HttpHandles {
                 requests: families.http_requests.of(app, [method.clone(), path.clone()]),
                 responses: families.http_responses.of(app, answer()),
                 latency: families.http_latency.of(app, answer()),
@@ -203,7 +203,7 @@ impl AppMetrics {
                 response_bytes: families.http_response_bytes.of(app, []),
             }
         };
-        let record = |metrics: &handles::Http| {
+        let record = |metrics: &handles::HttpHandles| {
             metrics.requests.add(1);
             metrics.responses.add(1);
             metrics.latency.observe(served.took);
@@ -214,7 +214,7 @@ impl AppMetrics {
             let method = if labels.has_methods { method } else { "" };
             return record(&make(method.into(), labels.path(served.path, asked)));
         }
-        let key = (fixed(method), fixed(served.path), status);
+        let key = (static_str_id(method), static_str_id(served.path), status);
         self.tables.http.with(key, || make(method.into(), served.path.into()), record);
     }
 
@@ -230,9 +230,9 @@ impl AppMetrics {
     /// Counts something that took a while.
     fn timed<const N: usize>(
         &self,
-        count: &Counts<N>,
-        latency: &Spreads<N>,
-        labels: [Word; N],
+        count: &Counters<N>,
+        latency: &Histograms<N>,
+        labels: [LabelValue; N],
         took: Duration,
     ) {
         count.of(&self.app, labels.clone()).add(1);
@@ -248,17 +248,17 @@ impl AppMetrics {
 
     pub(crate) fn grpc_served(&self, method: &'static str, code: tonic::Code, took: Duration) {
         let families = &self.node.families;
-        let labels = [method.into(), code_word(code).into()];
+        let labels = [method.into(), code_label(code).into()];
         self.timed(&families.grpc_completed, &families.grpc_latency, labels, took);
     }
 
     pub(crate) fn grpc_called(&self, method: &'static str, code: tonic::Code, took: Duration) {
         let families = &self.node.families;
-        let labels = [method.into(), code_word(code).into()];
+        let labels = [method.into(), code_label(code).into()];
         self.timed(&families.grpc_client_completed, &families.grpc_client_latency, labels, took);
     }
 
-    /// Works on a component, and counts it.
+    /// Runs an operation on a component and records it.
     pub(crate) async fn counted<T, E>(
         &self,
         world: &dyn World,
@@ -268,12 +268,12 @@ impl AppMetrics {
     ) -> Result<T, E> {
         let started = world.mono();
         let answer = work.await;
-        self.worked(component, operation, answer.is_ok(), world.mono().since(started));
+        self.component_operation(component, operation, answer.is_ok(), world.mono().since(started));
         answer
     }
 
     /// Records an operation on a component.
-    pub(crate) fn worked(
+    pub(crate) fn component_operation(
         &self,
         (kind, name): (ComponentKind, &Arc<str>),
         operation: &'static str,
@@ -293,16 +293,16 @@ impl AppMetrics {
             };
             let labels = || [name.into(), operation.into(), ok.into()];
             let (count, latency) = (count.of(app, labels()), latency.of(app, labels()));
-            handles::Operation { count, latency, _name: Arc::clone(name) }
+            handles::OperationHandles { count, latency, _name: Arc::clone(name) }
         };
-        let key = (name.as_ptr().addr(), fixed(operation), ok);
+        let key = (name.as_ptr().addr(), static_str_id(operation), ok);
         self.tables.components.with(key, make, |metrics| {
             metrics.count.add(1);
             metrics.latency.observe(took);
         });
     }
 
-    pub(crate) fn output_bound(
+    pub(crate) fn output_binding_called(
         &self,
         component: &Arc<str>,
         operation: &str,
@@ -310,11 +310,11 @@ impl AppMetrics {
         took: Duration,
     ) {
         let families = &self.node.families;
-        let labels = [component.into(), Word::shared(operation), ok.into()];
+        let labels = [component.into(), LabelValue::shared(operation), ok.into()];
         self.timed(&families.output_binding, &families.output_binding_latency, labels, took);
     }
 
-    pub(crate) fn input_bound(&self, component: &Arc<str>, ok: bool, took: Duration) {
+    pub(crate) fn input_binding_called(&self, component: &Arc<str>, ok: bool, took: Duration) {
         let families = &self.node.families;
         let labels = [component.into(), ok.into()];
         self.timed(&families.input_binding, &families.input_binding_latency, labels, took);
@@ -327,19 +327,19 @@ impl AppMetrics {
 
     pub(crate) fn workflow_ended(&self, name: &str, status: &'static str, took: Duration) {
         let families = &self.node.families;
-        let labels = [Word::shared(name), status.into()];
+        let labels = [LabelValue::shared(name), status.into()];
         self.timed(&families.workflow, &families.workflow_latency, labels, took);
     }
 
     pub(crate) fn activity_ended(&self, name: &str, ok: bool, took: Duration) {
         let families = &self.node.families;
-        let labels = [Word::shared(name), if ok { "success" } else { "failed" }.into()];
+        let labels = [LabelValue::shared(name), if ok { "success" } else { "failed" }.into()];
         self.timed(&families.activity, &families.activity_latency, labels, took);
     }
 
     pub(crate) fn published(&self, component: &Arc<str>, topic: &str, ok: bool, took: Duration) {
         let families = &self.node.families;
-        let labels = [component.into(), ok.into(), Word::shared(topic)];
+        let labels = [component.into(), ok.into(), LabelValue::shared(topic)];
         self.timed(&families.egress, &families.egress_latency, labels, took);
     }
 
@@ -352,7 +352,7 @@ impl AppMetrics {
         took: Duration,
     ) {
         let families = &self.node.families;
-        let labels = [component.into(), ok.into(), Word::shared(topic)];
+        let labels = [component.into(), ok.into(), LabelValue::shared(topic)];
         let events = u64::try_from(events).unwrap_or(u64::MAX);
         families.bulk_egress_events.of(&self.app, labels.clone()).add(events);
         self.timed(&families.bulk_egress, &families.bulk_egress_latency, labels, took);
@@ -391,12 +391,12 @@ impl AppMetrics {
     /// Records that a component was loaded and is ready.
     pub fn component_ready(&self, component: &str) {
         self.node.families.component_loaded.of(&self.app, []).add(1);
-        self.node.families.component_init.of(&self.app, [Word::shared(component)]).add(1);
+        self.node.families.component_init.of(&self.app, [LabelValue::shared(component)]).add(1);
     }
 
     /// Records that a component could not be initialised. `reason` is a fixed word.
     pub fn component_failed(&self, component: &str, reason: &'static str) {
-        let labels = [Word::shared(component), reason.into()];
+        let labels = [LabelValue::shared(component), reason.into()];
         self.node.families.component_init_failed.of(&self.app, labels).add(1);
     }
 
@@ -447,7 +447,7 @@ fn verb(method: &Method) -> &'static str {
     }
 }
 
-pub(crate) fn code_word(code: tonic::Code) -> &'static str {
+pub(crate) fn code_label(code: tonic::Code) -> &'static str {
     match code {
         tonic::Code::Ok => "OK",
         tonic::Code::Cancelled => "CANCELLED",

@@ -1,8 +1,8 @@
-//! What HTTP metrics say of paths and methods, where `metrics.http` of a configuration says anything about it.
+//! The `path` and `method` labels of HTTP metrics, as `metrics.http` of a configuration sets them.
 //!
-//! Without it they have the route as a template, which costs nothing and cannot grow.
+//! By default the path label is the route's template, which costs nothing and has bounded cardinality.
 
-use super::labels::Word;
+use super::labels::LabelValue;
 use matchit::Router;
 use outrigger_resources::Metrics;
 use std::sync::Arc;
@@ -52,11 +52,11 @@ impl HttpLabels {
     }
 
     /// The path as a label.
-    pub(crate) fn path(&self, route: &'static str, path: &str) -> Word {
+    pub(crate) fn path(&self, route: &'static str, path: &str) -> LabelValue {
         match (self.patterns.at(path), self.whole) {
-            (Ok(found), _) => Word::from(found.value),
+            (Ok(found), _) => LabelValue::from(found.value),
             (Err(_), None) => route.into(),
-            (Err(_), Some(true)) => Word::shared(&without_keys(path)),
+            (Err(_), Some(true)) => LabelValue::shared(&without_keys(path)),
             (Err(_), Some(false)) => "".into(),
         }
     }

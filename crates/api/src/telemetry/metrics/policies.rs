@@ -1,10 +1,10 @@
-//! What resiliency policies do, in numbers.
+//! Metrics of resiliency policies.
 
-use super::{AppMetrics, labels::Word};
+use super::{AppMetrics, labels::LabelValue};
 use outrigger_resilience::{Part, Phase, Watch};
 use std::{fmt, sync::Arc};
 
-/// Which way a call goes that a policy looks after.
+/// The direction of a call under a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
     Inbound,
@@ -33,24 +33,30 @@ impl AppMetrics {
 
     /// Records that a resiliency resource was loaded.
     pub(crate) fn policy_loaded(&self, name: &str) {
-        self.node.families.policies_loaded.of(&self.app, [Word::shared(name)]).add(1);
+        self.node.families.policies_loaded.of(&self.app, [LabelValue::shared(name)]).add(1);
     }
 }
 
 impl PolicyWatch {
-    fn way(&self) -> &'static str {
+    fn direction_label(&self) -> &'static str {
         match self.direction {
             Direction::Inbound => "inbound",
             Direction::Outbound => "outbound",
         }
     }
 
-    fn labels(&self, part: &'static str, status: &'static str) -> [Word; 5] {
-        [self.way().into(), (&self.names).into(), part.into(), status.into(), (&self.target).into()]
+    fn labels(&self, part: &'static str, status: &'static str) -> [LabelValue; 5] {
+        [
+            self.direction_label().into(),
+            (&self.names).into(),
+            part.into(),
+            status.into(),
+            (&self.target).into(),
+        ]
     }
 
-    /// The part, and where it stands; and that once more as a level, for what stands somewhere.
-    fn told(&self, part: Part) -> [Word; 5] {
+    /// The labels of a policy part and its state; a part that has a state is also recorded as a gauge.
+    fn labels_with_state(&self, part: Part) -> [LabelValue; 5] {
         let phase = match part {
             Part::Timeout => return self.labels("timeout", ""),
             Part::Retry => return self.labels("retry", ""),
@@ -76,17 +82,17 @@ pub(crate) fn word(phase: Phase) -> &'static str {
 
 impl Watch for PolicyWatch {
     fn applied(&self, part: Part) {
-        let labels = self.told(part);
+        let labels = self.labels_with_state(part);
         self.metrics.node.families.policies_applied.of(&self.metrics.app, labels).add(1);
     }
 
     fn activated(&self, part: Part) {
-        let labels = self.told(part);
+        let labels = self.labels_with_state(part);
         self.metrics.node.families.policies_activated.of(&self.metrics.app, labels).add(1);
     }
 
     fn decided(&self, reason: &'static str) {
-        let labels = [self.way().into(), reason.into(), (&self.target).into()];
+        let labels = [self.direction_label().into(), reason.into(), (&self.target).into()];
         self.metrics.node.families.policy_decisions.of(&self.metrics.app, labels).add(1);
     }
 }

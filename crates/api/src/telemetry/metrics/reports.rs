@@ -1,6 +1,6 @@
-//! What is not counted here but asked for at every scrape: the store, the other processes and hosts, this process itself.
+//! Metrics that are collected at every scrape: of the store, of the other processes and hosts, and of this process.
 
-use crate::HostStanding;
+use crate::HostStatus;
 use outrigger_coordination::nodes::Skew;
 use prometheus_client::{
     collector::Collector,
@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-/// How what is kept fares.
+/// The metrics of storage.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StoreReport {
     /// The data folder, where there is one.
@@ -23,7 +23,7 @@ pub struct StoreReport {
     pub components: Vec<(String, String, &'static str)>,
 }
 
-/// How the data folder fares.
+/// The metrics of the data folder.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FolderReport {
     /// Whether this process holds the data folder; not, when it shares the one that another process holds.
@@ -34,11 +34,11 @@ pub struct FolderReport {
     pub disk_bytes: u64,
     /// What the engine counts; only where this process holds the folder.
     pub engine: Option<EngineReport>,
-    /// In its place, where the folder is a node of a cluster.
+    /// Instead of `engine`, if the folder is a node of a cluster.
     pub cluster: Option<ClusterReport>,
 }
 
-/// How a node of a cluster fares.
+/// The metrics of a cluster node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ClusterReport {
     /// Whether it leads.
@@ -82,35 +82,36 @@ pub struct EngineReport {
     pub checkpoint_age: Duration,
 }
 
-/// What this node knows of itself and the others.
+/// The membership metrics of this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodesReport {
-    /// Which of all starts it is.
+    /// Its incarnation number, which identifies one start.
     pub incarnation: u64,
     /// How many others there are.
     pub others: usize,
-    /// How many of them are silent.
+    /// How many of them are suspected to have failed.
     pub suspected: usize,
     /// How often one of them was, since it is known.
     pub suspicions: u64,
-    /// How often this node found that it had been away itself, that its clock was set, or that no other process hears it.
+    /// How often this node found that it had been paused, that its clock was set, or that its heartbeats reach no other
+    /// process.
     pub doubts: u64,
     /// How many stamps of other machines were too far in the future to be believed.
     pub stamps_refused: u64,
     /// How far the clocks of the others are from ours.
     pub skew: Option<Skew>,
     /// The hosts whose apps are called from here.
-    pub hosts: Vec<HostStanding>,
+    pub hosts: Vec<HostStatus>,
 }
 
-type LockRequest<T> = dyn Fn() -> Option<T> + Send + Sync;
+type ReportFn<T> = dyn Fn() -> Option<T> + Send + Sync;
 
 /// Where a report comes from, once it is known.
-pub(super) struct Source<T>(Arc<OnceLock<Box<LockRequest<T>>>>);
+pub(super) struct Source<T>(Arc<OnceLock<Box<ReportFn<T>>>>);
 
 impl<T> Source<T> {
     /// The first one stays.
-    pub(super) fn follow(&self, ask: Box<LockRequest<T>>) {
+    pub(super) fn follow(&self, ask: Box<ReportFn<T>>) {
         drop(self.0.set(ask));
     }
 
@@ -137,10 +138,14 @@ impl<T> fmt::Debug for Source<T> {
     }
 }
 
-/// A metric without labels: what its name ends in, what it tells, and how much that is.
-type Row<N> = (&'static str, &'static str, N);
+/// A metric without labels: name suffix, help text and value.
+type PlainMetric<N> = (&'static str, &'static str, N);
 
-fn gauges(encoder: &mut DescriptorEncoder<'_>, prefix: &str, rows: &[Row<f64>]) -> fmt::Result {
+fn gauges(
+    encoder: &mut DescriptorEncoder<'_>,
+    prefix: &str,
+    rows: &[PlainMetric<f64>],
+) -> fmt::Result {
     rows.iter().try_for_each(|(name, help, value)| {
         let name = format!("{prefix}{name}");
         let metric = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
@@ -149,7 +154,11 @@ fn gauges(encoder: &mut DescriptorEncoder<'_>, prefix: &str, rows: &[Row<f64>]) 
 }
 
 /// The names end in `_total`, which the library would add to the value's line alone: see `super::text`.
-fn counters(encoder: &mut DescriptorEncoder<'_>, prefix: &str, rows: &[Row<f64>]) -> fmt::Result {
+fn counters(
+    encoder: &mut DescriptorEncoder<'_>,
+    prefix: &str,
+    rows: &[PlainMetric<f64>],
+) -> fmt::Result {
     rows.iter().try_for_each(|(name, help, count)| {
         let name = format!("{prefix}{name}_total");
         let metric = encoder.encode_descriptor(&name, help, None, MetricType::Unknown)?;
@@ -258,17 +267,18 @@ impl Collector for Source<NodesReport> {
                 "How far the clocks of others are ahead of this one, by the one in the middle.";
             gauges(&mut encoder, PREFIX, &[("clock_skew_seconds", help, seconds(skew))])?;
         }
-        let skews = report.hosts.iter().filter_map(|host| Some((&*host.place, host.skew?)));
+        let skews = report.hosts.iter().filter_map(|host| Some((&*host.address, host.skew?)));
         let skews: Vec<(&str, Skew)> = skews.collect();
         if !skews.is_empty() {
             let name = "outrigger_host_clock_skew_seconds";
             let help = "How far the clock of another host is ahead of this one.";
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for (place, skew) in skews {
-                ConstGauge::new(seconds(skew)).encode(family.encode_family(&[("host", place)])?)?;
+            for (address, skew) in skews {
+                ConstGauge::new(seconds(skew))
+                    .encode(family.encode_family(&[("host", address)])?)?;
             }
         }
-        let own = "Times that this process had been away, had its clock set, or was not heard.";
+        let own = "Times that this process was paused, had its clock set, or its heartbeats reached no other process.";
         let refused = "Stamps of other machines too far in the future to be believed: one of the clocks is wrong.";
         let rows = [
             ("suspicions", "Times that another process fell silent.", number(report.suspicions)),

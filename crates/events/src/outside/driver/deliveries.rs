@@ -1,8 +1,8 @@
-//! From messages to deliveries, and from verdicts to what becomes of the messages.
+//! Starts deliveries from an external broker, and settles, retries or dead-letters each message by its verdict.
 
-use super::{Buried, Delivered, Driver};
+use super::{DeadLettered, Delivered, Driver};
 use crate::{
-    dead_letter::{Cause, Story},
+    dead_letter::{Cause, Provenance},
     dispatch::{
         consumers::{Outcome, Stock},
         deliveries::deliver,
@@ -20,8 +20,8 @@ use outrigger_keyspace::Stamp;
 use std::{sync::Arc, time::Duration};
 
 /// How long a dead letter may take, and how long after a failure its message is handed out again.
-const LETTER_WITHIN: Duration = Duration::from_secs(10);
-const LETTER_PAUSE: Duration = Duration::from_secs(5);
+const DEAD_LETTER_WITHIN: Duration = Duration::from_secs(10);
+const DEAD_LETTER_PAUSE: Duration = Duration::from_secs(5);
 
 impl Driver {
     pub(super) fn stock(&self) -> Stock {
@@ -123,15 +123,15 @@ impl Driver {
     fn give_up(&mut self, item: Item, cause: Cause, reason: &str) {
         let now = self.world.wall();
         let Received { data, content_type, metadata, .. } = item.message.clone();
-        let mut letter = NewMessage { data, content_type, metadata, ..NewMessage::default() };
+        let mut dead_letter = NewMessage { data, content_type, metadata, ..NewMessage::default() };
         let mut cause = cause;
-        if let Ok(mut envelope) = Envelope::parse(&letter.data)
+        if let Ok(mut envelope) = Envelope::parse(&dead_letter.data)
             && envelope.is_expired(now)
         {
             // It must not expire again in the place where people look at it.
             cause = Cause::Expired;
             envelope.keep_for_ever();
-            letter.data = envelope.to_json();
+            dead_letter.data = envelope.to_json();
         }
         let attempts = match cause {
             Cause::Dropped | Cause::Exhausted | Cause::Crashed => item.failed.saturating_add(1),
@@ -144,31 +144,32 @@ impl Driver {
             self.messages.done(&item);
             return;
         };
-        Story { cause, reason, topic, group, id, attempts }.note(&mut letter.metadata, now);
+        Provenance { cause, reason, topic, group, id, attempts }
+            .note(&mut dead_letter.metadata, now);
         let (broker, world) = (Arc::clone(&self.broker), Arc::clone(&self.world));
         let copies = self.copies.clone();
-        self.burying.push(Box::pin(async move {
-            let due = Deadline::after(&*world, LETTER_WITHIN);
-            let publishing = broker.publish(&dead_letters, vec![letter.clone()], due);
+        self.dead_lettering.push(Box::pin(async move {
+            let due = Deadline::after(&*world, DEAD_LETTER_WITHIN);
+            let publishing = broker.publish(&dead_letters, vec![dead_letter.clone()], due);
             let answer = match within(&*world, due, publishing).await {
                 Ok(answer) => answer.map_err(|error| error.to_string()),
                 Err(elapsed) => Err(elapsed.to_string()),
             };
             if let (Ok(()), Some(copies)) = (&answer, copies) {
-                keep_copy(&copies, &dead_letters, letter, due).await;
+                keep_copy(&copies, &dead_letters, dead_letter, due).await;
             }
             (item, answer)
         }));
     }
 
     /// Without its dead letter a message is not settled, but handed out again.
-    pub(super) fn on_buried(&mut self, (item, answer): Buried) {
+    pub(super) fn on_buried(&mut self, (item, answer): DeadLettered) {
         match answer {
             Ok(()) => self.messages.done(&item),
             Err(error) => {
                 let (topic, id) = (&*self.topic, &*item.id);
                 tracing::warn!(topic, id, error, "a dead letter could not be published");
-                let due = self.world.mono().plus(LETTER_PAUSE);
+                let due = self.world.mono().plus(DEAD_LETTER_PAUSE);
                 self.messages.put_back(vec![(item, Some(due))]);
             }
         }

@@ -1,4 +1,5 @@
-//! Hands what a reader reads to the consumer of one subscription, and settles what it has judged.
+//! The driver: the task that reads from an external broker, delivers to one subscription's consumer, and settles the
+//! messages.
 //!
 //! One task per subscription, which owns all it decides on. It is the embedded broker's dispatcher without a log: the system
 //! shares messages out among the members of the group, and failed ones wait in memory. When the reader fails, another one is
@@ -37,7 +38,7 @@ const READ_MAX: usize = 1_000;
 type Running<T> = Option<BoxFuture<'static, T>>;
 type Settled = (Vec<Arc<str>>, Result<(), String>);
 /// A message that was given up, after so many attempts; and whether its dead letter was published.
-type Buried = (Item, Result<(), String>);
+type DeadLettered = (Item, Result<(), String>);
 
 /// Messages that the consumer holds.
 struct Delivered {
@@ -84,7 +85,7 @@ pub(super) struct Driver {
     connect_at: Mono,
     /// How many readers failed since one has answered.
     failures: u32,
-    burying: FuturesUnordered<BoxFuture<'static, Buried>>,
+    dead_lettering: FuturesUnordered<BoxFuture<'static, DeadLettered>>,
     /// Since when nothing may be handed out.
     idle_since: Option<Mono>,
     timer: Option<(Mono, BoxFuture<'static, ()>)>,
@@ -118,7 +119,7 @@ impl Driver {
             keep_at,
             connecting: None,
             failures: 0,
-            burying: FuturesUnordered::new(),
+            dead_lettering: FuturesUnordered::new(),
             idle_since: None,
             timer: None,
         }
@@ -146,7 +147,7 @@ impl Driver {
                     Err(error) => self.lost(&error),
                 },
                 Some(order) = self.inbox.recv() => self.obey(order),
-                Some(buried) = self.burying.next() => self.on_buried(buried),
+                Some(buried) = self.dead_lettering.next() => self.on_buried(buried),
                 answer = finished(&mut self.keeping) => {
                     if let Err(error) = answer {
                         self.lost(&error);
@@ -154,7 +155,7 @@ impl Driver {
                 }
                 answer = finished(&mut self.connecting) => self.on_connected(answer),
                 answer = finished(&mut self.reading) => self.on_read(answer),
-                () = rung(&mut self.timer) => self.timer = None,
+                () = elapsed(&mut self.timer) => self.timer = None,
             }
         }
         self.end().await;
@@ -179,7 +180,7 @@ impl Driver {
 
     /// Whether the subscription has left and nothing more can come of what it did.
     fn is_done(&self) -> bool {
-        let under_way = !self.in_flight.is_empty() || !self.burying.is_empty();
+        let under_way = !self.in_flight.is_empty() || !self.dead_lettering.is_empty();
         if !self.consumers.is_leaving(&self.subscriber) || under_way || self.settling.is_some() {
             return false;
         }
@@ -379,7 +380,7 @@ async fn finished<T>(slot: &mut Running<T>) -> T {
     answer
 }
 
-async fn rung(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {
+async fn elapsed(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {
     match timer {
         Some((_, sleep)) => sleep.await,
         None => pending().await,

@@ -1,7 +1,7 @@
-//! Reading the JSON list of subscriptions that an app answers.
+//! Parses the JSON list of subscriptions that an app returns.
 //!
-//! Clients' libraries differ in letter case and in whether numbers and switches are quoted, so neither matters here. An
-//! entry that cannot be used is reported with its place and left out.
+//! Client libraries differ in letter case and in whether numbers and booleans are quoted, so neither matters here. An
+//! invalid entry is reported with its index and skipped.
 
 use super::SUBSCRIPTIONS_MAX;
 use crate::events::deliver::{

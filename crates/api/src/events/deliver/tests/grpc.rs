@@ -1,6 +1,6 @@
 //! Apps that speak gRPC.
 
-use super::{PATIENCE, Stage, declared, event, http_server::free_port, route, subscription, word};
+use super::{Stage, TIMEOUT, declared, event, http_server::free_port, route, subscription, word};
 use crate::events::deliver::subscription::{Subscription, batch};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -277,7 +277,7 @@ async fn the_app_says_what_it_wants() {
     stage.publish("orders", [event("status-0", "x")]).await;
     let (event, _) = stage.soon(server.events.recv()).await.unwrap();
     assert_eq!((event.id.as_str(), event.path.as_str()), ("status-0", ""));
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
@@ -289,6 +289,6 @@ async fn an_app_without_the_question_wants_nothing() {
         let files = declared(&[("orders", &route("/file"))]);
         stage.soon(subscriptions.start(files, stage.components(), None)).await;
         assert!(!subscriptions.list()[0].metadata.contains_key("notServed"), "{code:?}");
-        stage.soon(subscriptions.stop(PATIENCE)).await;
+        stage.soon(subscriptions.stop(TIMEOUT)).await;
     }
 }

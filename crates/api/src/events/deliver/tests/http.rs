@@ -28,7 +28,7 @@ async fn rules_pick_the_path_and_what_no_route_wants_is_a_dead_letter() {
     assert_eq!([calls[0].path.as_str(), calls[1].path.as_str()], ["/big", "/lost"]);
     assert_eq!(calls[1].header("dead-letter.cause"), "dropped");
     assert!(calls[1].header("dead-letter.reason").contains("no route"));
-    subscriptions.stop(super::PATIENCE).await;
+    subscriptions.stop(super::TIMEOUT).await;
     let text = stage.metrics.text();
     assert!(text.contains(r#"process_status="drop",status="drop",topic="orders"} 1"#), "{text}");
 }
@@ -73,7 +73,7 @@ async fn failures_are_retried_then_dead_lettered() {
         (dead.header("dead-letter.attempts"), dead.header("dead-letter.cause")),
         ("4", "exhausted")
     );
-    subscriptions.stop(super::PATIENCE).await;
+    subscriptions.stop(super::TIMEOUT).await;
 }
 
 #[tokio::test]
@@ -95,7 +95,7 @@ async fn a_policy_says_how_often() {
         server.call(&stage).await.path,
     ];
     assert_eq!(paths, ["/orders", "/orders", "/dead"]);
-    subscriptions.stop(super::PATIENCE).await;
+    subscriptions.stop(super::TIMEOUT).await;
 }
 
 #[tokio::test]
@@ -141,7 +141,7 @@ async fn bulks_go_by_path_and_are_judged_one_by_one() {
     assert_eq!((entries.len(), &entries[0]["event"]["id"]), (2, &"1".into()));
     assert_eq!(entries[0]["contentType"], "application/cloudevents+json");
     assert_eq!(again.json()["entries"][0]["event"]["id"], "moody");
-    subscriptions.stop(super::PATIENCE).await;
+    subscriptions.stop(super::TIMEOUT).await;
     let text = stage.metrics.text();
     assert!(text.contains("dapr_component_pubsub_ingress_bulk_event_count"), "{text}");
 }
@@ -159,5 +159,5 @@ async fn raw_messages_arrive_in_an_envelope() {
     let event = server.call(&stage).await.json();
     assert_eq!((&event["data_base64"], &event["topic"]), (&"aGk=".into(), &"orders".into()));
     assert_eq!(event["type"], "com.dapr.event.sent");
-    subscriptions.stop(super::PATIENCE).await;
+    subscriptions.stop(super::TIMEOUT).await;
 }

@@ -42,7 +42,7 @@ pub(super) struct HttpServer {
     pub(super) port: u16,
     calls: mpsc::Receiver<Call>,
     /// One permit per answer that may be given.
-    pub(super) gate: Arc<Semaphore>,
+    pub(super) permits: Arc<Semaphore>,
     task: Option<TaskHandle>,
 }
 
@@ -68,18 +68,19 @@ impl HttpServer {
         let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], port))).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let (tell, calls) = mpsc::channel(10_000);
-        let gate = Arc::new(Semaphore::new(100_000));
-        let (answer, world, gate_inside) = (
+        let permits = Arc::new(Semaphore::new(100_000));
+        let (answer, world, permits_inside) = (
             Arc::<Answer>::from(Box::new(answer) as Box<Answer>),
             stage.world.clone(),
-            gate.clone(),
+            permits.clone(),
         );
         let accept = async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
-                let (answer, tell, gate) = (answer.clone(), tell.clone(), gate_inside.clone());
+                let (answer, tell, permits) =
+                    (answer.clone(), tell.clone(), permits_inside.clone());
                 let service = service_fn(move |request| {
-                    serve(request, answer.clone(), tell.clone(), gate.clone())
+                    serve(request, answer.clone(), tell.clone(), permits.clone())
                 });
                 let connection = async move {
                     // How a connection ends is the client's business.
@@ -91,7 +92,7 @@ impl HttpServer {
             }
         };
         let task = Some(stage.world.spawn("app", Box::pin(accept)));
-        Self { port, calls, gate, task }
+        Self { port, calls, permits, task }
     }
 
     /// The next event that came.
@@ -115,7 +116,7 @@ async fn serve(
     request: Request<Incoming>,
     answer: Arc<Answer>,
     tell: mpsc::Sender<Call>,
-    gate: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (parts, body) = request.into_parts();
     let content = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
@@ -124,7 +125,7 @@ async fn serve(
     if call.path != "/dapr/subscribe" {
         // A test that is over listens no more.
         drop(tell.send(call).await);
-        gate.acquire().await.unwrap().forget();
+        permits.acquire().await.unwrap().forget();
     }
     let mut response = Response::new(Full::new(Bytes::from(content)));
     *response.status_mut() = StatusCode::from_u16(status).unwrap();

@@ -20,7 +20,7 @@ use crate::{
     components::Components,
     events::PubsubComponent,
     metrics::Metrics,
-    policies::Policed,
+    policies::ComponentPolicy,
     trace::{FinishedSpan, SamplingRate, TelemetrySink},
 };
 use bytes::Bytes;
@@ -39,7 +39,7 @@ use std::{
 };
 
 /// How long anything may take before a test has failed.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A broker called "broker", and what an app's subscriptions need.
 struct Stage {
@@ -73,7 +73,7 @@ impl Stage {
             broker: broker.into(),
             scopes: resources::TopicScopes::default(),
             consumer_group: "app".to_owned(),
-            outbound: Policed::default(),
+            outbound: ComponentPolicy::default(),
             inbound: Policy::default(),
             policies: vec!["rules".to_owned()],
             max_in_flight: 0,
@@ -99,7 +99,7 @@ impl Stage {
             broker: old.broker.clone(),
             scopes: old.scopes.clone(),
             consumer_group: old.consumer_group.clone(),
-            outbound: Policed::default(),
+            outbound: ComponentPolicy::default(),
             inbound: old.inbound.clone(),
             policies: old.policies.clone(),
             max_in_flight: old.max_in_flight,
@@ -151,7 +151,7 @@ impl Stage {
         let message =
             |data: String| NewMessage { data: Bytes::from(data), ..NewMessage::default() };
         let messages = messages.into_iter().map(message).collect();
-        let deadline = Deadline::after(&*self.world, PATIENCE);
+        let deadline = Deadline::after(&*self.world, TIMEOUT);
         self.component.broker.publish(topic, messages, deadline).await.unwrap();
     }
 
@@ -166,13 +166,13 @@ impl Stage {
             metadata: BTreeMap::new(),
             published_at: Wall(0),
             attempt: 1,
-            deadline: Deadline::after(&*self.world, PATIENCE),
+            deadline: Deadline::after(&*self.world, TIMEOUT),
         }
     }
 
-    /// What `work` gives, before patience ends.
+    /// What `work` gives, within the timeout.
     async fn soon<T>(&self, work: impl Future<Output = T>) -> T {
-        let deadline = Deadline::after(&*self.world, PATIENCE);
+        let deadline = Deadline::after(&*self.world, TIMEOUT);
         within(&*self.world, deadline, work).await.expect("this takes too long")
     }
 }

@@ -1,7 +1,7 @@
 //! What is served, and how that changes while it runs.
 
 use super::{
-    PATIENCE, Stage, components, declared, event,
+    Stage, TIMEOUT, components, declared, event,
     http_server::{Call, HttpServer, free_port},
     route,
 };
@@ -70,7 +70,7 @@ async fn the_app_is_asked_once_it_listens_and_wins_over_files() {
     assert_eq!(listed(&subscriptions.list()), expected);
     stage.publish("orders", [event("1", "x")]).await;
     assert_eq!(server.call(&stage).await.path, "/app");
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
     assert!(listed(&subscriptions.list()).is_empty());
 }
 
@@ -153,7 +153,7 @@ async fn a_reload_changes_the_difference_and_drops_nothing_in_flight() {
     let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
     let files = declared(&[("orders", &route("/old")), ("same", &route("/same"))]);
     stage.soon(subscriptions.start(files, stage.components(), None)).await;
-    server.gate.forget_permits(usize::MAX);
+    server.permits.forget_permits(usize::MAX);
     stage.publish("orders", [event("held", "x")]).await;
     assert_eq!(server.call(&stage).await.path, "/old");
 
@@ -169,15 +169,15 @@ async fn a_reload_changes_the_difference_and_drops_nothing_in_flight() {
     stage.publish("orders", [event("next", "x")]).await;
     let next = server.call(&stage).await;
     assert_eq!((next.path.as_str(), next.event_id().as_str()), ("/new", "next"));
-    server.gate.add_permits(1_000);
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    server.permits.add_permits(1_000);
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
 
     // Both were acknowledged: nothing comes again.
     let files = declared(&[("orders", &route("/again"))]);
     stage.soon(subscriptions.start(files, stage.components(), None)).await;
     stage.publish("orders", [event("last", "x")]).await;
     assert_eq!(server.call(&stage).await.event_id(), "last");
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
     assert!(server.is_quiet());
 }
 
@@ -199,7 +199,7 @@ async fn components_come_and_go() {
     stage.soon(subscriptions.reconcile(files.clone(), components(&closed))).await;
     assert!(listed(&subscriptions.list()).is_empty());
     stage.soon(subscriptions.reconcile(files, Arc::default())).await;
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
@@ -244,7 +244,7 @@ async fn health_pauses_and_resumes_and_asks_again() {
     assert!(server.is_quiet(), "it is paused");
     stage.soon(subscriptions.resume()).await;
     assert_eq!(server.call(&stage).await.event_id(), "4");
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
@@ -254,7 +254,7 @@ async fn what_an_app_did_not_finish_comes_again_uncounted() {
     let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
     let spec = format!("  deadLetterTopic: dead\n{}", route("/o"));
     let files = declared(&[("orders", &spec)]);
-    server.gate.forget_permits(usize::MAX);
+    server.permits.forget_permits(usize::MAX);
     for round in 0..6 {
         stage.soon(subscriptions.start(files.clone(), stage.components(), None)).await;
         if round == 0 {
@@ -281,7 +281,7 @@ async fn what_waits_for_a_free_place_stays_when_a_subscription_ends() {
     );
     let subscriptions = super::Subscriptions::new(stage.target(Some(channel)));
     let files = declared(&[("orders", &route("/o"))]);
-    server.gate.forget_permits(usize::MAX);
+    server.permits.forget_permits(usize::MAX);
     stage.publish("orders", (0..20).map(|n| event(&n.to_string(), "x"))).await;
     for round in 0..2 {
         stage.soon(subscriptions.start(files.clone(), stage.components(), None)).await;
@@ -290,19 +290,19 @@ async fn what_waits_for_a_free_place_stays_when_a_subscription_ends() {
         stage.world.sleep(Duration::from_millis(100)).await;
         let ending = async {
             match round {
-                0 => subscriptions.stop(PATIENCE).await,
+                0 => subscriptions.stop(TIMEOUT).await,
                 _ => subscriptions.reconcile(Vec::new(), stage.components()).await,
             }
         };
         let free = async {
             stage.world.sleep(Duration::from_millis(100)).await;
-            server.gate.add_permits(1);
+            server.permits.add_permits(1);
         };
         stage.soon(async { tokio::join!(ending, free) }).await;
         stage.world.sleep(Duration::from_millis(100)).await;
         assert!(server.is_quiet(), "another one came after {under_way}");
     }
-    server.gate.add_permits(1_000);
+    server.permits.add_permits(1_000);
     stage.soon(subscriptions.reconcile(files, stage.components())).await;
     let mut rest = Vec::new();
     for _ in 2..20 {
@@ -311,7 +311,7 @@ async fn what_waits_for_a_free_place_stays_when_a_subscription_ends() {
     rest.sort_unstable();
     rest.dedup();
     assert_eq!(rest.len(), 18, "all others come, and none was counted as failed");
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
@@ -321,10 +321,10 @@ async fn an_app_without_a_port_gets_nothing_and_is_not_waited_for() {
     let files = declared(&[("orders", &route("/o"))]);
     stage.soon(subscriptions.start(files, stage.components(), None)).await;
     assert!(not_served(&subscriptions)[0].1.contains("no port"));
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
     let never_started = super::Subscriptions::new(stage.target(None));
     stage.soon(never_started.reconcile(Vec::new(), stage.components())).await;
-    stage.soon(never_started.stop(PATIENCE)).await;
+    stage.soon(never_started.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
@@ -356,7 +356,7 @@ async fn leaving_an_app_that_is_away_costs_no_attempt() {
     let mut server = HttpServer::start_on(&stage, port, wants("[]")).await;
     stage.soon(subscriptions.start(files, stage.components(), None)).await;
     assert_eq!(server.call(&stage).await.path, "/o");
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
@@ -385,5 +385,5 @@ async fn a_subscription_that_ended_by_itself_is_opened_again() {
         }
     };
     assert_eq!(stage.soon(heard).await.path, "/file");
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
 }

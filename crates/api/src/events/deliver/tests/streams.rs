@@ -1,11 +1,11 @@
 //! Streams that an app opens.
 
 use super::{
-    PATIENCE, Stage, Subscriptions, components, declared, event, http_server::HttpServer, route,
+    Stage, Subscriptions, TIMEOUT, components, declared, event, http_server::HttpServer, route,
 };
 use crate::events::deliver::{
     StreamOpening, StreamRefused,
-    seat::{Events, Verdicts},
+    stream_channel::{Events, Verdicts},
 };
 use futures_util::StreamExt;
 use outrigger_calls::AppProtocol;
@@ -104,7 +104,7 @@ async fn each_stream_of_a_topic_gets_all() {
     stage.publish("orders", [event("3", "x")]).await;
     assert_eq!(next(&stage, &mut second).await.id, "3");
     assert!(second_judge.settle("3", 0));
-    stage.soon(subscriptions.stop(PATIENCE)).await;
+    stage.soon(subscriptions.stop(TIMEOUT)).await;
     let stats = stage.embedded().stats().await.unwrap();
     assert_eq!(stats[0].groups[0].lag, 0);
 }
@@ -138,7 +138,7 @@ async fn a_route_and_the_streams_of_its_topic_get_all() {
 }
 
 #[tokio::test]
-async fn a_stalled_stream_holds_up_nobody() {
+async fn a_stalled_stream_holds_up_no_other() {
     for in_flight in [1, 4] {
         let stage = Stage::with(|component| component.max_in_flight = in_flight);
         let subscriptions = Subscriptions::new(stage.target(None));
@@ -195,7 +195,7 @@ async fn stopping_lets_streams_finish() {
     assert_eq!(next(&stage, &mut events).await.id, "1");
     let mut stopping = {
         let subscriptions = subscriptions.clone();
-        Box::pin(async move { subscriptions.stop(PATIENCE).await })
+        Box::pin(async move { subscriptions.stop(TIMEOUT).await })
     };
     tokio::select! {
         biased;

@@ -193,7 +193,7 @@ async fn waiting_for_an_app_ends_with_the_deadline_or_the_subscription() {
 async fn an_app_that_takes_too_long_is_counted() {
     let stage = Stage::new();
     let mut server = HttpServer::start(&stage, |_| (200, String::new())).await;
-    server.gate.forget_permits(usize::MAX);
+    server.permits.forget_permits(usize::MAX);
     let app = stage.http_app("/o", server.port);
     let mut delivery = stage.delivery(0, event("1", "order"));
     delivery.deadline = Deadline::after(&*stage.world, Duration::from_millis(200));

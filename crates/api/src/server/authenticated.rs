@@ -1,5 +1,5 @@
-//! A call of another host, made into what a call of this one would be: what the runtime says of a caller to an app is
-//! said by this runtime, from what the connection has proved.
+//! Prepares a call from another host that mutual TLS has authenticated: replaces the caller identity headers with the
+//! certificate's, and extracts the operation for the access list.
 
 use crate::names;
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
@@ -15,7 +15,7 @@ const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 const PREFIX_BYTES: usize = 5;
 
 /// What is said by the runtime, and what is meant for it and goes no further.
-const NOT_THEIRS: [&str; 6] = [
+const RUNTIME_HEADERS: [&str; 6] = [
     names::CALLER_APP_ID,
     names::CALLER_NAMESPACE,
     names::CALLEE_APP_ID,
@@ -25,14 +25,14 @@ const NOT_THEIRS: [&str; 6] = [
 ];
 
 /// Says who calls whom.
-pub(super) fn dress(headers: &mut HeaderMap, proven: &PeerIdentity) {
-    for name in NOT_THEIRS {
+pub(super) fn set_identity_headers(headers: &mut HeaderMap, identity: &PeerIdentity) {
+    for name in RUNTIME_HEADERS {
         headers.remove(name);
     }
     let says = [
-        (names::CALLER_APP_ID, &proven.caller.app_id),
-        (names::CALLER_NAMESPACE, &proven.caller.namespace),
-        (names::CALLEE_APP_ID, &proven.app_id),
+        (names::CALLER_APP_ID, &identity.caller.app_id),
+        (names::CALLER_NAMESPACE, &identity.caller.namespace),
+        (names::CALLEE_APP_ID, &identity.app_id),
     ];
     for (name, value) in says {
         if let Ok(value) = HeaderValue::from_str(value) {
@@ -44,12 +44,12 @@ pub(super) fn dress(headers: &mut HeaderMap, proven: &PeerIdentity) {
 /// Reads the operation that an access list judges out of the message that is sent; `None` where it is the path.
 pub(super) async fn operation(
     request: Request<Body>,
-    proven: &PeerIdentity,
+    identity: &PeerIdentity,
 ) -> Result<(Request<Body>, Option<String>), CallError> {
     if request.uri().path() != ON_INVOKE {
         return Ok((request, None));
     }
-    let bad = |reason| CallError::BadTarget { target: proven.app_id.clone(), reason };
+    let bad = |reason| CallError::BadTarget { target: identity.app_id.clone(), reason };
     let (head, message) = request.into_parts();
     let message = body::collect(message, MESSAGE_BYTES_MAX + PREFIX_BYTES).await;
     let message = message.map_err(|error| CallError::RequestBody(error.into()))?;

@@ -1,4 +1,4 @@
-//! Hearing of what was changed for the group beside its dispatcher; see [`crate::notice`].
+//! Reads and applies a dispatcher's notices: changes to its group that others have committed. See [`crate::notice`].
 
 use super::{Dispatcher, READ_PAUSE};
 use crate::{
@@ -10,25 +10,27 @@ use outrigger_kernel::Wall;
 use std::time::Duration;
 
 impl Dispatcher {
-    pub(super) fn start_hearing(&mut self) {
+    pub(super) fn start_reading_notices(&mut self) {
         let now = self.now();
         // Notices are there until the commit that deletes them: read before it, they would be heard twice.
-        let wanted = !self.heard && self.hearing.is_none() && self.saved >= self.heard_to;
+        let wanted = !self.notices_read
+            && self.reading_notices.is_none()
+            && self.saved >= self.notices_applied_to;
         if !wanted || self.read_again.is_some_and(|at| at > now) {
             return;
         }
-        self.heard = true;
+        self.notices_read = true;
         let (space, group) = (self.start.shared.space.clone(), self.group_keys.clone());
-        let hearing = notice::read(space, group, self.claimed.clone(), self.seen);
-        self.hearing = Some(Box::pin(hearing));
+        let reading_notices = notice::read(space, group, self.claimed.clone(), self.seen);
+        self.reading_notices = Some(Box::pin(reading_notices));
     }
 
-    pub(super) fn on_heard(&mut self, notices: Result<Notices, StoreError>) {
+    pub(super) fn on_notices(&mut self, notices: Result<Notices, StoreError>) {
         let Notices { superseded, paused, told, more } = match notices {
             Ok(notices) => notices,
             Err(error) => {
                 tracing::warn!(topic = %self.start.topic, %error, "notices could not be read");
-                self.heard = false;
+                self.notices_read = false;
                 self.read_again = Some(self.now().plus(READ_PAUSE));
                 return;
             }
@@ -45,9 +47,9 @@ impl Dispatcher {
             self.ledger.noticed(key, message);
         }
         if any {
-            self.heard_to = self.ledger.judged();
+            self.notices_applied_to = self.ledger.judged();
         }
-        self.heard &= !more;
+        self.notices_read &= !more;
     }
 }
 

@@ -1,13 +1,13 @@
-//! The outbox of a state store that another system keeps: its transactions write their events as well, in a key of their
-//! own, and a courier publishes them from there.
+//! Transactional outbox for an external state store: a transaction also writes its events under a key of their own, and a
+//! background task publishes them from there.
 //!
 //! ```text
-//!   transaction: what the app sets ++ events --> the system --> courier --> topic
-//!                                                   ^--- key deleted ---+
+//!   transaction: what the app sets ++ events --> external store --> publisher --> topic
+//!                                                      ^--- key deleted ---+
 //! ```
 //!
-//! Both are in one transaction of that system, so there are events exactly when there is the state, and they are published
-//! at least once. Where a runtime ended before it had done so, the next one of the app finds the key.
+//! State and events are in one transaction of that store, so the events exist exactly when the state does, and they are
+//! published at least once. If a runtime exits before it has published them, the app's next runtime finds the key.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// Transactions whose events wait in memory; those of others are found by looking.
+/// Most records queued in memory; others are found by the next scan.
 const WAITING_MAX: usize = 1_000;
 /// Transactions whose events are published at once.
 const BATCH: usize = 100;
@@ -34,21 +34,21 @@ const BATCH: usize = 100;
 const DONE_WITHIN: Duration = Duration::from_secs(30);
 /// For how long events are left to the runtime that wrote them.
 const GRACE: Duration = Duration::from_secs(15);
-/// How long after a failure to look for what waits, and how often to look anyway.
+/// The pause before a scan: after a failure, and otherwise.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 
 /// Publishes the events of one state store, until it is dropped.
-pub struct Courier {
+pub struct OutboxPublisher {
     prefix: String,
     world: Arc<dyn World>,
-    waiting: mpsc::Sender<Parcel>,
-    /// Whether events found no room there.
+    waiting: mpsc::Sender<OutboxRecord>,
+    /// Whether the queue has overflowed.
     missed: Arc<AtomicBool>,
     task: Option<TaskHandle>,
 }
 
-/// The events of one transaction.
-pub(super) struct Parcel {
+/// The events of one transaction, and the key under which they are stored.
+pub(super) struct OutboxRecord {
     key: String,
     events: Vec<NewMessage>,
 }
@@ -56,7 +56,7 @@ pub(super) struct Parcel {
 /// An event as it is written to the store.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Written {
+struct StoredEvent {
     data: String,
     content_type: String,
     metadata: BTreeMap<String, String>,
@@ -67,7 +67,7 @@ struct Written {
     not_before: Option<u64>,
 }
 
-impl Courier {
+impl OutboxPublisher {
     /// Publishes to `topic` of `broker` what transactions of `app` on `store` write from now on, and what waits there.
     #[must_use]
     pub fn start(
@@ -78,9 +78,9 @@ impl Courier {
     ) -> Self {
         // Keys of apps have one such separator at most.
         let prefix = format!("outbox||{app}||");
-        let (waiting, parcels) = mpsc::channel(WAITING_MAX);
+        let (waiting, records) = mpsc::channel(WAITING_MAX);
         let missed = Arc::<AtomicBool>::default();
-        let round = Round {
+        let state = PublisherTask {
             store,
             broker,
             topic,
@@ -88,16 +88,16 @@ impl Courier {
             missed: Arc::clone(&missed),
             world,
         };
-        let world = Arc::clone(&round.world);
-        let task = Some(world.spawn("outbox courier", Box::pin(round.run(parcels))));
+        let world = Arc::clone(&state.world);
+        let task = Some(world.spawn("outbox publisher", Box::pin(state.run(records))));
         Self { prefix, world, waiting, missed, task }
     }
 
-    /// The change that has `events` published if it is made together with the others of a transaction, and what to
-    /// [`Courier::take`] when it was. `beside` is a key of that transaction: clusters keep keys together that have the same
-    /// word in braces.
-    pub(super) fn pack(&self, events: Vec<NewMessage>, beside: &str) -> (Change, Parcel) {
-        let written = events.iter().map(|event| Written {
+    /// Returns the change that stores `events`, to be committed with the rest of a transaction, and the record to
+    /// [`OutboxPublisher::enqueue`] after the commit. `beside` is a key of that transaction: clusters keep keys together
+    /// that have the same hash tag in braces.
+    pub(super) fn pack(&self, events: Vec<NewMessage>, beside: &str) -> (Change, OutboxRecord) {
+        let written = events.iter().map(|event| StoredEvent {
             data: STANDARD.encode(&event.data),
             content_type: event.content_type.clone(),
             metadata: event.metadata.clone(),
@@ -111,31 +111,31 @@ impl Courier {
         let key = format!("{}{time:016x}{random:016x}{{{word}}}", self.prefix);
         let set =
             Set { content_type: Some("application/json".to_owned()), ..Set::new(&key, value) };
-        (Change::Set(set), Parcel { key, events })
+        (Change::Set(set), OutboxRecord { key, events })
     }
 
-    /// Has the events of a transaction published that was made.
-    pub(super) fn take(&self, parcel: Parcel) {
-        if self.waiting.try_send(parcel).is_err() {
+    /// Queues the events of a committed transaction for publishing.
+    pub(super) fn enqueue(&self, record: OutboxRecord) {
+        if self.waiting.try_send(record).is_err() {
             self.missed.store(true, Ordering::Relaxed);
         }
     }
 }
 
-impl Drop for Courier {
+impl Drop for OutboxPublisher {
     fn drop(&mut self) {
         self.task.take().into_iter().for_each(TaskHandle::abort);
     }
 }
 
-impl fmt::Debug for Courier {
+impl fmt::Debug for OutboxPublisher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Courier({})", self.prefix)
+        write!(f, "OutboxPublisher({})", self.prefix)
     }
 }
 
-/// What the task of a courier works with.
-struct Round {
+/// The state of the publisher's background task.
+struct PublisherTask {
     store: Arc<dyn OutsideStore>,
     broker: AnyBroker,
     topic: String,
@@ -144,41 +144,41 @@ struct Round {
     world: Arc<dyn World>,
 }
 
-impl Round {
-    async fn run(self, mut parcels: mpsc::Receiver<Parcel>) {
+impl PublisherTask {
+    async fn run(self, mut records: mpsc::Receiver<OutboxRecord>) {
         let (soon, later) = PAUSES;
         // What a runtime before this one left is looked for at once.
-        let mut look = self.world.sleep(Duration::ZERO);
-        let mut is_away = false;
+        let mut scan = self.world.sleep(Duration::ZERO);
+        let mut is_unavailable = false;
         loop {
             if self.missed.swap(false, Ordering::Relaxed) {
-                look = self.world.sleep(GRACE);
+                scan = self.world.sleep(GRACE);
             }
             let mut batch = Vec::new();
             let done = tokio::select! {
-                () = &mut look => {
-                    let done = self.look().await;
+                () = &mut scan => {
+                    let done = self.scan().await;
                     let pause = if matches!(done, Ok(false)) { later } else { soon };
-                    look = self.world.sleep(pause);
+                    scan = self.world.sleep(pause);
                     done.map(drop)
                 }
-                count = parcels.recv_many(&mut batch, BATCH) => {
+                count = records.recv_many(&mut batch, BATCH) => {
                     if count == 0 {
                         return;
                     }
                     // While the broker is away, what waits is left where it is.
-                    if is_away { continue }
+                    if is_unavailable { continue }
                     let done = self.deliver(batch).await;
                     if done.is_err() {
-                        look = self.world.sleep(soon);
+                        scan = self.world.sleep(soon);
                     }
                     done
                 }
             };
             match done {
-                Ok(()) => is_away = false,
-                Err(why) if !is_away => {
-                    is_away = true;
+                Ok(()) => is_unavailable = false,
+                Err(why) if !is_unavailable => {
+                    is_unavailable = true;
                     let topic = &self.topic;
                     tracing::warn!(%topic, why, "events of transactions wait: they could not be published yet");
                 }
@@ -187,8 +187,8 @@ impl Round {
         }
     }
 
-    /// Publishes what waits in the store. Answers whether some of it was left to others.
-    async fn look(&self) -> Result<bool, String> {
+    /// Publishes what waits in the store. Returns whether some of it was left to others.
+    async fn scan(&self) -> Result<bool, String> {
         let now = self.world.wall();
         let (mut after, mut left) = (None, false);
         loop {
@@ -202,7 +202,7 @@ impl Round {
                 if now.since(Wall(time)) < GRACE {
                     left = true;
                 } else if let Some(events) = unpack(&entry.item.data) {
-                    batch.push(Parcel { key: entry.key, events });
+                    batch.push(OutboxRecord { key: entry.key, events });
                 }
             }
             if !batch.is_empty() {
@@ -215,10 +215,10 @@ impl Round {
         }
     }
 
-    async fn deliver(&self, batch: Vec<Parcel>) -> Result<(), String> {
+    async fn deliver(&self, batch: Vec<OutboxRecord>) -> Result<(), String> {
         let due = || Deadline::after(&*self.world, DONE_WITHIN);
         let (keys, events): (Vec<_>, Vec<_>) =
-            batch.into_iter().map(|parcel| (parcel.key, parcel.events)).unzip();
+            batch.into_iter().map(|record| (record.key, record.events)).unzip();
         let events = events.into_iter().flatten().collect();
         self.broker.publish(&self.topic, events, due()).await.map_err(|error| error.to_string())?;
         let deleted = keys
@@ -231,9 +231,9 @@ impl Round {
 }
 
 fn unpack(value: &Bytes) -> Option<Vec<NewMessage>> {
-    let written: Vec<Written> = serde_json::from_slice(value).ok()?;
-    let message = |written: Written| {
-        let Written { data, content_type, metadata, key, not_before } = written;
+    let written: Vec<StoredEvent> = serde_json::from_slice(value).ok()?;
+    let message = |written: StoredEvent| {
+        let StoredEvent { data, content_type, metadata, key, not_before } = written;
         let data = STANDARD.decode(data).ok()?.into();
         let not_before = not_before.map(Wall);
         Some(NewMessage { data, content_type, metadata, key, not_before, ..NewMessage::default() })

@@ -1,4 +1,5 @@
-//! One stream of events: what goes down to the app, and what comes back.
+//! The channel of one streaming subscription: a bounded queue of events to the app, and the acknowledgements that come
+//! back.
 
 use super::{
     delivery::{Context, Transport},
@@ -32,7 +33,7 @@ pub(crate) type Events = BoxStream<'static, pb::TopicEventRequest>;
 #[derive(Debug)]
 pub(crate) struct Verdicts {
     unsettled: Arc<Unsettled>,
-    _place: Place,
+    _place: Membership,
 }
 
 impl Verdicts {
@@ -112,7 +113,7 @@ impl Transport for Queue {
         match verdict {
             Some(verdict) => Ok(vec![verdict]),
             None if self.quiet.is_cancelled() => Ok(vec![Verdict::retry("the stream ended")]),
-            // `Listener::hear` knows that it is gone.
+            // `Listener::deliver` knows that it is gone.
             None => pending().await,
         }
     }
@@ -120,7 +121,7 @@ impl Transport for Queue {
 
 /// A stream's place among the others, which each of its directions has: dropping one of them gives it up.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct Membership {
     pub(super) listeners: Arc<Listeners>,
     pub(super) number: u64,
     /// Cancelled once the stream has ended, or is to.
@@ -129,7 +130,7 @@ pub(super) struct Place {
     pub(super) quiet: CancellationToken,
 }
 
-impl Drop for Place {
+impl Drop for Membership {
     fn drop(&mut self) {
         // Before the stream counts as gone, so that it is not asked again.
         self.listeners.leave(self.number);
@@ -138,14 +139,14 @@ impl Drop for Place {
 }
 
 /// A place that was taken, for a stream that is about to begin.
-pub(super) struct Seat {
-    place: Place,
+pub(super) struct StreamChannel {
+    place: Membership,
     queued: mpsc::Receiver<Queued>,
 }
 
-impl Seat {
+impl StreamChannel {
     /// A place for a stream with at most `in_flight` unsettled events, and the way there.
-    pub(super) fn new(place: Place, in_flight: usize) -> (Self, Queue) {
+    pub(super) fn new(place: Membership, in_flight: usize) -> (Self, Queue) {
         let (events, queued) = mpsc::channel(in_flight);
         let queue = Queue { events, places: Semaphore::new(in_flight), quiet: place.quiet.clone() };
         (Self { place, queued }, queue)
@@ -165,7 +166,7 @@ impl Seat {
 fn events(
     queued: mpsc::Receiver<Queued>,
     unsettled: Arc<Unsettled>,
-    place: Place,
+    place: Membership,
 ) -> impl futures_util::Stream<Item = pb::TopicEventRequest> {
     stream::unfold((queued, unsettled, place), |(mut queued, unsettled, place)| async move {
         loop {
