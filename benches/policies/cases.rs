@@ -7,9 +7,9 @@ use governor::{DefaultDirectRateLimiter, RateLimiter as Governor, clock::Monoton
 use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::{
     Algorithm, BalanceSettings, Balanced, Balancer, Breaker, BreakerSettings, Budget,
-    BudgetSettings, Bulkhead, BulkheadSettings, CallContext, Class, Ended, Endpoint, Entrant,
-    HedgeSettings, Idempotency, KeyedRateLimiter, Outcome, Policy, PolicyState, Quota, RateLimiter,
-    Retry, Seats, SingleFlight, SingleFlightSettings, Stack, Verdict,
+    BudgetSettings, Bulkhead, BulkheadSettings, CallContext, Class, Concurrency, Ended, Endpoint,
+    Entrant, HedgeSettings, Idempotency, KeyedRateLimiter, Outcome, Policy, PolicyState, Quota,
+    RateLimiter, Retry, SingleFlight, SingleFlightSettings, Stack, Verdict,
     cache::{Store, StoreBounds},
     layers::{
         Balance, BreakerLayer, BulkheadLayer, PolicyLayer, RateLimitLayer, RetryLayer,
@@ -328,7 +328,7 @@ fn limits(bench: &mut Bench<'_>) {
 
 fn bulkheads(bench: &mut Bench<'_>) {
     let world = Arc::clone(&bench.world);
-    let fixed = BulkheadSettings { seats: Seats::Fixed(100), ..BulkheadSettings::default() };
+    let fixed = BulkheadSettings { seats: Concurrency::Fixed(100), ..BulkheadSettings::default() };
     let entrant = |_: &u64| Entrant::default();
     let ended = |_: &Result<u16, Broken>| Ended::Answered;
     bench.group = "bulkhead";
@@ -418,7 +418,7 @@ fn stacks(bench: &mut Bench<'_>) {
     let three = Policy {
         timeout: Some(SECOND),
         bulkhead: Some(BulkheadSettings {
-            seats: Seats::Fixed(100),
+            seats: Concurrency::Fixed(100),
             ..BulkheadSettings::default()
         }),
         breaker: Some(BreakerSettings::recommended()),

@@ -4,7 +4,7 @@ use crate::{field::seconds, report::Figure, store};
 use anyhow::Result;
 use outrigger_kernel::{TokioWorld, World};
 use outrigger_resilience::{
-    BulkheadSettings, CellBulkhead, CellBulkheadSettings, Ended, Entrant, Entry, Seats,
+    BulkheadSettings, CellBulkhead, CellBulkheadSettings, Concurrency, Ended, Entrant, Entry,
 };
 use std::{
     sync::{
@@ -68,7 +68,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     };
     let shuffled = 100.0 * measured(CellBulkheadSettings::default())?;
     let of = |cells, seats| {
-        let cell = BulkheadSettings { seats: Seats::Fixed(seats), ..BulkheadSettings::default() };
+        let cell =
+            BulkheadSettings { seats: Concurrency::Fixed(seats), ..BulkheadSettings::default() };
         CellBulkheadSettings { cells, hand: 1, cell, seed: 0 }
     };
     let (one, four) = (100.0 * measured(of(1, 160))?, 100.0 * measured(of(4, 40))?);

@@ -1,5 +1,5 @@
-//! What a durable store asks of a disk: one flat folder of files with positional reads and writes, and two ways to make
-//! things last.
+//! The disk interface of durable stores: one flat folder of files with positional reads and writes, and syncs of files and
+//! of the folder.
 //!
 //! The contract is the weak one that real file systems keep, and no stronger, so that a simulated disk may break
 //! everything else:
@@ -90,7 +90,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn set_length(&self, bytes: u64) -> io::Result<()>;
 }
 
-/// The room of a disk, in bytes.
+/// The space of a disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
     /// What may still be written.

@@ -1,8 +1,7 @@
-//! # Kernel: the words every other crate shares
+//! # Kernel: the basic types that every other crate shares
 //!
-//! Time, randomness and task spawning come into the house through one door, [`World`]; errors leave it through one
-//! door, [`Problem`]; a request's time budget is a [`Deadline`]; its place in a distributed trace is a
-//! [`TraceContext`].
+//! Time, randomness and task spawning come only from [`World`]; errors reach clients only as a [`Problem`]; a request's
+//! time budget is a [`Deadline`]; its position in a distributed trace is a [`TraceContext`].
 //!
 //! What a store asks of a disk is [`disk`], ports only. What happened before what, where no clock is shared, is
 //! [`logical`].
@@ -10,7 +9,7 @@
 //! The invariant: nothing here does I/O, and only `TokioWorld`, behind the feature `tokio`, knows an async runtime. A crate that depends only on `kernel`
 //! can be run under a simulated clock, because there is no other clock it could have asked.
 //!
-//! What it is not: a drawer for helpers. A word lands here only when crates of three layers need it.
+//! What it is not: a collection of helpers. A type belongs here only when crates of three layers need it.
 #![forbid(unsafe_code)]
 
 mod deadline;

@@ -1,4 +1,4 @@
-//! The shape in which an error crosses a border of the house.
+//! [`Problem`]: the form in which an error is reported to clients and operators.
 //!
 //! Inside, each operation has its own `thiserror` enum. At the border it becomes a [`Problem`]: a stable code, a
 //! [`Kind`] named after the caller's next move, a sentence that says what happened and one that says what to do.

@@ -1,4 +1,4 @@
-//! Two clocks that must not be mixed up.
+//! Wall-clock and monotonic timestamps, as two types that cannot be mixed up.
 //!
 //! [`Wall`] is what people and other machines call the time; it may jump. [`Mono`] only moves forward and is the one to
 //! measure with. Both are plain numbers: reading them is [`crate::World`]'s business.

@@ -1,4 +1,4 @@
-//! The one door to everything a program cannot compute: clocks, randomness, tasks.
+//! [`World`]: the interface to clocks, randomness and task spawning, injected so that they can be simulated.
 //!
 //! The real world is `TokioWorld` (feature `tokio`), the simulated one is in `outrigger-sim`. Code that holds a
 //! `World` runs unchanged in both, which is what makes a failing run repeatable.

@@ -4,7 +4,7 @@
 //! cargo run --release -p outrigger-resilience --example guard_nanoseconds [part of a name]
 //! ```
 //!
-//! Measured as `measure/` says. Where a case says "time given" nobody reads a clock; that is how the
+//! Measured as `measure/` says. Where a case says "time given" no clock is read; that is how the
 //! machines are used in a stack that reads it twice for all of them.
 
 mod measure;
@@ -13,9 +13,9 @@ use measure::{Bench, instant};
 use outrigger_kernel::Mono;
 use outrigger_resilience::{
     AdaptiveLimit, Algorithm, Breaker, BreakerSettings, Bulkhead, BulkheadSettings, CellBulkhead,
-    CellBulkheadSettings, Criticality, Ended, Entrant, Entry, Grant, KeyedRateLimiter,
-    LimitSettings, OnLoss, Outcome, Quota, Rank, RateLimiter, Rates, Seats, ShareHolder,
-    ShareTerms, ShuffleShard, Throttle, ThrottleSettings, TokenBucket, Trip, Window,
+    CellBulkheadSettings, Concurrency, Criticality, Ended, Entrant, Entry, Grant, KeyedRateLimiter,
+    LimitSettings, OnLoss, Outcome, Quota, Rank, RateLimiter, Rates, ShareHolder, ShareTerms,
+    ShuffleShard, Throttle, ThrottleSettings, TokenBucket, Trip, Window,
 };
 use std::{hint::black_box, time::Duration};
 
@@ -85,52 +85,56 @@ fn breakers(bench: &Bench) {
 }
 
 fn bulkheads(bench: &Bench) {
-    let fixed =
-        Bulkhead::new(BulkheadSettings { seats: Seats::Fixed(10), ..BulkheadSettings::default() });
-    bench.case("bulkhead, try and give back", |_| drop(black_box(&fixed).try_seat()));
+    let fixed = Bulkhead::new(BulkheadSettings {
+        seats: Concurrency::Fixed(10),
+        ..BulkheadSettings::default()
+    });
+    bench.case("bulkhead, try and give back", |_| drop(black_box(&fixed).try_acquire()));
     bench.case("bulkhead, enter and finish, measured", |n| {
-        if let Ok(Entry::Seated(seat)) = black_box(&fixed).enter(&Entrant::default(), Mono(n)) {
-            seat.finish(Ended::Answered, Mono(n));
+        if let Ok(Entry::Seated(permit)) = black_box(&fixed).enter(&Entrant::default(), Mono(n)) {
+            permit.finish(Ended::Answered, Mono(n));
         }
     });
     let adaptive = Bulkhead::new(BulkheadSettings::default());
     bench.case("bulkhead, adaptive, enter and finish", |n| {
-        if let Ok(Entry::Seated(seat)) =
+        if let Ok(Entry::Seated(permit)) =
             black_box(&adaptive).enter(&Entrant::default(), Mono(n * 100))
         {
-            seat.finish(Ended::Answered, Mono(n * 100));
+            permit.finish(Ended::Answered, Mono(n * 100));
         }
     });
-    let door = Bulkhead::new(BulkheadSettings::front_door());
-    bench.case("bulkhead, front door (sheds), enter and finish", |n| {
-        if let Ok(Entry::Seated(seat)) = black_box(&door).enter(&Entrant::default(), Mono(n * 100))
+    let server = Bulkhead::new(BulkheadSettings::for_server());
+    bench.case("bulkhead, server (sheds), enter and finish", |n| {
+        if let Ok(Entry::Seated(permit)) =
+            black_box(&server).enter(&Entrant::default(), Mono(n * 100))
         {
-            seat.finish(Ended::Answered, Mono(n * 100));
+            permit.finish(Ended::Answered, Mono(n * 100));
         }
     });
-    let door = Bulkhead::new(BulkheadSettings {
-        seats: Seats::Fixed(1),
+    let server = Bulkhead::new(BulkheadSettings {
+        seats: Concurrency::Fixed(1),
         queue_max: 0,
-        ..BulkheadSettings::front_door()
+        ..BulkheadSettings::for_server()
     });
-    let _held = door.enter(&Entrant::default(), Mono(0));
+    let _held = server.enter(&Entrant::default(), Mono(0));
     let important =
         Entrant { rank: Rank::new(Criticality::CriticalPlus, 100), ..Entrant::default() };
     for ms in 0..500 {
         let _both = (
-            door.enter(&important, Mono(ms * 1_000_000)),
-            door.enter(&Entrant::default(), Mono(ms * 1_000_000)),
+            server.enter(&important, Mono(ms * 1_000_000)),
+            server.enter(&Entrant::default(), Mono(ms * 1_000_000)),
         );
     }
-    bench.case("bulkhead, front door, shed", |n| {
-        let _refused =
-            black_box(black_box(&door).enter(&Entrant::default(), Mono(500_000_000 + n)).is_err());
+    bench.case("bulkhead, server, shed", |n| {
+        let _refused = black_box(
+            black_box(&server).enter(&Entrant::default(), Mono(500_000_000 + n)).is_err(),
+        );
     });
     let cells = CellBulkhead::new(CellBulkheadSettings::default());
     let hand = cells.hand(b"tenant-4711");
     bench.case("bulkhead, 4 cells of 16, enter and finish", |n| {
-        if let Ok(Entry::Seated(seat)) = cells.enter_hand(&hand, &Entrant::default(), Mono(n)) {
-            seat.finish(Ended::Answered, Mono(n));
+        if let Ok(Entry::Seated(permit)) = cells.enter_hand(&hand, &Entrant::default(), Mono(n)) {
+            permit.finish(Ended::Answered, Mono(n));
         }
     });
     let shard = ShuffleShard::new(4, 1);
@@ -198,11 +202,11 @@ fn others(bench: &Bench) {
         if !limiter.decide(1, now).allowed || throttle.admit(Rank::default(), n, now).is_err() {
             return;
         }
-        let Some(seat) = bulkhead.try_seat_owned(now) else { return };
+        let Some(permit) = bulkhead.try_acquire_owned(now) else { return };
         if let Ok(pass) = breaker.enter(now) {
             pass.report(Outcome::Success, now);
         }
-        seat.finish(Ended::Answered, now);
+        permit.finish(Ended::Answered, now);
         throttle.ended(Rank::default(), true, now);
     });
     bench.case("the clock of the standard library", |_| {

@@ -1,4 +1,4 @@
-//! One scheduler for all attempts of a call: first one, retries and hedges.
+//! Attempt scheduler: one state machine for the first attempt of a call, its retries and its hedged requests.
 //!
 //! Retries inside hedges, or hedges inside retries, multiply: two times three is six attempts, and 216 over three hops.
 //! Here both draw on one count and one budget, so there are never more than `max` attempts, nor more than two at once.
@@ -13,7 +13,7 @@
 //!                       ended: failed, the other one goes on: nothing to decide yet
 //! ```
 //!
-//! The machine does not wait and holds no future; who drives it asks [`Attempts::wake_at`] when to come back.
+//! The machine does not wait and holds no future; its driver asks [`Attempts::wake_at`] when to come back.
 
 use crate::{CallContext, Report, Restraint, Retry, reason};
 use outrigger_kernel::Mono;
@@ -81,7 +81,7 @@ pub enum After {
     },
 }
 
-/// What a retry is decided by.
+/// The inputs of a retry decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules<'a> {
     /// Whether failures are retried at all.
@@ -161,7 +161,7 @@ impl Attempts {
         &self.tried
     }
 
-    /// One of them went there.
+    /// Records the endpoint that an attempt was sent to.
     #[inline]
     pub fn went_to(&mut self, endpoint: u64) {
         self.tried.push(endpoint);
@@ -175,7 +175,7 @@ impl Attempts {
         self.made
     }
 
-    /// Takes the last one back: it found no place, so it was none.
+    /// Undoes the count of the last attempt, which could not be started.
     pub fn unmade(&mut self) {
         self.made = self.made.saturating_sub(1);
         self.running = self.running.saturating_sub(1);
@@ -194,7 +194,7 @@ impl Attempts {
         }
     }
 
-    /// A first or repeated attempt has begun at `now`; without an answer after `delay` it gets a companion, if the call
+    /// A first or repeated attempt has begun at `now`; without an answer after `delay` it gets a hedge, if the call
     /// may have one. One call has one hedge.
     pub fn hedge_after(
         &mut self,
@@ -213,7 +213,7 @@ impl Attempts {
         self.hedge_at = at.filter(useful);
     }
 
-    /// Whether it is time for the companion. Says so once.
+    /// Whether it is time for the hedge. Says so once.
     pub fn hedge_due(&mut self, now: Mono) -> bool {
         let due = self.running == 1 && self.hedge_at.is_some_and(|at| now >= at);
         if due {
@@ -222,7 +222,7 @@ impl Attempts {
         due
     }
 
-    /// Counts the companion.
+    /// Counts the hedge.
     pub fn begin_hedge(&mut self) -> u32 {
         self.hedged = true;
         self.begin()

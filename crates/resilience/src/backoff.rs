@@ -1,4 +1,4 @@
-//! How long to wait before a retry.
+//! Retry backoff: constant, exponential and jittered delays before a retry.
 //!
 //! Waiting spreads load over time; *randomised* waiting also spreads it over callers, who otherwise all come back in the
 //! same instant. The cap applies before the randomisation: capping afterwards would pile everyone up at the cap.

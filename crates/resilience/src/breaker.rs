@@ -1,4 +1,4 @@
-//! A circuit breaker: stop asking who does not answer, and find out cheaply when it does again.
+//! Circuit breaker: stops calls to a failing target, and probes cheaply for its recovery.
 //!
 //! ```text
 //!              trip says so, after a failure or a slow call
@@ -14,7 +14,7 @@
 //! the breaker, or reopen it while the only real probe is still running.
 //!
 //! A permit that is dropped without an outcome is given back, so a cancelled probe does not leave the breaker waiting
-//! for an answer that never comes. Whoever cancels because it took too long says so ([`Permit::cancel`]): of a target
+//! for an answer that never comes. A caller that cancels because it took too long says so ([`Permit::cancel`]): of a target
 //! that hangs, nothing else is ever heard.
 //!
 //! | setting | default | [`BreakerSettings::recommended`] | bound |
@@ -24,7 +24,7 @@
 //! | open for (`timeout`) | 60 s | 5 s, doubling to 300 s, half of it random | a `Retry-After` counts up to 300 s |
 //! | ramp | none | 10 s | |
 //!
-//! Where to put one: per endpoint, for whoever picks endpoints, and per dependency and method, for the fallback. How
+//! Where to put one: per endpoint, for the load balancer, and per dependency and method, for the fallback. How
 //! breakers are named is the caller's business. One breaker for all replicas of a service is wrong at any threshold: with
 //! one bad replica of ten it either never opens or cuts off nine good ones.
 //!
@@ -58,7 +58,7 @@ pub struct Counts {
     pub consecutive_failures: u64,
 }
 
-/// Where a breaker stands.
+/// The state of a breaker: closed, open or half-open.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     /// Everything is admitted.
@@ -70,7 +70,7 @@ pub enum Phase {
     HalfOpen,
 }
 
-/// What an operator made of a breaker.
+/// An operator's override of a breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forced {
     /// Nothing is admitted until the operator lets go.
@@ -84,13 +84,13 @@ pub enum Forced {
 /// A breaker as a metric or a console shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerStatus {
-    /// Where it stands.
+    /// Its state.
     pub phase: Phase,
-    /// What happened since it stands there (or since the interval began, or within the window).
+    /// What happened since it entered that state (or since the interval began, or within the window).
     pub counts: Counts,
     /// How often it has opened in its life.
     pub opened: u64,
-    /// What an operator made of it.
+    /// The operator's override, if there is one.
     pub forced: Option<Forced>,
     /// Of how many calls in a thousand it admits, while it is ramping up.
     pub ramping: Option<u32>,
@@ -123,13 +123,13 @@ pub enum Open {
 pub enum Outcome {
     /// It was answered; a caller's own mistake (most 4xx) is an answer.
     Success,
-    /// It was not, or with a failure of the other side.
+    /// It was not, or with a failure of the target.
     Failure {
         /// How long the other side asked to be left alone.
         retry_after: Option<Duration>,
     },
     /// It was refused for overload or over a limit (429, `RESOURCE_EXHAUSTED`): counts for the share of failures and fails
-    /// a probe, but is no failure in a row, because somebody is there.
+    /// a probe, but is no failure in a row, because the target is reachable.
     Refused {
         /// How long the other side asked to be left alone.
         retry_after: Option<Duration>,
@@ -192,7 +192,7 @@ impl Breaker {
         Ok(Admission { core: Arc::clone(&self.0), admitted, settled: false })
     }
 
-    /// The same for a caller that keeps the breaker in reach: saves the counting of one more owner.
+    /// The same for a caller that can borrow the breaker: saves a reference count.
     ///
     /// # Errors
     /// [`Open`] when it may not.
@@ -221,7 +221,7 @@ impl Breaker {
         self.0.status(now)
     }
 
-    /// Takes the decision out of the breaker's hands, or gives it back (`None`): then it is closed, knows nothing, and
+    /// Overrides the breaker's state, or ends the override (`None`): then it is closed, knows nothing, and
     /// ramps up if it was held open. Calls under way count for nothing any more.
     ///
     /// ```
@@ -250,12 +250,12 @@ impl fmt::Debug for Breaker {
     }
 }
 
-/// Leave to make one call. Its outcome must be recorded; dropping it says there was none, and gives it back.
+/// Permission to make one call. Its outcome must be recorded; dropping it says there was none, and gives it back.
 pub type Permit = Admission<Arc<Core>>;
 /// A [`Permit`] that borrows its breaker.
 pub type Pass<'a> = Admission<&'a Core>;
 
-/// Leave to make one call; see [`Permit`].
+/// Permission to make one call; see [`Permit`].
 #[must_use = "a permit that is dropped at once admits nothing"]
 pub struct Admission<B: Deref<Target = Core>> {
     core: B,
@@ -269,7 +269,7 @@ impl<B: Deref<Target = Core>> Admission<B> {
         self.report(if ok { Outcome::Success } else { Outcome::FAILURE }, now);
     }
 
-    /// The same in more words.
+    /// The same with a detailed outcome.
     #[inline]
     pub fn report(mut self, outcome: Outcome, now: Mono) {
         self.settled = true;

@@ -1,6 +1,6 @@
-//! Breakers by name, of which there may be as many as there are names, so their number is bounded.
+//! A bounded registry of circuit breakers by name, with least-recently-used eviction.
 //!
-//! A target can have a breaker per method or per actor. Names come from requests, so whoever sends requests decides how
+//! A target can have a breaker per method or per actor. Names come from requests, so clients decide how
 //! many there are; past the bound those used longest ago are forgotten. Forgetting an open breaker lets its target be
 //! tried again, which is the lesser evil next to memory without end.
 
@@ -59,7 +59,7 @@ impl Breakers {
         breaker
     }
 
-    /// Makes something of all of them, those to come included; with `None` they stand for themselves again.
+    /// Overrides the state of all breakers, future ones included; `None` ends the override.
     ///
     /// ```
     /// use outrigger_kernel::Mono;
@@ -79,7 +79,7 @@ impl Breakers {
         }
     }
 
-    /// What an operator made of them.
+    /// The operator's override, if there is one.
     #[must_use]
     pub fn forced(&self) -> Option<Forced> {
         *self.forced.lock().unwrap_or_else(PoisonError::into_inner)

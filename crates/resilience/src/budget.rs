@@ -1,14 +1,14 @@
-//! How many attempts more than calls there may be: the brake on retry storms.
+//! Retry budget: limits retries and hedges to a share of the calls, which prevents retry storms.
 //!
-//! A target that fails is asked again, so it is asked more the worse it does. A budget bounds that from both sides:
+//! A target that fails is asked again, so it is asked more the worse it does. A budget bounds that in two ways:
 //!
 //! - **rate**: each call pays in a share of a token (10 %), each extra attempt takes a whole one. Tokens lose their value
 //!   within `ttl` (10 s), so that a quiet hour does not pay for a storm. Where there are few calls a floor (3 a second)
 //!   is paid in instead, whichever is more: not both, so that the share holds exactly as soon as it is above the floor.
 //! - **concurrency**: of the calls under way at most a share (20 %), but always a few (3), may be extra attempts. Against
-//!   *slow* failures this is the better of the two, since an extra attempt that hangs keeps its place.
+//!   *slow* failures this is the better of the two, since an extra attempt that hangs stays counted.
 //!
-//! Retries and hedges draw on the same budget, one per target. Each side is one atomic word:
+//! Retries and hedges draw on the same budget, one per target. Each limit is one atomic word:
 //!
 //! ```text
 //!   rate         [ tick: 20 bits | calls in this tick: 20 bits | tokens, in 256ths: 24 bits ]    a tick is 134 ms
@@ -83,7 +83,7 @@ pub struct Budget {
     under_way: AtomicU64,
 }
 
-/// Which side of a budget is used up.
+/// Which limit of a budget is used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Spent {
     /// There were too many extra attempts lately.
@@ -203,22 +203,22 @@ impl Budget {
         let word = self.rate.load(Relaxed);
         let rate = Rate::read(word);
         if rate.tick != tick(now) {
-            self.roll_and_deposit(now);
+            self.advance_and_deposit(now);
         } else if rate.calls < CALLS_MAX {
             self.rate.fetch_add(1 << TOKENS_BITS, Relaxed);
         }
     }
 
     #[cold]
-    fn roll_and_deposit(&self, now: Mono) {
+    fn advance_and_deposit(&self, now: Mono) {
         let counted = |word| {
-            let rate = self.rolled(Rate::read(word), now);
+            let rate = self.rate_at(Rate::read(word), now);
             Rate { calls: (rate.calls + 1).min(CALLS_MAX), ..rate }.word()
         };
         let _ = self.rate.fetch_update(Relaxed, Relaxed, |word| Some(counted(word)));
     }
 
-    /// Takes a token and a place for one extra attempt.
+    /// Takes a token and a unit of concurrency for one extra attempt.
     ///
     /// # Errors
     /// [`Spent`] when there is none to take.
@@ -237,7 +237,7 @@ impl Budget {
         });
         place.map_err(|_| Spent::Concurrency)?;
         let token = self.rate.fetch_update(Relaxed, Relaxed, |word| {
-            let rate = self.rolled(Rate::read(word), now);
+            let rate = self.rate_at(Rate::read(word), now);
             Some(Rate { tokens: rate.tokens.checked_sub(TOKEN)?, ..rate }.word())
         });
         token.map(|_| ()).map_err(|_| {
@@ -263,11 +263,11 @@ impl Budget {
     /// How many extra attempts could be made right now, as far as the rate goes.
     #[must_use]
     pub fn tokens(&self, now: Mono) -> u64 {
-        self.rolled(Rate::read(self.rate.load(Relaxed)), now).tokens / TOKEN
+        self.rate_at(Rate::read(self.rate.load(Relaxed)), now).tokens / TOKEN
     }
 
     /// What the rate is at `now`.
-    fn rolled(&self, rate: Rate, now: Mono) -> Rate {
+    fn rate_at(&self, rate: Rate, now: Mono) -> Rate {
         let tick = tick(now);
         let passed = tick.wrapping_sub(rate.tick) & 0xF_FFFF;
         // A clock reading older than the word's looks like nearly a full turn.
@@ -278,7 +278,7 @@ impl Budget {
         let old = rate.tokens * kept / self.ttl_ticks;
         let paid = ((rate.calls * self.share) >> 8).max(self.floor);
         let idle = self.floor * (passed - 1).min(self.ttl_ticks - 1);
-        // What was paid in before a long silence is as worthless as the tokens of then.
+        // What was paid in before a long idle time is as worthless as the tokens of then.
         let gained = if kept == 0 { self.floor + idle } else { paid + idle };
         Rate { tick, calls: 0, tokens: (old + gained).min(TOKENS_MASK) }
     }
@@ -303,7 +303,7 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-/// Leave for one extra attempt, from the decision to make it until its end.
+/// Permission for one extra attempt, from the decision to make it until its end.
 #[must_use = "an extra attempt that is not held is over"]
 #[derive(Debug)]
 pub struct Extra<'a>(&'a Budget);

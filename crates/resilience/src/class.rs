@@ -1,4 +1,4 @@
-//! What the end of an attempt means, said by the caller, who alone knows the protocol.
+//! Classification of an attempt's outcome, supplied by the caller, who alone knows the protocol.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// An attempt that ran out of time, or was dropped, is a failure without asking anyone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// As hoped.
+    /// Succeeded.
     Success,
     /// Failed without a status: no connection, a reset stream.
     Failure,
@@ -25,11 +25,11 @@ pub enum Class {
     Grpc(u16),
     /// Failed, and trying again is impossible or useless: the request's body is gone.
     Permanent,
-    /// Says nothing about the other side: the caller's own fault.
+    /// Says nothing about the callee: the caller's own fault.
     Ignored,
 }
 
-/// How far an attempt got that failed.
+/// Whether the request of a failed attempt was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reach {
     /// The callee has not seen it: no connection, a refused stream. Whatever it is, it may be made again.
@@ -52,7 +52,7 @@ pub enum Pushback {
     After(Duration),
     /// Not here, but another endpoint may do.
     Elsewhere,
-    /// Not at all: it tried already, or everybody there has too much to do.
+    /// Not at all: it tried already, or all its instances are overloaded.
     No,
 }
 
@@ -72,7 +72,7 @@ pub enum Pushback {
 pub struct Report {
     /// What the end means.
     pub class: Class,
-    /// How far the attempt got.
+    /// Whether the request was sent.
     pub reach: Reach,
     /// What the callee says on trying again.
     pub pushback: Pushback,
@@ -98,9 +98,9 @@ impl Report {
         }
     }
 
-    /// Whether nobody was there to take it.
+    /// Whether the target could not be reached.
     #[inline]
-    pub(crate) fn found_nobody(&self) -> bool {
+    pub(crate) fn was_unreachable(&self) -> bool {
         self.reach == Reach::NotSent && self.class == Class::Failure
     }
 

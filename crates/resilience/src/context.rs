@@ -1,4 +1,4 @@
-//! What a call brings along: until when, how much it matters, whether it may be repeated.
+//! Call context: the deadline, criticality and idempotency that are propagated with a call.
 //!
 //! Parsed once where a call comes in, handed on as 40 bytes, and printed once where it goes out. Headers are not looked at
 //! in between.
@@ -13,7 +13,7 @@
 //! | `outrigger-hedge: 1` | [`CallContext::hedge`] | refused first, never hedged again |
 //! | the method, `idempotency-key`, `outrigger-idempotent: 1` | [`CallContext::idempotency`] | whether an attempt of unknown outcome may be repeated |
 //!
-//! **Reserve.** Whoever passes a deadline on keeps something back, so that the answer "too late" still arrives in time:
+//! **Reserve.** A hop that passes a deadline on keeps something back, so that the answer "too late" still arrives in time:
 //! half of what the way there and back takes, at least a millisecond ([`reserve`]).
 //!
 //! Sources: gRPC over HTTP/2 (`grpc-timeout`), Finagle's `Deadline` (earliest wins), the site reliability handbook of
@@ -41,7 +41,7 @@ pub mod header {
     pub const EVENT_TIMEOUT_MS: &str = "outriggertimeoutms";
     /// How much the call matters.
     pub const CRITICALITY: &str = "outrigger-criticality";
-    /// Which crowd of users it belongs to.
+    /// Which cohort of users it belongs to.
     pub const COHORT: &str = "outrigger-cohort";
     /// The trace that the call belongs to, of W3C Trace Context.
     pub const TRACE: &str = "traceparent";
@@ -70,7 +70,7 @@ pub mod header {
 /// Whether a call may be made again although it may have been carried out already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Idempotency {
-    /// Nobody says so. It is repeated only if it was never sent.
+    /// Not declared. It is repeated only if it was never sent.
     #[default]
     Unknown,
     /// Its method means it: GET, HEAD, OPTIONS, TRACE, PUT, DELETE.
@@ -104,7 +104,7 @@ impl Idempotency {
     }
 }
 
-/// What a call brings along.
+/// The deadline, criticality, idempotency and attempt number of a call.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -123,15 +123,15 @@ impl Idempotency {
 pub struct CallContext {
     /// When its answer is of no use any more.
     pub deadline: Deadline,
-    /// A hash of who calls, or of the trace that the call belongs to; 0 for nobody known.
+    /// A hash of who calls, or of the trace that the call belongs to; 0 if unknown.
     pub caller: u64,
-    /// A hash of whom it is for; 0 for nobody known.
+    /// A hash of whom it is for; 0 if unknown.
     pub tenant: u64,
     /// Which attempt of the hop before it is, from 1.
     pub attempt: u32,
     /// How much it matters.
     pub criticality: Criticality,
-    /// Which of 128 crowds of users it belongs to, if it says so.
+    /// Which of 128 cohorts of users it belongs to, if it says so.
     pub cohort: Option<u8>,
     /// Whether it may be repeated.
     pub idempotency: Idempotency,

@@ -1,4 +1,5 @@
-//! The driver: puts the machines around a call and does the waiting for them.
+//! [`run`]: executes an operation under a policy's retry, circuit breaker and timeout, and does the waiting for these
+//! state machines.
 //!
 //! One attempt is: ask the breaker, run the call under the attempt's timeout, tell the breaker how it ended. What decides
 //! between two attempts:
@@ -57,7 +58,7 @@ pub enum GaveUp {
         /// How many attempts were made; with 0, nothing was tried.
         attempts: u32,
     },
-    /// There was no place for it.
+    /// There was no capacity for it.
     #[error("not admitted: {reason}")]
     NotAdmitted {
         /// Why; a word of [`crate::reason`].

@@ -1,7 +1,8 @@
-//! A policy in words, part by part in the order in which a call meets them.
+//! A human-readable description of a policy, part by part in the order in which a call passes them.
 
 use crate::{
-    Backoff, BreakerSettings, BulkheadSettings, Matching, Policy, Rates, Retry, Seats, Trip, Window,
+    Backoff, BreakerSettings, BulkheadSettings, Concurrency, Matching, Policy, Rates, Retry, Trip,
+    Window,
 };
 use std::{fmt::Write, ops::RangeInclusive, time::Duration};
 
@@ -186,8 +187,8 @@ fn rates_in_words(rates: &Rates) -> String {
 
 fn bulkhead(settings: &BulkheadSettings) -> String {
     let seats = match settings.seats {
-        Seats::Fixed(seats) => format!("{seats} at once"),
-        Seats::Adaptive(limit) => {
+        Concurrency::Fixed(seats) => format!("{seats} at once"),
+        Concurrency::Adaptive(limit) => {
             format!("{} to {} at once, as many as turn out to be managed", limit.min, limit.max)
         }
     };

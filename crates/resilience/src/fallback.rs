@@ -1,4 +1,4 @@
-//! Fallback: what to answer when the call has failed for good.
+//! Fallback: what to answer when a call has failed after all its attempts.
 //!
 //! ```text
 //!   final outcome --- good ------------------------------------------------> it
@@ -11,8 +11,8 @@
 //! sees only the end of the whole call, after all retries: inside the retrying, a fallback would hide the failure from the
 //! retry, the breaker and the statistics, and the real target would never be asked again.
 //!
-//! Every answer it gives counts as *degraded*, neither as success nor as failure, so that nobody mistakes a good day of
-//! the fallback for a good day of the service. The caller says so in the answer (`outrigger-degraded: 1`).
+//! Every answer it gives counts as *degraded*, neither as success nor as failure, so that a working fallback is not
+//! mistaken for a working service. The caller says so in the answer (`outrigger-degraded: 1`).
 //!
 //! | step | can | note |
 //! |---|---|---|
@@ -37,7 +37,7 @@ use std::{
     time::Duration,
 };
 
-/// How many steps a ladder has at most; more are not taken.
+/// How many steps a fallback has at most; more are not taken.
 pub const STEPS_MAX: usize = 8;
 
 /// One step: `T` names a target, `A` is an answer.
@@ -185,7 +185,7 @@ mod tests {
 
     const START: Mono = Mono(1 << 40);
 
-    fn ladder() -> Fallback<&'static str, &'static str> {
+    fn fallback() -> Fallback<&'static str, &'static str> {
         let steps = vec![
             Step::LastGood { age_max: Duration::from_secs(60) },
             Step::Alternate { target: "replica", time_min: Duration::from_millis(100) },
@@ -200,33 +200,36 @@ mod tests {
 
     #[test]
     fn steps_are_taken_in_order_and_skipped_when_they_cannot() {
-        let (ladder, deadline) = (ladder(), Deadline(at(61_000)));
+        let (fallback, deadline) = (fallback(), Deadline(at(61_000)));
         let mut position = FallbackPosition::default();
-        let young = ladder.next(&mut position, at(60_000), deadline, Some(START));
+        let young = fallback.next(&mut position, at(60_000), deadline, Some(START));
         assert_eq!(young, Some(Degraded::LastGood(Duration::from_secs(60))));
         assert_eq!(
-            ladder.next(&mut position, at(60_000), deadline, None),
+            fallback.next(&mut position, at(60_000), deadline, None),
             Some(Degraded::Alternate(&"replica"))
         );
         assert_eq!(
-            ladder.next(&mut position, at(60_500), deadline, None),
+            fallback.next(&mut position, at(60_500), deadline, None),
             Some(Degraded::Answer(&"sorry"))
         );
-        assert_eq!(ladder.next(&mut position, at(60_500), deadline, None), None);
+        assert_eq!(fallback.next(&mut position, at(60_500), deadline, None), None);
 
         let mut position = FallbackPosition::default();
         // Too old, and too late for another target.
-        let poor = ladder.next(&mut position, at(60_901), deadline, Some(START));
+        let poor = fallback.next(&mut position, at(60_901), deadline, Some(START));
         assert_eq!(poor, Some(Degraded::Answer(&"sorry")));
-        assert_eq!((ladder.taken().collect::<Vec<_>>(), ladder.exhausted()), (vec![1, 1, 2], 1));
+        assert_eq!(
+            (fallback.taken().collect::<Vec<_>>(), fallback.exhausted()),
+            (vec![1, 1, 2], 1)
+        );
     }
 
     #[test]
     fn practice_is_as_frequent_as_told() {
-        let exercised = |ladder: &Fallback<_, _>| {
-            (0..10_000_u64).filter(|n| ladder.is_exercised(n * (u64::MAX / 10_000))).count()
+        let exercised = |fallback: &Fallback<_, _>| {
+            (0..10_000_u64).filter(|n| fallback.is_exercised(n * (u64::MAX / 10_000))).count()
         };
-        assert!(exercised(&ladder()).abs_diff(100) <= 1);
+        assert!(exercised(&fallback()).abs_diff(100) <= 1);
         assert_eq!(exercised(&Fallback::new(Vec::new(), 1.0)), 0);
     }
 
@@ -234,17 +237,17 @@ mod tests {
     fn a_dead_target_for_ten_minutes_is_all_degraded_answers() {
         let last_good = LastGood::new(StoreBounds::default());
         last_good.keep("key", "good", 4, START);
-        let ladder = ladder();
+        let fallback = fallback();
         for second in 1..=600 {
             let now = at(second * 1_000);
             let (kept, answer) = last_good.get(&"key").unwrap();
             let mut position = FallbackPosition::default();
             let deadline = Deadline(now.plus(Duration::from_millis(50)));
-            match ladder.next(&mut position, now, deadline, Some(kept)) {
+            match fallback.next(&mut position, now, deadline, Some(kept)) {
                 Some(Degraded::LastGood(age)) => assert!(age.as_secs() <= 60 && answer == "good"),
                 other => assert!(second > 60 && other == Some(Degraded::Answer(&"sorry"))),
             }
         }
-        assert_eq!(ladder.taken().sum::<u64>(), 600);
+        assert_eq!(fallback.taken().sum::<u64>(), 600);
     }
 }

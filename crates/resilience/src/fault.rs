@@ -1,11 +1,11 @@
-//! Faults on purpose: makes calls slow, fail or vanish, for a share of them and for a while.
+//! Fault injection: delays, aborts or drops a share of the calls, for a limited time.
 //!
 //! ```text
 //!   OFF --- start(rules, duration) ---> ON --- duration is over, or stop() ---> OFF
 //! ```
 //!
 //! A set of faults is off until it is started, and starting it says for how long: ten minutes unless told otherwise, a
-//! day at most. It stops by the clock alone, so that an experiment ends though everybody who began it has gone home.
+//! day at most. It stops by the clock alone, so that an experiment ends even if no operator stops it.
 //! While it is off, asking costs one comparison.
 //!
 //! | fault | does |
@@ -19,7 +19,7 @@
 //! Each rule draws for itself, and what several rules say of one call adds up: delays do, of two aborts the first holds,
 //! of two bandwidths the lower. A rule may ask for headers; it then speaks only of calls that have them all.
 //!
-//! The place of faults is inside everything else, next to the wire: they must look like the network to retry, breaker and
+//! Faults belong inside everything else, next to the wire: they must look like the network to retry, breaker and
 //! timeout, or nothing is tested.
 //!
 //! Source: the fault filter of Envoy, and the toxics of Toxiproxy.

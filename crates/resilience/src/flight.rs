@@ -13,19 +13,19 @@
 //! waiters, the *driver*, polls, so progress wakes one task and not ten thousand; the others are woken once, by the end. No
 //! waiter that goes away, the first one included, takes anything with it but itself.
 //!
-//! **Cost.** Most flights have one passenger. So a flight is a place in a table and not an allocation, its answer is shared
-//! only where somebody else waits for it, and all that is decided about it is decided under one short lock. Reading the clock
-//! would cost as much again, so a layer does that only for a load that takes time.
+//! **Cost.** Most flights have one waiter. So a flight is a slot in a table and not an allocation, its answer is shared
+//! only where another caller waits for it, and all that is decided about it is decided under one short lock. Reading the
+//! clock would cost as much again, so a layer does that only for a load that takes time.
 //!
 //! **Deadlines.** Each caller puts its own around its [`Joined`] (`within(world, deadline, joined)`): dropping it is
-//! leaving. The load needs a deadline as well, given by whoever makes it. To let a load go on with nobody waiting, spawn
+//! leaving. The load needs a deadline as well, given by the caller that makes it. To let a load go on without waiters, spawn
 //! a [`Joined::keeper`].
 //!
 //! **Bounds.** A flight takes `waiters_max` (10,000) and turns further callers away; one older than `forget_after` (30 s)
 //! is no longer joined, so that a load that hangs does not keep its key for ever. A load that panics ends its flight with
 //! [`Lost`]; the panic goes on in the driver.
 //!
-//! What a load answers goes to the present waiters and is not kept; keeping is what a cache is for. Whoever joins for
+//! What a load answers goes to the present waiters and is not kept; keeping is what a cache is for. A caller that joins for
 //! different users must have them in the key.
 //!
 //! Source: Go's `singleflight`, of which it takes the forgetting and leaves the leader.
@@ -59,7 +59,7 @@ impl Default for SingleFlightSettings {
     }
 }
 
-/// As many wait for this flight as may.
+/// The flight already has the maximum number of waiters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many callers are waiting for the same answer")]
 pub struct Crowded;
@@ -114,7 +114,7 @@ where
     where
         F: Future<Output = V> + Send + 'static,
     {
-        self.board(key, Some(now), load)
+        self.join_at(key, Some(now), load)
     }
 
     /// Where flights that begin at an unknown time have it from, once it matters. The first one told stays.
@@ -123,7 +123,7 @@ where
     }
 
     /// The same as [`SingleFlight::join`], for those who may not know the time.
-    pub(crate) fn board<F>(
+    pub(crate) fn join_at<F>(
         &self,
         key: K,
         now: Option<Mono>,
@@ -192,7 +192,7 @@ impl<K: Eq + Hash, V> Joined<K, V> {
         self.number == 0
     }
 
-    /// A waiter that wants no answer: spawned, it carries the flight to its end though everybody else leaves.
+    /// A waiter that wants no answer: spawned, it carries the flight to its end even if all other waiters leave.
     pub fn keeper(&self) -> impl Future<Output = ()> + use<K, V>
     where
         K: Send + Sync + 'static,
@@ -273,7 +273,7 @@ where
         };
         drop(shard);
         // From here until the load is put back or ends, unwinding means it is lost.
-        let mut fallen = Fallen(Some(this));
+        let mut fallen = PanicGuard(Some(this));
         let polled = load.as_mut().poll(context);
         let Some(this) = fallen.0.take() else { return Poll::Pending };
         let Poll::Ready(answer) = polled else {
@@ -289,7 +289,7 @@ where
 }
 
 impl<K: Eq + Hash, V: Clone> Joined<K, V> {
-    /// The driver has the answer. Where nobody else waits that was all.
+    /// The driver has the answer. Without other waiters that was all.
     fn end(&mut self, answer: V) -> V {
         let mut shard = self.table.shard(self.shard_at);
         self.over = true;
@@ -308,9 +308,9 @@ impl<K: Eq + Hash, V: Clone> Joined<K, V> {
 }
 
 /// Ends the flight when the load unwinds.
-struct Fallen<'a, K: Eq + Hash, V>(Option<&'a mut Joined<K, V>>);
+struct PanicGuard<'a, K: Eq + Hash, V>(Option<&'a mut Joined<K, V>>);
 
-impl<K: Eq + Hash, V> Drop for Fallen<'_, K, V> {
+impl<K: Eq + Hash, V> Drop for PanicGuard<'_, K, V> {
     fn drop(&mut self) {
         if let Some(driver) = &self.0 {
             let others = driver.shard().end(driver.at, Load::Lost);

@@ -1,4 +1,4 @@
-//! A second copy of a call that takes longer than such calls do.
+//! Hedged requests: a second copy of a call that takes longer than usual.
 //!
 //! When an attempt has not ended after a delay, another one goes to another endpoint, and whichever ends well first wins;
 //! the loser is dropped. The delay is a percentile of what attempts take: with `max_extra` of 5 %, the time that 95 %
@@ -71,7 +71,7 @@ impl HedgeSettings {
         if self.max_extra.is_nan() { 0.05 } else { self.max_extra.clamp(0.001, 0.5) }
     }
 
-    /// After how long an attempt gets a companion; `None` while that is not known.
+    /// After how long an attempt gets a hedge; `None` while that is not known.
     #[must_use]
     pub fn delay(&self, seen: &Percentiles, now: Mono) -> Option<Duration> {
         if let Some(fixed) = self.fixed_delay {

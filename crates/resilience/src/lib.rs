@@ -1,8 +1,8 @@
-//! # Resilience: what to do when the other side does not answer as hoped
+//! # Resilience: timeouts, retries, hedging, circuit breakers, bulkheads, rate limits, load balancing and caching
 //!
-//! Each part is a pure machine: the time comes in as an argument, a decision comes out. No part sleeps, spawns or reads a
-//! clock, so hours of failure can be tested in milliseconds. One driver, [`Stack`], puts them around a call, as far as a
-//! [`Policy`] names them:
+//! Each part is a pure state machine: the time comes in as an argument, a decision comes out. No part sleeps, spawns or
+//! reads a clock, so hours of failure can be tested in milliseconds. One driver, [`Stack`], puts them around a call, as
+//! far as a [`Policy`] names them:
 //!
 //! ```text
 //!   deadline ( rate limit ( throttle ( retry + hedge ( breaker ( bulkhead ( pick ( timeout ( call ) ) ) ) ) ) ) )
@@ -13,7 +13,8 @@
 //! ```
 //!
 //! The order is not a matter of taste. A timeout outside the breaker would hide exactly the failures a breaker is for;
-//! a breaker outside the retry would count three failures as one; a seat held while waiting for a retry is a seat lost.
+//! a breaker outside the retry would count three failures as one; a bulkhead permit held while waiting for a retry is
+//! wasted.
 //!
 //! | part | file | decides |
 //! |---|---|---|
@@ -21,14 +22,14 @@
 //! | [`Retry`], [`Restraint`], [`Matching`] | `retry.rs`, `matching.rs` | whether a failure is worth another attempt |
 //! | [`Backoff`] | `backoff.rs` | how long to wait before it |
 //! | [`Budget`] | `budget.rs` | whether there have been too many of them |
-//! | [`HedgeSettings`] | `hedge.rs` | when a slow attempt gets a companion |
+//! | [`HedgeSettings`] | `hedge.rs` | when a slow attempt gets a hedge |
 //! | [`Attempts`] | `attempts.rs` | what follows when: the one count of retries and hedges |
 //! | [`AdaptiveTimeout`] | `timeout.rs` | how long an attempt may take |
 //! | [`Breaker`], [`Breakers`] | `breaker.rs`, `breakers.rs` | whether a call may be tried at all |
 //! | [`Bulkhead`], [`AdaptiveLimit`] | `bulkhead/`, `limit/`, `shed/` | how many may be under way, and who waits or goes without |
 //! | [`Throttle`] | `throttle.rs` | whether a call is worth sending |
 //! | [`RateLimiter`], [`KeyedRateLimiter`] | `rate/` | how many there may be in a time |
-//! | [`ShuffleShard`] | `shard.rs` | who shares a fate with whom |
+//! | [`ShuffleShard`] | `shard.rs` | which tenants share which cells |
 //! | [`Balancer`] | `balance/` | which endpoint gets an attempt |
 //! | [`SingleFlight`] | `flight.rs` | whether a call is made or waits for the same one under way |
 //! | [`Policy`], [`PolicyState`] | `policy.rs`, `state.rs` | which of the parts a call goes through, and what they know |
@@ -125,8 +126,8 @@ pub use breaker::{
 pub use breakers::Breakers;
 pub use budget::{Budget, BudgetSettings, Extra, Spent, UnderWay};
 pub use bulkhead::{
-    Bulkhead, BulkheadSettings, BulkheadStatus, CellBulkhead, CellBulkheadSettings, Entrant, Entry,
-    Refused, Seat, SeatRef, Seats, Waiter, Why,
+    Bulkhead, BulkheadPermit, BulkheadPermitRef, BulkheadSettings, BulkheadStatus, CellBulkhead,
+    CellBulkheadSettings, Concurrency, Entrant, Entry, Refused, Waiter, Why,
 };
 pub use class::{Class, Pushback, Reach, Report};
 pub use context::{
@@ -171,3 +172,12 @@ pub type Memo = CachedDuration;
 /// The old name of [`FallbackPosition`].
 #[deprecated(note = "it is called FallbackPosition")]
 pub type Rung = FallbackPosition;
+/// The old name of [`BulkheadPermit`].
+#[deprecated(note = "it is called BulkheadPermit")]
+pub type Seat = BulkheadPermit;
+/// The old name of [`BulkheadPermitRef`].
+#[deprecated(note = "it is called BulkheadPermitRef")]
+pub type SeatRef<'a> = BulkheadPermitRef<'a>;
+/// The old name of [`Concurrency`]. Not a type alias, through which variants cannot be imported.
+#[deprecated(note = "it is called Concurrency")]
+pub use bulkhead::Concurrency as Seats;

@@ -1,9 +1,9 @@
-//! What calls take: percentiles over the last moments, in fixed memory.
+//! Latency percentiles over a sliding window, in fixed memory.
 //!
 //! A latency is counted in one of [`BUCKETS`] buckets, 16 to each doubling, so a percentile is at most 6.25 % above the
 //! latency it stands for and never below it. The counts lie in a ring of slots, each a slice of the window long; a slot
-//! whose time comes round again is emptied by whoever records first. So the window slides by slots: it covers between
-//! the full window and one slot less.
+//! whose time comes round again is emptied by the first thread that records. So the window slides by slots: it covers
+//! between the full window and one slot less.
 //!
 //! ```text
 //!   window 10 s, 5 slots         | 0-2 s | 2-4 s | 4-6 s | 6-8 s | 8-10 s |     now = 11 s writes over 0-2 s
@@ -109,14 +109,14 @@ impl Percentiles {
     }
 
     /// What the window holds.
-    pub(crate) fn counts(&self, now: Mono) -> Counts {
+    pub(crate) fn counts(&self, now: Mono) -> Histogram {
         let mut sums = [0; BUCKETS];
         for slot in self.live(now) {
             for (sum, count) in sums.iter_mut().zip(&slot.counts) {
                 *sum += u64::from(count.load(Ordering::Relaxed));
             }
         }
-        Counts(sums)
+        Histogram(sums)
     }
 
     /// How many latencies the window holds.
@@ -141,9 +141,9 @@ impl Percentiles {
 }
 
 /// How many latencies there were, by bucket.
-pub(crate) struct Counts([u64; BUCKETS]);
+pub(crate) struct Histogram([u64; BUCKETS]);
 
-impl Counts {
+impl Histogram {
     pub(crate) fn total(&self) -> u64 {
         self.0.iter().sum()
     }
@@ -169,7 +169,7 @@ impl Counts {
 }
 
 impl Slot {
-    /// Makes an old slot one of `epoch`, unless somebody else just did.
+    /// Makes an old slot one of `epoch`, unless another thread just did.
     #[cold]
     fn begin(&self, held: u64, epoch: u64) {
         // Emptied before it is named anew: a reader that sees the new name sees no old counts.
@@ -230,7 +230,7 @@ fn upper_edge(index: usize) -> Duration {
 
 /// A value worked out now and then, and kept in between: one word, no lock.
 ///
-/// Whoever finds it too old works it out, while the others go on with the old one.
+/// The thread that finds it too old works it out, while the others go on with the old one.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -357,8 +357,8 @@ mod tests {
             us.sort_unstable();
             let rank = super::rank(p, us.len() as u64);
             let exact = Duration::from_micros(us[usize::try_from(rank - 1).unwrap()]);
-            let told = seen.percentile(p, Mono(1)).unwrap();
-            prop_assert!(told >= exact && told.as_secs_f64() <= exact.as_secs_f64() * 1.0626);
+            let estimate = seen.percentile(p, Mono(1)).unwrap();
+            prop_assert!(estimate >= exact && estimate.as_secs_f64() <= exact.as_secs_f64() * 1.0626);
         }
     }
 }

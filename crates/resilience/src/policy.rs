@@ -1,5 +1,5 @@
-//! A policy is data: which parts a call goes through, with which settings. What the parts remember between calls is
-//! its state (`state.rs`), which outlives a call and is shared by all calls to one target.
+//! A resilience policy as plain data: which parts a call goes through, with which settings. What the parts remember
+//! between calls is its state (`state.rs`), which outlives a call and is shared by all calls to one target.
 
 use crate::{
     AdaptiveTimeout, Algorithm, Backoff, BreakerSettings, BudgetSettings, BulkheadSettings,
@@ -22,7 +22,7 @@ pub struct Policy {
     pub breaker: Option<BreakerSettings>,
     /// How long the call may take altogether, whatever its caller grants.
     pub overall: Option<Duration>,
-    /// How long reaching the target may take; data for whoever connects.
+    /// How long reaching the target may take; applied by the code that connects.
     pub connect: Option<Duration>,
     /// Whether the timeout of attempts follows what they take. `timeout` holds until enough is known.
     pub adaptive: Option<AdaptiveTimeout>,
@@ -32,7 +32,7 @@ pub struct Policy {
     pub restraint: Option<Restraint>,
     /// How many retries and hedges there may be in all.
     pub budget: Option<BudgetSettings>,
-    /// Whether a slow attempt gets a companion.
+    /// Whether a slow attempt gets a hedge.
     pub hedge: Option<HedgeSettings>,
     /// How many attempts may be under way at once.
     pub bulkhead: Option<BulkheadSettings>,
@@ -57,7 +57,7 @@ impl Policy {
     /// | restraint | [`Restraint::default`] |
     /// | budget | [`BudgetSettings::default`] |
     /// | breaker | [`BreakerSettings::recommended`] |
-    /// | bulkhead | [`BulkheadSettings::default`]: as many seats as the target turns out to manage |
+    /// | bulkhead | [`BulkheadSettings::default`]: as many permits as the target turns out to manage |
     /// | throttle | [`ThrottleSettings::default`] |
     ///
     /// ```

@@ -1,8 +1,8 @@
-//! Why a call was not simply made: a word for each decision, for metrics and for people.
+//! Reason labels for policy decisions (why a call was refused, retried or hedged), for metrics and logs.
 //!
-//! They are static, so telling somebody costs nothing; they do not change, so somebody can count them.
+//! They are static, so reporting one costs nothing, and stable, so they can be counted.
 
-/// No retry: the call may have been carried out, and nobody says it may be repeated.
+/// No retry: the call may have been carried out, and it is not declared idempotent.
 pub const RETRY_UNSAFE: &str = "retry.unsafe";
 /// No retry: the callee asks for none.
 pub const RETRY_REFUSED: &str = "retry.refused";
@@ -30,7 +30,7 @@ pub const HEDGE: &str = "hedge";
 pub const HEDGE_WON: &str = "hedge.won";
 /// No second copy: too many lately, or under way.
 pub const HEDGE_BUDGET: &str = "hedge.budget_empty";
-/// No second copy: breaker, limit or endpoints had no place for it.
+/// No second copy: breaker, limit or endpoints had no capacity for it.
 pub const HEDGE_NO_PLACE: &str = "hedge.no_place";
 /// An attempt was given up at its own timeout.
 pub const ATTEMPT_TIMEOUT: &str = "timeout.attempt";
@@ -42,9 +42,9 @@ pub const HOPELESS: &str = "timeout.hopeless";
 pub const RATE_LIMITED: &str = "rate.limited";
 /// Not admitted: the callee rejects too much of this criticality.
 pub const THROTTLED: &str = "throttle.rejected";
-/// Not admitted: no seat, and no room to wait for one.
+/// Not admitted: no permit, and no room to wait for one.
 pub const BULKHEAD_FULL: &str = "bulkhead.full";
-/// Not admitted: no seat came free for as long as one may wait.
+/// Not admitted: no permit came free for as long as one may wait.
 pub const BULKHEAD_WAITED: &str = "bulkhead.waited";
 /// Not admitted: it would not have been done before its deadline.
 pub const BULKHEAD_TOO_LATE: &str = "bulkhead.too_late";
@@ -70,9 +70,9 @@ pub const CACHE_REFRESH: &str = "cache.refresh";
 pub const CACHE_BYPASS: &str = "cache.bypass";
 /// Asked for, and not to be kept.
 pub const CACHE_UNCACHEABLE: &str = "cache.uncacheable";
-/// Waited for the same call of somebody else.
+/// Waited for the same call of another caller.
 pub const COALESCED: &str = "coalesce.joined";
-/// Not waited for the same call of somebody else: too many do already.
+/// Not waited for the same call of another caller: too many do already.
 pub const COALESCE_CROWDED: &str = "coalesce.crowded";
 /// Answered with the last good answer.
 pub const FALLBACK_LAST_GOOD: &str = "fallback.last_good";

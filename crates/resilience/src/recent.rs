@@ -1,4 +1,4 @@
-//! Things by name, of which there may be as many as somebody outside has names for, so their number is bounded.
+//! A bounded map with least-recently-used (LRU) eviction, for names that clients choose.
 //!
 //! Past the bound those used longest ago are forgotten: a sixteenth at a time, so that a flood of new names costs a few
 //! looks each and not a walk over all of them.
@@ -9,12 +9,12 @@ use std::collections::HashMap;
 #[derive(Debug)]
 pub(crate) struct Recent<V> {
     capacity: usize,
-    by_name: HashMap<Box<str>, Slot<V>>,
+    by_name: HashMap<Box<str>, RecentEntry<V>>,
     uses: u64,
 }
 
 #[derive(Debug)]
-struct Slot<V> {
+struct RecentEntry<V> {
     value: V,
     used: u64,
 }
@@ -42,12 +42,12 @@ impl<V> Recent<V> {
             self.forget_oldest();
         }
         self.uses += 1;
-        self.by_name.insert(name.into(), Slot { value, used: self.uses });
+        self.by_name.insert(name.into(), RecentEntry { value, used: self.uses });
     }
 
     fn forget_oldest(&mut self) {
         let mut used: Vec<u64> = self.by_name.values().map(|slot| slot.used).collect();
-        // Somebody is known, or there would be room.
+        // There is an entry, or there would be room.
         let last = used.len() / FORGOTTEN;
         let last = *used.select_nth_unstable(last).1;
         self.by_name.retain(|_, slot| slot.used > last);

@@ -1,4 +1,4 @@
-//! Whether to try again, and when.
+//! Retry policy: whether to try again, and when.
 //!
 //! [`Retry`] is how often, after what wait and after which failures. It takes every call for one that may be repeated.
 //! [`Restraint`] is what makes retries safe to have on by default:
@@ -66,7 +66,7 @@ impl Retry {
     }
 }
 
-/// What a retry may not do.
+/// The rules that keep retries safe: what a retry may not do.
 ///
 /// ```
 /// use outrigger_kernel::{Deadline, Mono};

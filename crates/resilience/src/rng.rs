@@ -1,4 +1,5 @@
-//! What is made of random bits. They come in as an argument, as the time does; nothing here is a source of them.
+//! Random numbers derived from caller-supplied random bits (`SplitMix64`). The bits come in as an argument, as the time
+//! does; nothing here is a source of them.
 
 /// Every bit of the result depends on every bit of the argument: the finalizer of `SplitMix64`.
 pub(crate) const fn mixed(mut z: u64) -> u64 {

@@ -1,7 +1,7 @@
 //! Shuffle sharding: every tenant gets a few cells of many, so that no two tenants share all of theirs.
 //!
 //! With 16 cells and 4 for each tenant there are 1820 hands of cells. A tenant that ruins its own four shares *all* of
-//! them with one other tenant in 1820 (0.055 %); everybody else has at least one healthy cell left and needs only to try
+//! them with one other tenant in 1820 (0.055 %); every other tenant has at least one healthy cell left and needs only to try
 //! it. Cutting the same 16 cells into four fixed shards hurts 25 % of the tenants instead.
 //!
 //! The hand is a rendezvous draw: every cell has a weight, the hash of tenant and cell, and the k heaviest are dealt. It
@@ -67,22 +67,23 @@ impl ShuffleShard {
         for cell in 0..cells {
             // Never 0, so that an empty place always loses.
             let weight = mixed(tenant ^ mixed(u64::from(cell) + 1)) | 1;
-            let place = weights.iter().take(hand.len).take_while(|other| **other >= weight).count();
-            if place >= self.size {
+            let position =
+                weights.iter().take(hand.len).take_while(|other| **other >= weight).count();
+            if position >= self.size {
                 continue;
             }
             hand.len = (hand.len + 1).min(self.size);
             // The last one falls out; the others move down by one.
-            weights[place..hand.len].rotate_right(1);
-            hand.cells[place..hand.len].rotate_right(1);
-            weights[place] = weight;
-            hand.cells[place] = cell;
+            weights[position..hand.len].rotate_right(1);
+            hand.cells[position..hand.len].rotate_right(1);
+            weights[position] = weight;
+            hand.cells[position] = cell;
         }
         hand
     }
 }
 
-/// 64 bits that depend on every bit of `bytes` and `seed`. Not for secrets: whoever knows the seed can make collisions.
+/// 64 bits that depend on every bit of `bytes` and `seed`. Not for secrets: with the seed, collisions can be made.
 ///
 /// Multiply and fold, as in the wyhash family; bytes are taken eight at a time and the length goes in at the end, so that
 /// trailing zeros count.

@@ -1,4 +1,5 @@
-//! What a policy remembers about a target, and how that outlives a change of the policy.
+//! Per-target state of a policy (breaker, budget, bulkhead, limits, latencies), and how it is carried over when the policy
+//! changes.
 //!
 //! Each part keeps its own state. When a policy is read anew, a part whose settings are still the same keeps what it
 //! knows: an edited timeout does not close an open breaker, and an edited breaker does not refill the retry budget.
@@ -80,14 +81,21 @@ impl PolicyState {
         self
     }
 
-    /// The same, with seats that are kept elsewhere: one cell of [`crate::CellBulkhead`], say.
+    /// The same, with permits that are kept elsewhere: one cell of [`crate::CellBulkhead`], say.
     #[must_use]
-    pub fn seating(mut self, bulkhead: Option<Bulkhead>) -> Self {
+    pub fn with_bulkhead(mut self, bulkhead: Option<Bulkhead>) -> Self {
         self.bulkhead = bulkhead;
         self
     }
 
-    /// The same, with somebody told of what the policy does.
+    /// The old name of [`Self::with_bulkhead`].
+    #[deprecated(note = "it is called with_bulkhead")]
+    #[must_use]
+    pub fn seating(self, bulkhead: Option<Bulkhead>) -> Self {
+        self.with_bulkhead(bulkhead)
+    }
+
+    /// The same, with an observer of what the policy does.
     #[must_use]
     pub fn watched_by(mut self, watch: Arc<dyn Watch>) -> Self {
         self.watch = Some(watch);
@@ -235,7 +243,7 @@ impl Latencies {
         self.limit.get(now, || adaptive.limit(&self.seen, now))
     }
 
-    /// After what an attempt gets a companion.
+    /// After what an attempt gets a hedge.
     #[must_use]
     pub fn hedge_delay(&self, hedge: &HedgeSettings, now: Mono) -> Option<Duration> {
         self.hedge.get(now, || hedge.delay(&self.seen, now))

@@ -1,4 +1,4 @@
-//! A caller that holds itself back: when the other side refuses most calls for overload, most are not even sent.
+//! Client-side adaptive throttling: when the server refuses most calls for overload, most are not even sent.
 //!
 //! A refusal is cheap for the one who refuses, not free. At ten times its capacity a server that spends a twentieth of a
 //! call on each refusal has a little over half of itself left for work. So every caller counts, over two minutes,
@@ -7,7 +7,7 @@
 //!   p = (calls - K * accepted) / (calls + 1)         refused here with this probability, at most 90 %
 //! ```
 //!
-//! With K = 2 nothing happens until half of the calls are refused, and the other side then sees about twice what it
+//! With K = 2 nothing happens until half of the calls are refused, and the server then sees about twice what it
 //! accepts: enough to notice when it has recovered.
 //!
 //! *Per criticality*: with one counter for all, what matters is held back because of the flood of what does not. Only
@@ -30,10 +30,10 @@ use std::{
 /// How long a server's word on its level is believed.
 const LEVEL_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// How a caller holds itself back.
+/// The settings of client-side throttling.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ThrottleSettings {
-    /// K: how many calls to send for each that is accepted. Less wastes less of the other side and notices its recovery
+    /// K: how many calls to send for each that is accepted. Less wastes less of the server and notices its recovery
     /// later. Held at or above 1.
     pub multiplier: f64,
     /// What is looked back on.
@@ -53,10 +53,10 @@ impl Default for ThrottleSettings {
 /// Why a call is not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Throttled {
-    /// The other side refuses most calls of this class for overload.
+    /// The server refuses most calls of this class for overload.
     #[error("not sent: the target refuses most calls like this one for overload")]
     Overloaded,
-    /// The other side has said that it sheds calls of this rank.
+    /// The server has said that it sheds calls of this rank.
     #[error("not sent: the target sheds calls of this rank")]
     BelowLevel,
 }
@@ -131,7 +131,7 @@ impl Throttle {
         }
     }
 
-    /// The other side has said from which rank on it accepts calls; 0 for all.
+    /// The server has said from which rank on it accepts calls; 0 for all.
     pub fn told(&self, level: u16, now: Mono) {
         self.level.store(level.into(), Relaxed);
         self.level_until.store(now.plus(LEVEL_AGE_MAX).0, Relaxed);

@@ -1,10 +1,10 @@
-//! How long an attempt may take.
+//! Attempt timeouts: fixed, adaptive and progressive.
 //!
 //! Three clocks, none of which replaces another:
 //!
 //! | clock | bounds | default |
 //! |---|---|---|
-//! | connect | finding and reaching the target; data for whoever connects | 1 s |
+//! | connect | finding and reaching the target; applied by the code that connects | 1 s |
 //! | attempt | one attempt, from being admitted to its last word | 2 s |
 //! | overall | the call: queues, attempts, waits | 10 s |
 //!
@@ -80,7 +80,7 @@ impl AdaptiveTimeout {
         let factor = if self.factor >= 1.0 { self.factor } else { 1.0 };
         let limit = Duration::try_from_secs_f64(usual.as_secs_f64() * factor);
         let limit = limit.unwrap_or(TRACKED_MAX);
-        // Not `clamp`, which panics when somebody configures the two the wrong way round.
+        // Not `clamp`, which panics when the two are configured the wrong way round.
         Some(limit.max(self.min).min(self.max))
     }
 }

@@ -1,4 +1,4 @@
-//! The one timer of a call, made when there is something to wait for and not before.
+//! The one timer of a call, created lazily when there is something to wait for.
 
 use outrigger_kernel::{BoxFuture, Mono, World};
 use std::task::{Context, Poll};

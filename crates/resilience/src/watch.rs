@@ -1,4 +1,4 @@
-//! What a policy does, for whoever counts it.
+//! Observer interface through which a policy reports its decisions, for metrics.
 
 use crate::{Breaker, Phase, Policy};
 use outrigger_kernel::Mono;
@@ -15,7 +15,7 @@ pub enum Part {
     Breaker(Phase),
 }
 
-/// Is told what a policy does. Told often, so it must be quick.
+/// Observes what a policy does. Called often, so it must be quick.
 pub trait Watch: fmt::Debug + Send + Sync {
     /// A call is under this part: timeout and retry once per call, the breaker once per attempt.
     fn applied(&self, part: Part);

@@ -223,7 +223,7 @@ fn one_of_ten_with_errors_is_out_within_two_intervals() {
 }
 
 #[test]
-fn hours_of_base_errors_eject_nobody() {
+fn hours_of_base_errors_eject_no_endpoint() {
     // Two hours of ten-second intervals, each endpoint judged on some 100 calls.
     let settings = BalanceSettings {
         outliers: Some(OutlierSettings { consecutive_failures: 5, ..OutlierSettings::default() }),

@@ -1,4 +1,4 @@
-//! What is asked of a breaker that says it protects somebody, in simulated time.
+//! What a breaker must do to protect callers and targets, in simulated time.
 //!
 //! (a) a long healthy life does not slow the opening; (b) calls that an outer timeout cancels open it; (c) of a thousand
 //! waiting callers exactly three probe; (e) one bad replica of ten is left out, and the service is not; (f) what has
@@ -49,7 +49,7 @@ fn calls_cancelled_by_an_outer_timeout_open_it() {
     let breaker = recommended(0);
     let mut opened_after = None;
     for n in 0..100_u64 {
-        // The target hangs; whoever called gives up after two seconds, and nobody ever hears of an outcome.
+        // The target hangs; the caller gives up after two seconds, and no outcome is ever reported.
         match breaker.enter(at(n * 10)) {
             Ok(pass) => pass.cancel(at(n * 10 + 2_000)),
             Err(_) => {
@@ -142,7 +142,7 @@ fn heals(ramp: Duration) -> (u64, f64) {
                 break;
             }
             let Some((_, permit)) = queue.pop_front() else { break };
-            // One that has run out of time is answered by nobody, but has been worked on.
+            // One that has run out of time is not answered, but has been worked on.
             credit -= 1.0;
             permit.report(if late { Outcome::FAILURE } else { Outcome::Success }, at(ms));
             if late {

@@ -100,7 +100,7 @@ async fn ten_thousand_readers_of_an_expired_entry_are_one_call() {
     assert_eq!(backend.calls.load(SeqCst), 2, "expired");
     assert!(expired.iter().all(|(answer, _)| answer.as_ref().unwrap().value == 2));
 
-    // Expired, within the grace: one load, and nobody waits for it.
+    // Expired, within the grace: one load, and no reader waits for it.
     world.sleep(Duration::from_secs(12)).await;
     let graced = readers(&world, &cache, &backend, 10_000).await;
     assert!(
@@ -152,7 +152,7 @@ async fn when_the_backend_is_down_the_last_good_answer_serves() {
         );
     }
     assert_eq!(backend.calls.load(SeqCst), 2);
-    // For a moment nobody asks again, then one does.
+    // For a moment no reader asks again, then one does.
     readers(&world, &cache, &backend, 1_000).await;
     assert_eq!(backend.calls.load(SeqCst), 2);
     world.sleep(Duration::from_millis(101)).await;

@@ -193,7 +193,7 @@ fn origin(
             .get("if-none-match")
             .map(|tag| String::from_utf8_lossy(tag.as_bytes()).into_owned());
         let (status, control, etag) = answers(number, tag.is_some());
-        seen.lock().expect("nobody panics").push(tag);
+        seen.lock().expect("no thread panics").push(tag);
         let sleep = world.sleep(Duration::from_millis(100));
         let answer: BoxFuture<'static, Result<Response<String>, Down>> = Box::pin(async move {
             sleep.await;
@@ -282,7 +282,7 @@ async fn a_cache_asks_once_confirms_and_rescues() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_it_refreshes_nobody_waits() {
+async fn while_it_refreshes_no_call_waits() {
     let world = world();
     let (origin, asked) =
         origin(&world, |_, _| (200, "max-age=10, stale-while-revalidate=30", "\"v\""));

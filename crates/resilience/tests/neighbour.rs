@@ -1,11 +1,12 @@
 //! A noisy neighbour, in simulated time: one tenant of two hundred sends calls that hang for 30 s, a thousand a second.
 //!
-//! The others call five times a second and take 20 ms. With 160 seats for all, the noisy one has them all after a sixth of a
-//! second. In 16 cells of ten seats, four cells for each tenant, it has its own four.
+//! The others call five times a second and take 20 ms. With 160 permits for all, the noisy one has them all after a sixth
+//! of a second. In 16 cells of ten permits, four cells for each tenant, it has its own four.
 
 use outrigger_kernel::Mono;
 use outrigger_resilience::{
-    BulkheadSettings, CellBulkhead, CellBulkheadSettings, Entrant, Entry, Hand, Seat, Seats,
+    BulkheadPermit, BulkheadSettings, CellBulkhead, CellBulkheadSettings, Concurrency, Entrant,
+    Entry, Hand,
 };
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -16,7 +17,7 @@ const SECONDS: u64 = 30;
 /// Runs for half a minute; for each quiet tenant, the share of its calls that was served.
 fn served(cells: &CellBulkhead) -> Vec<f64> {
     let hands: Vec<Hand> = (0..TENANTS).map(|tenant| cells.hand(&tenant.to_be_bytes())).collect();
-    let mut under_way: BTreeMap<Reverse<(u64, u64)>, Seat> = BTreeMap::new();
+    let mut under_way: BTreeMap<Reverse<(u64, u64)>, BulkheadPermit> = BTreeMap::new();
     let mut counts = vec![(0_u32, 0_u32); TENANTS as usize];
     let mut number = 0;
     for ms in 0..SECONDS * 1_000 {
@@ -33,11 +34,11 @@ fn served(cells: &CellBulkhead) -> Vec<f64> {
             let entry = cells.enter_hand(&hands[tenant as usize], &Entrant::default(), now);
             let count = &mut counts[tenant as usize];
             count.1 += 1;
-            // Whoever would have to wait here waits for seats that are not given back, so it counts as lost at once.
-            if let Ok(Entry::Seated(seat)) = entry {
+            // A call that would have to wait here waits for permits that are not given back, so it counts as lost at once.
+            if let Ok(Entry::Seated(permit)) = entry {
                 count.0 += 1;
                 number += 1;
-                under_way.insert(Reverse((now.0 + took * MS, number)), seat);
+                under_way.insert(Reverse((now.0 + took * MS, number)), permit);
             }
         }
     }
@@ -63,7 +64,7 @@ fn shuffled_cells_keep_the_others_out_of_it() {
 
 #[test]
 fn one_pool_for_all_is_the_noisy_ones() {
-    let cell = BulkheadSettings { seats: Seats::Fixed(160), ..BulkheadSettings::default() };
+    let cell = BulkheadSettings { seats: Concurrency::Fixed(160), ..BulkheadSettings::default() };
     let settings = CellBulkheadSettings { cells: 1, hand: 1, cell, seed: 0 };
     let shares = served(&CellBulkhead::new(settings));
     assert!(mean(&shares) < 0.1, "the experiment proves nothing: {}", mean(&shares));

@@ -6,7 +6,8 @@
 
 use outrigger_kernel::{Deadline, Mono};
 use outrigger_resilience::{
-    Bulkhead, BulkheadSettings, Criticality, Ended, Entrant, Entry, Rank, Seat, Seats, Waiter,
+    Bulkhead, BulkheadPermit, BulkheadSettings, Concurrency, Criticality, Ended, Entrant, Entry,
+    Rank, Waiter,
 };
 use std::{
     cmp::Reverse,
@@ -21,7 +22,7 @@ const SERVICE_MS: f64 = 10.0;
 const CAPACITY: f64 = 1_000.0;
 const DEADLINE: Duration = Duration::from_millis(500);
 const MS: u64 = 1_000_000;
-const LOCK: &str = "nobody panics under it";
+const LOCK: &str = "no thread panics under it";
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
@@ -34,12 +35,12 @@ enum Event {
 #[derive(Default)]
 struct Woken(Mutex<Vec<usize>>);
 
-struct Bell {
+struct CallWaker {
     call: usize,
     woken: Arc<Woken>,
 }
 
-impl Wake for Bell {
+impl Wake for CallWaker {
     fn wake(self: Arc<Self>) {
         self.woken.0.lock().expect(LOCK).push(self.call);
     }
@@ -48,7 +49,7 @@ impl Wake for Bell {
 struct Call {
     arrived: u64,
     class: Criticality,
-    seat: Option<Seat>,
+    permit: Option<BulkheadPermit>,
     waiter: Option<(Waiter, Waker)>,
 }
 
@@ -161,16 +162,16 @@ impl Simulation {
         let call = self.next;
         self.next += 1;
         let entry = self.bulkhead.enter(&entrant, now);
-        let known = Call { arrived: self.now, class, seat: None, waiter: None };
+        let known = Call { arrived: self.now, class, permit: None, waiter: None };
         match entry {
-            Ok(Entry::Seated(seat)) => {
+            Ok(Entry::Seated(permit)) => {
                 self.calls.insert(call, known);
-                self.begins(call, seat);
+                self.begins(call, permit);
             }
             Ok(Entry::Queued(waiter)) => {
                 self.events.push(Reverse((waiter.until().0, Event::Tires { call })));
-                let bell = Waker::from(Arc::new(Bell { call, woken: self.woken.clone() }));
-                self.calls.insert(call, Call { waiter: Some((waiter, bell)), ..known });
+                let waker = Waker::from(Arc::new(CallWaker { call, woken: self.woken.clone() }));
+                self.calls.insert(call, Call { waiter: Some((waiter, waker)), ..known });
                 self.asks(call);
             }
             Err(_) => self.per_class[class.index()].refused += 1,
@@ -181,11 +182,11 @@ impl Simulation {
     fn asks(&mut self, call: usize) {
         let Some(known) = self.calls.get_mut(&call) else { return };
         let Some((waiter, waker)) = &mut known.waiter else { return };
-        match waiter.poll_seat(Mono(self.now), waker) {
+        match waiter.poll_acquire(Mono(self.now), waker) {
             Poll::Pending => {}
-            Poll::Ready(Ok(seat)) => {
+            Poll::Ready(Ok(permit)) => {
                 known.waiter = None;
-                self.begins(call, seat);
+                self.begins(call, permit);
             }
             Poll::Ready(Err(_)) => {
                 self.per_class[known.class.index()].refused += 1;
@@ -194,20 +195,21 @@ impl Simulation {
         }
     }
 
-    fn begins(&mut self, call: usize, seat: Seat) {
+    fn begins(&mut self, call: usize, permit: BulkheadPermit) {
         let took = self.service_ns();
         let Reverse(free) = self.workers.pop().expect("each worker that is taken is put back");
         let ends = free.max(self.now) + took;
         self.workers.push(Reverse(ends));
         self.events.push(Reverse((ends, Event::Ends { call })));
-        self.calls.get_mut(&call).expect("whoever begins is known").seat = Some(seat);
+        self.calls.get_mut(&call).expect("a call that begins is known").permit = Some(permit);
     }
 
     fn ends(&mut self, call: usize) {
-        let Some(Call { arrived, class, seat: Some(seat), .. }) = self.calls.remove(&call) else {
+        let Some(Call { arrived, class, permit: Some(permit), .. }) = self.calls.remove(&call)
+        else {
             return;
         };
-        seat.finish(Ended::Answered, Mono(self.now));
+        permit.finish(Ended::Answered, Mono(self.now));
         let took = self.now - arrived;
         if Duration::from_nanos(took) <= DEADLINE {
             self.per_class[class.index()].good += 1;
@@ -233,7 +235,7 @@ impl Simulation {
 
 #[test]
 fn ten_times_the_load_is_answered_by_all_that_can_be_done() {
-    let mut simulation = Simulation::new(BulkheadSettings::front_door());
+    let mut simulation = Simulation::new(BulkheadSettings::for_server());
     simulation.run(20.0, 300.0);
     simulation.run(20.0, 300.0);
     let refused: u32 = simulation.per_class.iter().map(|class| class.refused).sum();
@@ -263,8 +265,8 @@ fn ten_times_the_load_is_answered_by_all_that_can_be_done() {
 }
 
 #[test]
-fn without_a_bulkhead_nobody_is_served_in_time() {
-    let seats = Seats::Fixed(1_000_000);
+fn without_a_bulkhead_no_call_is_served_in_time() {
+    let seats = Concurrency::Fixed(1_000_000);
     let mut simulation = Simulation::new(BulkheadSettings { seats, ..BulkheadSettings::default() });
     simulation.run(5.0, 2.0 * CAPACITY);
     simulation.run(10.0, 2.0 * CAPACITY);
@@ -275,7 +277,7 @@ fn without_a_bulkhead_nobody_is_served_in_time() {
 #[test]
 fn at_the_capacity_and_a_little_above_little_is_lost() {
     for load in [0.9, 1.2, 2.0] {
-        let mut simulation = Simulation::new(BulkheadSettings::front_door());
+        let mut simulation = Simulation::new(BulkheadSettings::for_server());
         simulation.run(10.0, load * CAPACITY);
         simulation.run(20.0, load * CAPACITY);
         let served = f64::from(simulation.good()) / (20.0 * CAPACITY);
@@ -288,15 +290,15 @@ fn at_the_capacity_and_a_little_above_little_is_lost() {
 
 #[test]
 fn a_load_that_changes_is_followed_within_a_second() {
-    let mut simulation = Simulation::new(BulkheadSettings::front_door());
+    let mut simulation = Simulation::new(BulkheadSettings::for_server());
     simulation.run(5.0, 10.0 * CAPACITY);
     simulation.run(1.0, 0.9 * CAPACITY);
     simulation.run(5.0, 0.9 * CAPACITY);
     let served = f64::from(simulation.good()) / (5.0 * 0.9 * CAPACITY);
     assert!(served >= 0.97, "after an overload {served:.3}");
 
-    // Three times what can be served for a tenth of a second, then a fifth of it for two: a hundred find a seat in the time of the
-    // burst, forty after it, and few more by waiting.
+    // Three times what can be served for a tenth of a second, then a fifth of it for two: a hundred find a permit in the
+    // time of the burst, forty after it, and few more by waiting.
     let mut served = 0;
     for _ in 0..60 {
         simulation.run(0.1, 3.0 * CAPACITY);
@@ -313,12 +315,12 @@ fn a_load_that_changes_is_followed_within_a_second() {
 /// page's calls are of one cohort, and when each has its own.
 ///
 /// A half is what there is; 0.44 is what is reached. Were the four thresholds the same, and known from the beginning, it would be
-/// 0.456: what is missing to a half is that each server has nothing to do for a twentieth of the time, since nobody may wait for
-/// long, and that of the few who are let in too many each refuses its own.
+/// 0.456: what is missing to a half is that each server has nothing to do for a twentieth of the time, since no call may
+/// wait for long, and that of the few who are let in too many each refuses its own.
 fn pages(one_cohort: bool, seed: u64) -> f64 {
     let mut servers: Vec<Simulation> = (0..4_u64)
         .map(|server| {
-            let mut server_of = Simulation::new(BulkheadSettings::front_door());
+            let mut server_of = Simulation::new(BulkheadSettings::for_server());
             server_of.events.clear();
             server_of.draws = seed << 50 | server << 40;
             server_of
@@ -355,8 +357,10 @@ fn pages(one_cohort: bool, seed: u64) -> f64 {
 fn a_page_of_four_calls_is_served_as_a_whole_or_not_at_all() {
     const RUNS: u64 = 4;
     let together = (0..RUNS).map(|seed| pages(true, seed)).sum::<f64>() / RUNS as f64;
-    let apart = pages(false, 0);
-    eprintln!("whole pages: {together:.3} with cohorts, {apart:.3} without; 0.5 is what there is");
+    let without = pages(false, 0);
+    eprintln!(
+        "whole pages: {together:.3} with cohorts, {without:.3} without; 0.5 is what there is"
+    );
     assert!(together >= 0.44, "{together:.3}");
-    assert!(apart < 0.15, "the experiment proves nothing: {apart:.3}");
+    assert!(without < 0.15, "the experiment proves nothing: {without:.3}");
 }

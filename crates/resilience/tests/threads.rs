@@ -1,4 +1,4 @@
-//! Balancer and flights under real threads: what is counted adds up, and nobody waits for ever.
+//! Balancer and flights under real threads: what is counted adds up, and no caller waits for ever.
 
 use outrigger_kernel::{BoxFuture, Mono, World};
 use outrigger_resilience::{
@@ -58,7 +58,7 @@ async fn turns(mut count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn whoever_stays_is_answered_whoever_leaves() {
+async fn waiters_that_stay_are_answered_when_others_leave() {
     let (world, flights) =
         (SimWorld::new(1), SingleFlight::<u64, u64>::new(SingleFlightSettings::default()));
     let loads = Arc::new(AtomicU32::new(0));
@@ -73,7 +73,7 @@ async fn whoever_stays_is_answered_whoever_leaves() {
                 turns(50).await;
                 n / 100
             };
-            let joined = flights.join(n / 100, Mono(0), load).expect("not crowded");
+            let joined = flights.join(n / 100, Mono(0), load).expect("below the limit of waiters");
             if leaves {
                 tokio::select! {
                     biased;
@@ -94,10 +94,10 @@ async fn whoever_stays_is_answered_whoever_leaves() {
             assert_eq!(receiver.await.unwrap(), Ok(key));
         }
     };
-    // Real time: a waiter that nobody wakes would wait for ever.
+    // Real time: a waiter that is never woken would wait for ever.
     tokio::select! {
         () = all => {}
-        () = world.sleep(Duration::from_secs(60)) => panic!("somebody was never woken"),
+        () = world.sleep(Duration::from_secs(60)) => panic!("a waiter was never woken"),
     }
     let loads = loads.load(SeqCst);
     assert!((200..5_000).contains(&loads), "{loads} loads for 200 keys");

@@ -9,7 +9,7 @@
 //! take all others into the future. The refusal is the receiver's evidence that one of the two clocks is wrong.
 //!
 //! **Restart.** A clock that is set back while its process is down would give stamps that were given before. So a program that
-//! needs stamps that never repeat writes down a bound that they stay below ([`HybridClock::bound`]) before he uses them, and
+//! needs stamps that never repeat writes down a bound that they stay below ([`HybridClock::bound`]) before it uses them, and
 //! begins after it the next time ([`HybridClock::after`]).
 
 use crate::Wall;

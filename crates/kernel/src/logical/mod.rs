@@ -1,4 +1,4 @@
-//! Logical time: what happened before what, when no two machines agree on the hour.
+//! Logical clocks: the order of events across machines whose wall clocks differ.
 //!
 //! | clock | what it tells | what it costs |
 //! |---|---|---|

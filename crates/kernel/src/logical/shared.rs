@@ -109,9 +109,9 @@ mod tests {
     #[test]
     fn what_was_heard_of_is_earlier_than_what_follows() {
         let (ours, theirs) = (SharedClock::new(), SharedClock::new());
-        let told = theirs.tick(Wall(1_400));
-        ours.hear(told, Wall(1_000)).unwrap();
-        assert!(ours.tick(Wall(1_001)) > told);
+        let received = theirs.tick(Wall(1_400));
+        ours.hear(received, Wall(1_000)).unwrap();
+        assert!(ours.tick(Wall(1_001)) > received);
         // One broken clock takes no other along.
         let lie = HybridStamp::first_of(Wall(1_001).plus(SKEW_ALLOWED + SKEW_ALLOWED));
         assert!(ours.hear(lie, Wall(1_001)).is_err());

@@ -3,8 +3,8 @@
 //! with the event that wrote it.
 //!
 //! A plain version vector per value takes a writer that read nothing for one that read everything the server knew, or
-//! needs an entry per writer. Here the entries are the servers, few and lasting; who writes says what he has read, and
-//! exactly the values he had read go.
+//! needs an entry per writer. Here the entries are the servers, few and lasting; a writer says what it has read, and
+//! exactly those values are replaced.
 //!
 //! ```
 //! use outrigger_kernel::logical::{Siblings, VersionVector};
@@ -75,7 +75,7 @@ impl<R: Ord + Clone, V> Siblings<R, V> {
         self.replicas.iter().map(|(replica, written)| (replica.clone(), written.counter)).collect()
     }
 
-    /// Writes `value` at `replica`, in place of what the writer had `read`. Values he had not read stay beside it. The
+    /// Writes `value` at `replica`, in place of what the writer had `read`. Values it had not read stay beside it. The
     /// answer is the event that this write is.
     ///
     /// A context may know more than this set does, when it was read at another replica.

@@ -100,7 +100,7 @@ fn what_may_not_be_repeated_is_not_hedged() {
 }
 
 #[test]
-fn the_last_places_tried_are_remembered() {
+fn the_last_endpoints_tried_are_remembered() {
     let mut tried = Tried::default();
     for id in 0..20 {
         tried.push(id);

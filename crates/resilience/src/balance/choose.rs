@@ -1,4 +1,4 @@
-//! The choosing itself: strategies over a pool of candidates, none of which looks at more than it must.
+//! Load balancing strategies over a pool of candidates, each looking at as few of them as it can.
 //!
 //! A candidate is drawn by weight and then asked whether it fits; only when several draws in a row did not fit, all
 //! candidates are looked through. So the common case costs the same for three endpoints as for a thousand.
@@ -67,9 +67,9 @@ pub(super) struct Choice<'a, T, F> {
     pub(super) usable: F,
 }
 
-/// What a candidate may be without being passed over.
+/// Which drawbacks a candidate may have without being skipped.
 #[derive(Clone, Copy)]
-struct Leave {
+struct Tolerance {
     ejected: bool,
     tried: bool,
 }
@@ -86,14 +86,14 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
             if *tried && self.ask.tried.is_empty() {
                 continue;
             }
-            if let Some(index) = self.by_zone(Leave { ejected: *ejected, tried: *tried }) {
+            if let Some(index) = self.by_zone(Tolerance { ejected: *ejected, tried: *tried }) {
                 return Ok(index);
             }
         }
         Err(NoEndpoint::Unusable)
     }
 
-    /// Whether ejections leave too little.
+    /// Whether ejections leave so little weight that they are ignored (panic mode).
     fn panics(&self) -> bool {
         if self.set.shared.ejected_until.load(Relaxed) == 0 {
             return false;
@@ -109,7 +109,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         (left as f64) < whole as f64 * self.set.settings.panic_share
     }
 
-    fn by_zone(&mut self, leave: Leave) -> Option<usize> {
+    fn by_zone(&mut self, leave: Tolerance) -> Option<usize> {
         let set = self.set;
         let Some((own, others)) = &set.zones else { return self.from(&set.all, leave) };
         let (first, second) = if self.stays(own, leave) { (own, others) } else { (others, own) };
@@ -118,20 +118,20 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
     }
 
     /// Whether this call is one of those that the own zone can carry.
-    fn stays(&mut self, own: &Pool, leave: Leave) -> bool {
+    fn stays(&mut self, own: &Pool, leave: Tolerance) -> bool {
         let (mut left, mut whole) = (0, 0);
         for index in &own.members {
             let weight = u64::from(self.set.members[*index as usize].endpoint.weight);
             whole += weight;
-            if self.fits(*index as usize, Leave { tried: true, ..leave }) {
+            if self.fits(*index as usize, Tolerance { tried: true, ..leave }) {
                 left += weight;
             }
         }
         self.rng.unit() < left as f64 / whole.max(1) as f64 * OVERPROVISIONING
     }
 
-    /// The one outside instead, when it costs so much less that the way there pays.
-    fn look_outside(&mut self, chosen: usize, others: &Pool, leave: Leave) -> usize {
+    /// An endpoint of another zone instead, when its cost is low enough to pay for crossing zones.
+    fn look_outside(&mut self, chosen: usize, others: &Pool, leave: Tolerance) -> usize {
         let Some(locality) = &self.set.settings.locality else { return chosen };
         let is_own = self.set.members[chosen].endpoint.zone.as_ref() == Some(&locality.zone);
         if self.set.settings.strategy != Strategy::PeakEwma || !is_own {
@@ -143,13 +143,13 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         if own_cost > other_cost * factor { other } else { chosen }
     }
 
-    fn from(&mut self, pool: &Pool, leave: Leave) -> Option<usize> {
+    fn from(&mut self, pool: &Pool, leave: Tolerance) -> Option<usize> {
         if pool.is_empty() {
             return None;
         }
         match (self.set.settings.strategy, self.ask.key) {
             (Strategy::Random, _) => self.fitting(pool, leave, None),
-            (Strategy::RoundRobin, _) => self.in_turn(pool, leave),
+            (Strategy::RoundRobin, _) => self.round_robin(pool, leave),
             (Strategy::LeastLoaded, _) => self.least_loaded(pool, leave),
             (Strategy::Sticky { load_factor }, Some(key)) => {
                 self.sticky(pool, leave, key, load_factor)
@@ -158,19 +158,19 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         }
     }
 
-    fn fits(&self, index: usize, leave: Leave) -> bool {
+    fn fits(&self, index: usize, leave: Tolerance) -> bool {
         let member = &self.set.members[index];
         (leave.ejected || !member.state.is_out(self.now))
             && (leave.tried || !self.ask.tried.contains(&member.state.id))
             && (self.usable)(&member.endpoint.value)
     }
 
-    fn risen(&self, member: &Member<T>) -> f32 {
-        member.state.risen(self.now, self.set.settings.slow_start)
+    fn slow_start_share(&self, member: &Member<T>) -> f32 {
+        member.state.slow_start_share(self.now, self.set.settings.slow_start)
     }
 
     /// One that fits, drawn by weight; not `but`.
-    fn fitting(&mut self, pool: &Pool, leave: Leave, but: Option<usize>) -> Option<usize> {
+    fn fitting(&mut self, pool: &Pool, leave: Tolerance, but: Option<usize>) -> Option<usize> {
         if pool.members.len() == 1 {
             let only = pool.at(0);
             return (Some(only) != but && self.fits(only, leave)).then_some(only);
@@ -181,8 +181,8 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
             if Some(index) == but || !self.fits(index, leave) {
                 continue;
             }
-            let risen = self.risen(&self.set.members[index]);
-            if risen >= 1.0 || self.rng.unit() < f64::from(risen) {
+            let slow_start_share = self.slow_start_share(&self.set.members[index]);
+            if slow_start_share >= 1.0 || self.rng.unit() < f64::from(slow_start_share) {
                 return Some(index);
             }
             held_back = true;
@@ -196,7 +196,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         around.find(|index| Some(*index) != but && self.fits(*index, leave))
     }
 
-    fn of_two(&mut self, pool: &Pool, leave: Leave) -> Option<usize> {
+    fn of_two(&mut self, pool: &Pool, leave: Tolerance) -> Option<usize> {
         let one = self.fitting(pool, leave, None)?;
         let Some(two) = self.fitting(pool, leave, Some(one)) else { return Some(one) };
         let (one_cost, two_cost) = self.costs(one, two);
@@ -224,19 +224,19 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         (member.state.in_flight.load(Relaxed) + 1) as f32 / member.endpoint.weight as f32
     }
 
-    fn least_loaded(&mut self, pool: &Pool, leave: Leave) -> Option<usize> {
+    fn least_loaded(&mut self, pool: &Pool, leave: Tolerance) -> Option<usize> {
         // From anywhere, so that the first of many equals is not always the same.
         let start = self.rng.below(pool.members.len() as u64) as usize;
         let around = (start..start + pool.members.len()).map(|position| pool.at(position));
         let loaded = around.filter(|index| self.fits(*index, leave)).map(|index| {
             let member = &self.set.members[index];
-            (self.load(member) / self.risen(member), index)
+            (self.load(member) / self.slow_start_share(member), index)
         });
         loaded.min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, index)| index)
     }
 
     /// The next in turn. Of every round an endpoint takes part in the share of rounds that its weight is of the largest.
-    fn in_turn(&mut self, pool: &Pool, leave: Leave) -> Option<usize> {
+    fn round_robin(&mut self, pool: &Pool, leave: Tolerance) -> Option<usize> {
         const WHOLE: u64 = 1 << 16;
         let count = pool.members.len() as u64;
         for _ in 0..(4 * count).max(8) {
@@ -244,7 +244,8 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
             let index = pool.at((turn % count) as usize);
             let member = &self.set.members[index];
             let share = f64::from(member.endpoint.weight) / f64::from(pool.weight_max);
-            let share = (share * f64::from(self.risen(member)) * WHOLE as f64).ceil() as u64;
+            let share =
+                (share * f64::from(self.slow_start_share(member)) * WHOLE as f64).ceil() as u64;
             let round = (turn / count).wrapping_add(index as u64 / 2);
             let passes = share.wrapping_mul(round) % WHOLE;
             if passes >= WHOLE - share.min(WHOLE) && self.fits(index, leave) {
@@ -256,7 +257,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         around.find(|index| self.fits(*index, leave))
     }
 
-    fn sticky(&self, pool: &Pool, leave: Leave, key: u64, load_factor: f64) -> Option<usize> {
+    fn sticky(&self, pool: &Pool, leave: Tolerance, key: u64, load_factor: f64) -> Option<usize> {
         let fitting = pool.members.iter().map(|index| *index as usize);
         let candidates = fitting.filter(|index| self.fits(*index, leave)).map(|index| {
             let member = &self.set.members[index];

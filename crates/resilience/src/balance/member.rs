@@ -1,4 +1,4 @@
-//! What is known of one endpoint: a few words of atomics that survive every change of the set around it.
+//! Per-endpoint statistics of the load balancer: a few atomics that survive every change of the endpoint set.
 //!
 //! Counters that decide about correctness (calls in flight) are exact. Those that only feed averages are written without
 //! read-modify-write: two outcomes in the same nanosecond may count as one, which no average notices and every call
@@ -15,7 +15,7 @@ const FAILING_STEP: f32 = 1.0 / 32.0;
 
 /// The state of one endpoint.
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct EndpointState {
     /// Unlike any other endpoint's of this balancer, ever.
     pub(super) id: u64,
     pub(super) in_flight: AtomicU32,
@@ -23,7 +23,7 @@ pub(super) struct State {
     latency: Decaying,
     failing: Decaying,
     pub(super) consecutive_failures: AtomicU32,
-    pub(super) window: Window,
+    pub(super) window: IntervalStats,
     /// Ejected until then; 0 for not.
     pub(super) ejected_until: AtomicU64,
     /// Ejections not yet forgiven.
@@ -34,22 +34,22 @@ pub(super) struct State {
     rising_since: AtomicU64,
 }
 
-impl State {
+impl EndpointState {
     pub(super) fn new(id: u64, rising_since: Option<Mono>) -> Self {
         let state = Self { id, ..Self::default() };
         if let Some(now) = rising_since {
-            state.rise(now);
+            state.begin_slow_start(now);
         }
         state
     }
 
     /// Begins slow start.
-    pub(super) fn rise(&self, now: Mono) {
+    pub(super) fn begin_slow_start(&self, now: Mono) {
         self.rising_since.store(now.0.max(1), Relaxed);
     }
 
     /// The share of its weight that it has come up to, from 0.1 to 1.
-    pub(super) fn risen(&self, now: Mono, slow_start: Duration) -> f32 {
+    pub(super) fn slow_start_share(&self, now: Mono, slow_start: Duration) -> f32 {
         let since = self.rising_since.load(Relaxed);
         if since == 0 {
             return 1.0;
@@ -81,8 +81,8 @@ impl State {
         self.failing.faded(now, decay).unwrap_or(0.0)
     }
 
-    /// A latency was seen: jumps up, sinks slowly.
-    pub(super) fn saw_latency(&self, seconds: f32, now: Mono, decay: Duration) {
+    /// Records a latency: the peak EWMA jumps up and decays slowly.
+    pub(super) fn record_latency(&self, seconds: f32, now: Mono, decay: Duration) {
         let Some((old, kept)) = self.latency.read(now, decay) else {
             return self.latency.write(seconds, now);
         };
@@ -91,7 +91,7 @@ impl State {
     }
 
     /// A call ended well or badly.
-    pub(super) fn saw_end(&self, ok: bool, now: Mono, decay: Duration) {
+    pub(super) fn record_outcome(&self, ok: bool, now: Mono, decay: Duration) {
         let share = self.failing.faded(now, decay);
         match (share, ok) {
             // The common case: never failed, and did not now.
@@ -148,18 +148,18 @@ const BUCKETS: usize = 52;
 
 /// How the calls of one judging interval ended: failures, and latencies in buckets half a power of two wide.
 #[derive(Debug)]
-pub(super) struct Window {
+pub(super) struct IntervalStats {
     failures: AtomicU32,
     latencies: [AtomicU32; BUCKETS],
 }
 
-impl Default for Window {
+impl Default for IntervalStats {
     fn default() -> Self {
         Self { failures: AtomicU32::new(0), latencies: [const { AtomicU32::new(0) }; BUCKETS] }
     }
 }
 
-impl Window {
+impl IntervalStats {
     pub(super) fn success(&self, latency: Duration) {
         increment(&self.latencies[Self::bucket(latency)]);
     }
@@ -203,7 +203,7 @@ fn increment(counter: &AtomicU32) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Decaying, State, Window};
+    use super::{Decaying, EndpointState, IntervalStats};
     use outrigger_kernel::Mono;
     use std::time::Duration;
 
@@ -224,20 +224,20 @@ mod tests {
 
     #[test]
     fn latency_jumps_up_and_sinks_slowly() {
-        let (state, start) = (State::new(1, None), Mono(1 << 40));
-        state.saw_latency(0.005, start, DECAY);
-        state.saw_latency(0.5, start, DECAY);
+        let (state, start) = (EndpointState::new(1, None), Mono(1 << 40));
+        state.record_latency(0.005, start, DECAY);
+        state.record_latency(0.5, start, DECAY);
         assert_eq!(state.latency(start, DECAY), Some(0.5));
         let later = start.plus(Duration::from_secs(1));
-        state.saw_latency(0.005, later, DECAY);
+        state.record_latency(0.005, later, DECAY);
         let now = state.latency(later, DECAY).unwrap();
         assert!((0.40..0.42).contains(&now), "{now}");
     }
 
     #[test]
     fn an_old_write_does_not_age_backwards() {
-        let state = State::new(1, None);
-        state.saw_latency(0.5, Mono(10 << 30), DECAY);
+        let state = EndpointState::new(1, None);
+        state.record_latency(0.5, Mono(10 << 30), DECAY);
         assert_eq!(state.latency(Mono(9 << 30), DECAY), Some(0.5));
     }
 
@@ -245,16 +245,16 @@ mod tests {
     fn buckets_hold_what_falls_into_them() {
         for nanos in [0, 1, 4_096, 8_191, 8_192, 1_000_000, 5_000_000, 7_300_000, 900_000_000] {
             let latency = Duration::from_nanos(nanos);
-            let bucket = Window::bucket(latency);
-            assert!(latency < Window::bucket_end(bucket), "{latency:?}");
-            assert!(bucket == 0 || latency >= Window::bucket_end(bucket - 1), "{latency:?}");
+            let bucket = IntervalStats::bucket(latency);
+            assert!(latency < IntervalStats::bucket_end(bucket), "{latency:?}");
+            assert!(bucket == 0 || latency >= IntervalStats::bucket_end(bucket - 1), "{latency:?}");
         }
-        assert_eq!(Window::bucket(Duration::MAX), super::BUCKETS - 1);
+        assert_eq!(IntervalStats::bucket(Duration::MAX), super::BUCKETS - 1);
     }
 
     #[test]
     fn a_window_is_emptied_by_taking() {
-        let window = Window::default();
+        let window = IntervalStats::default();
         (0..95).for_each(|_| window.success(Duration::from_millis(5)));
         (0..5).for_each(|_| window.success(Duration::from_secs(5)));
         (0..7).for_each(|_| window.failure());

@@ -1,4 +1,4 @@
-//! Which of several equal endpoints gets the next attempt.
+//! Client-side load balancer: picks which of several equal endpoints gets the next attempt.
 //!
 //! ```text
 //!   names, weights, zones --update--> set --pick--> Pick --record--> latency, failures, ejection
@@ -26,7 +26,7 @@
 //!
 //! **What is passed over**, while there is another: endpoints tried before by the same call, and ejected ones
 //! (`outlier.rs`). When less than `panic_share` (a half) of the usable weight would be left, ejections are ignored:
-//! then it is not the endpoints that are ill. What the caller's own condition rejects is never picked.
+//! then the fault is not with the endpoints. What the caller's own condition rejects is never picked.
 //!
 //! **Slow start**: a new endpoint, and one back from ejection, is drawn with a probability that grows from a tenth to
 //! one over `slow_start` (15 s). The first set of a balancer starts at full weight, and sticky keys go where they belong.
@@ -35,10 +35,10 @@
 //! the zone's weight is usable, and a single call does when the zone's candidate costs more than `cross_zone_cost` times
 //! one outside.
 //!
-//! The invariant: a pick changes nothing but counters, allocates nothing and waits for nobody.
+//! The invariant: a pick changes nothing but counters, allocates nothing and never blocks.
 //!
-//! Sources: two choices, Mitzenmacher 2001; peak EWMA, Finagle and Linkerd; weighted turns, the static stride scheduler
-//! of gRPC; sticky, rendezvous hashing (Thaler and Ravishankar 1996) with bounded loads (Mirrokni, Thorup and
+//! Sources: two choices, Mitzenmacher 2001; peak EWMA, Finagle and Linkerd; weighted round robin, the static stride
+//! scheduler of gRPC; sticky, rendezvous hashing (Thaler and Ravishankar 1996) with bounded loads (Mirrokni, Thorup and
 //! Zadimoghaddam 2016); spill-over and panic, Envoy.
 
 mod choose;
@@ -70,7 +70,7 @@ pub struct Endpoint<T> {
     pub name: Arc<str>,
     /// Its share of the traffic in relation to the others; 0 for no new calls.
     pub weight: u32,
-    /// Where it stands, if that is known.
+    /// Its zone, if that is known.
     pub zone: Option<Arc<str>>,
     /// What the caller needs to reach it.
     pub value: T,
@@ -91,9 +91,9 @@ pub enum Strategy {
     PeakEwma,
     /// The fewest calls in flight for its weight.
     LeastLoaded,
-    /// Weighted turns.
+    /// Weighted round robin.
     RoundRobin,
-    /// Weighted chance.
+    /// Weighted random choice.
     Random,
     /// By the key of the call. No endpoint has more than `load_factor` times the average of calls in flight; who would
     /// exceed that passes on to the next in the key's order. A call without a key goes by [`Strategy::PeakEwma`].
@@ -152,7 +152,7 @@ impl Default for BalanceSettings {
     }
 }
 
-/// What one attempt asks of the balancer.
+/// The constraints of one pick.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ask<'a> {
     /// The [`Pick::id`]s of the endpoints that the same call has tried; passed over while there is another.

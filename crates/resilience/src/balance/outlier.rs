@@ -15,7 +15,7 @@
 //!
 //! Median and median deviation, not mean and sigma: of five endpoints, two bad ones move the mean so far that no one is an
 //! outlier any more, and the z-score of a single one cannot exceed 2. The lower Wilson bound keeps a handful of unlucky
-//! calls from being taken for an illness.
+//! calls from being taken for a fault.
 //!
 //! The time out is `ejection_base` (10 s) times the number of ejections not yet forgiven, at most `ejection_max` (300 s),
 //! give or take a tenth, so that many callers do not come back together. Every interval without ejection forgives one.
@@ -94,14 +94,14 @@ pub enum Cause {
 
 /// What one endpoint did in one interval.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Report {
+pub(super) struct IntervalReport {
     pub(super) index: usize,
     pub(super) failures: u32,
     pub(super) successes: u32,
     pub(super) p90: Option<Duration>,
 }
 
-impl Report {
+impl IntervalReport {
     fn calls(&self) -> u32 {
         self.failures.saturating_add(self.successes)
     }
@@ -111,7 +111,7 @@ impl Report {
     }
 
     /// What the true share of failures is at least, but for one case in seven hundred.
-    fn failure_share_surely(&self) -> f64 {
+    fn failure_share_lower_bound(&self) -> f64 {
         const SIGMAS: f64 = 3.0;
         let (calls, share) = (f64::from(self.calls().max(1)), self.failure_share());
         let z2 = SIGMAS * SIGMAS / calls;
@@ -122,9 +122,9 @@ impl Report {
 }
 
 /// The outliers among the endpoints, those that fail first, the worst first.
-pub(super) fn judge(reports: &[Report], settings: &OutlierSettings) -> Vec<(usize, Cause)> {
-    let enough = |report: &&Report| report.calls() >= settings.requests_min.max(1);
-    let judged: Vec<&Report> = reports.iter().filter(enough).collect();
+pub(super) fn judge(reports: &[IntervalReport], settings: &OutlierSettings) -> Vec<(usize, Cause)> {
+    let enough = |report: &&IntervalReport| report.calls() >= settings.requests_min.max(1);
+    let judged: Vec<&IntervalReport> = reports.iter().filter(enough).collect();
     if judged.len() < settings.endpoints_min.max(2) {
         return Vec::new();
     }
@@ -134,13 +134,13 @@ pub(super) fn judge(reports: &[Report], settings: &OutlierSettings) -> Vec<(usiz
     let deviation = median(judged.iter().map(|report| (report.failure_share() - middle).abs()));
     let limit = middle + settings.failure_margin.max(3.0 * 1.4826 * deviation);
     for report in &judged {
-        let share = report.failure_share_surely();
+        let share = report.failure_share_lower_bound();
         if share > limit {
             bad.push((1.0 + share, report.index, Cause::Failing));
         }
     }
 
-    let latency = |report: &&Report| report.p90.map(|p90| p90.as_secs_f64());
+    let latency = |report: &&IntervalReport| report.p90.map(|p90| p90.as_secs_f64());
     let usual = median(judged.iter().filter_map(latency));
     let limit = (usual * settings.latency_factor).max(0.005);
     for report in judged.iter().filter(|_| settings.latency_factor > 0.0) {
@@ -167,19 +167,19 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cause, OutlierSettings, Report, judge};
+    use super::{Cause, IntervalReport, OutlierSettings, judge};
     use crate::rng::mixed;
     use std::time::Duration;
 
-    fn report(index: usize, failures: u32, successes: u32, p90_ms: u64) -> Report {
+    fn report(index: usize, failures: u32, successes: u32, p90_ms: u64) -> IntervalReport {
         let p90 = (successes > 0).then(|| Duration::from_millis(p90_ms));
-        Report { index, failures, successes, p90 }
+        IntervalReport { index, failures, successes, p90 }
     }
 
     #[test]
     fn two_bad_ones_of_five_are_both_found() {
         let settings = OutlierSettings::default();
-        let mut reports: Vec<Report> = (0..5).map(|i| report(i, 1, 199, 20)).collect();
+        let mut reports: Vec<IntervalReport> = (0..5).map(|i| report(i, 1, 199, 20)).collect();
         reports[1] = report(1, 100, 100, 20);
         reports[3] = report(3, 160, 40, 20);
         assert_eq!(judge(&reports, &settings), [(3, Cause::Failing), (1, Cause::Failing)]);
@@ -190,14 +190,15 @@ mod tests {
     #[test]
     fn when_all_are_bad_none_is_an_outlier() {
         let settings = OutlierSettings::default();
-        let reports: Vec<Report> = (0..5).map(|i| report(i, 200, 0, 0)).collect();
+        let reports: Vec<IntervalReport> = (0..5).map(|i| report(i, 200, 0, 0)).collect();
         assert_eq!(judge(&reports, &settings), []);
-        let reports: Vec<Report> = (0..5).map(|i| report(i, 60 + i as u32, 140, 500)).collect();
+        let reports: Vec<IntervalReport> =
+            (0..5).map(|i| report(i, 60 + i as u32, 140, 500)).collect();
         assert_eq!(judge(&reports, &settings), []);
     }
 
     #[test]
-    fn a_day_of_base_errors_ejects_nobody() {
+    fn a_day_of_base_errors_ejects_no_endpoint() {
         let (settings, mut random) = (OutlierSettings::default(), 0_u64);
         let mut failure = || {
             random = random.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -209,7 +210,7 @@ mod tests {
                 let failures = (0..100).map(|_| failure()).sum();
                 report(index, failures, 100 - failures, 20)
             };
-            let reports: Vec<Report> = (0..10).map(&mut report).collect();
+            let reports: Vec<IntervalReport> = (0..10).map(&mut report).collect();
             assert_eq!(judge(&reports, &settings), [], "{reports:?}");
         }
     }
@@ -217,7 +218,7 @@ mod tests {
     #[test]
     fn few_calls_prove_nothing() {
         let settings = OutlierSettings::default();
-        let mut reports: Vec<Report> = (0..5).map(|i| report(i, 0, 100, 20)).collect();
+        let mut reports: Vec<IntervalReport> = (0..5).map(|i| report(i, 0, 100, 20)).collect();
         reports[2] = report(2, 3, 17, 20);
         assert_eq!(judge(&reports, &settings), []);
         reports[2] = report(2, 19, 0, 20);

@@ -1,4 +1,4 @@
-//! The guard of one attempt at one endpoint.
+//! The load balancer's guard for one attempt at one endpoint: counts it as in flight and records its outcome.
 
 use super::{
     Endpoint,
@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-/// How a call ended, in the eyes of the balancer.
+/// The outcome of a call, as the balancer counts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// It was answered, be it that the caller was wrong.
@@ -75,8 +75,8 @@ impl<T> Pick<T> {
             }
             Verdict::PushedBack(after) => took.max(after.unwrap_or(took).min(settings.penalty)),
         };
-        state.saw_latency(sample.as_secs_f32(), now, settings.decay);
-        state.saw_end(verdict == Verdict::Success, now, settings.decay);
+        state.record_latency(sample.as_secs_f32(), now, settings.decay);
+        state.record_outcome(verdict == Verdict::Success, now, settings.decay);
         match verdict {
             Verdict::Success => {
                 self.set.succeeded(self.index, took, now);
@@ -92,18 +92,18 @@ impl<T> Pick<T> {
         let (settings, state) = (&self.set.settings, &self.member().state);
         let took = now.since(self.started).as_secs_f32();
         if state.latency(now, settings.decay).is_some_and(|usual| took > usual) {
-            state.saw_latency(took, now, settings.decay);
+            state.record_latency(took, now, settings.decay);
         }
     }
 
-    /// Ends the call because a second copy that was sent later was answered first. How long it would have taken nobody will
-    /// know, so it counts as twice what was believed, up to eight times what it had taken: otherwise hedges would hide a
-    /// slow endpoint from the balancer, which would go on choosing it.
+    /// Ends the call because a second copy that was sent later was answered first. How long it would have taken no caller
+    /// will know, so it counts as twice what was believed, up to eight times what it had taken: otherwise hedges would
+    /// hide a slow endpoint from the balancer, which would go on choosing it.
     pub fn overtaken(self, now: Mono) {
         let (settings, state) = (&self.set.settings, &self.member().state);
         let took = now.since(self.started).as_secs_f32();
         let believed = state.latency(now, settings.decay).unwrap_or_default().max(took);
-        state.saw_latency((2.0 * believed).min(8.0 * took).max(took), now, settings.decay);
+        state.record_latency((2.0 * believed).min(8.0 * took).max(took), now, settings.decay);
     }
 
     fn member(&self) -> &Member<T> {
@@ -145,7 +145,7 @@ impl<T> fmt::Debug for Answerer<T> {
 }
 
 /// See [`Answerer::busy`].
-#[must_use = "dropped at once it keeps nobody busy"]
+#[must_use = "dropped at once it counts no call in flight"]
 #[derive(Debug)]
 pub struct Busy<T>(Answerer<T>);
 

@@ -1,4 +1,4 @@
-//! The set of endpoints, and how it changes without anyone waiting.
+//! The load balancer's endpoint set, replaced atomically so that picks never block.
 //!
 //! Readers take a snapshot, writers replace it whole. A snapshot holds the settings as well, so that a call is judged by
 //! the settings it began under.
@@ -6,8 +6,8 @@
 use super::{
     Ask, BalanceSettings, ENDPOINTS_MAX, Endpoint, NoEndpoint, Pick, WEIGHT_MAX,
     choose::{Choice, Pool},
-    member::State,
-    outlier::{Cause, Report, judge},
+    member::EndpointState,
+    outlier::{Cause, IntervalReport, judge},
     sticky::sticky_key,
 };
 use crate::rng::{Rng, mixed};
@@ -43,11 +43,11 @@ use std::{
 /// assert_ne!(second.endpoint().name, failed);
 /// # Ok::<(), outrigger_resilience::NoEndpoint>(())
 /// ```
-pub struct Balancer<T>(Arc<Inner<T>>);
+pub struct Balancer<T>(Arc<BalancerInner<T>>);
 
-struct Inner<T> {
+struct BalancerInner<T> {
     set: ArcSwap<EndpointSet<T>>,
-    /// Held by whoever replaces the set.
+    /// Held by the writer that replaces the set.
     changing: Mutex<()>,
 }
 
@@ -58,18 +58,18 @@ pub(super) struct EndpointSet<T> {
     pub(super) all: Pool,
     /// The own zone's and the others, if both have any.
     pub(super) zones: Option<(Pool, Pool)>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<BalancerShared>,
 }
 
 pub(super) struct Member<T> {
     pub(super) endpoint: Arc<Endpoint<T>>,
     pub(super) name_hash: u64,
-    pub(super) state: Arc<State>,
+    pub(super) state: Arc<EndpointState>,
 }
 
 /// What outlives every set.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(super) struct BalancerShared {
     pub(super) turn: AtomicU64,
     /// When the last ejection known ends; 0 while none is.
     pub(super) ejected_until: AtomicU64,
@@ -92,7 +92,7 @@ pub struct BalanceTotals {
     pub ejected_slow: u64,
 }
 
-/// How one endpoint stands.
+/// The status of one endpoint.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EndpointStatus {
     /// Its name.
@@ -112,7 +112,7 @@ pub struct EndpointStatus {
     /// For how much longer it is ejected, if it is.
     pub ejected_for: Option<Duration>,
     /// The share of its weight that it has come up to.
-    pub risen: f32,
+    pub slow_start_share: f32,
 }
 
 impl<T> Balancer<T> {
@@ -121,18 +121,19 @@ impl<T> Balancer<T> {
     pub fn new(settings: BalanceSettings) -> Self {
         let set = EndpointSet::new(settings, Vec::new(), Arc::default());
         let set = ArcSwap::from_pointee(set);
-        Self(Arc::new(Inner { set, changing: Mutex::new(()) }))
+        Self(Arc::new(BalancerInner { set, changing: Mutex::new(()) }))
     }
 
     /// Replaces the set. Endpoints known by their name keep their state; of two with the same name the first holds.
     pub fn update(&self, endpoints: impl IntoIterator<Item = Endpoint<T>>, now: Mono) {
         let _changing = self.0.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let old = self.0.set.load_full();
-        // The first set is not late: there is nobody who could carry the load meanwhile.
+        // The first set is not late: there is no other endpoint that could carry the load meanwhile.
         let rising = (!old.members.is_empty()).then_some(now);
         let named =
             |member: &Member<T>| (Arc::clone(&member.endpoint.name), Arc::clone(&member.state));
-        let mut known: HashMap<Arc<str>, Arc<State>> = old.members.iter().map(named).collect();
+        let mut known: HashMap<Arc<str>, Arc<EndpointState>> =
+            old.members.iter().map(named).collect();
         let mut taken = std::collections::HashSet::new();
         let mut members = Vec::new();
         for mut endpoint in endpoints.into_iter().take(ENDPOINTS_MAX) {
@@ -142,7 +143,7 @@ impl<T> Balancer<T> {
             endpoint.weight = endpoint.weight.min(WEIGHT_MAX);
             let state = known.remove(&endpoint.name).unwrap_or_else(|| {
                 let id = old.shared.ids.fetch_add(1, Relaxed) + 1;
-                Arc::new(State::new(id, rising))
+                Arc::new(EndpointState::new(id, rising))
             });
             let name_hash = sticky_key(endpoint.name.as_bytes());
             members.push(Member { endpoint: Arc::new(endpoint), name_hash, state });
@@ -217,7 +218,11 @@ impl<T> Balancer<T> {
 }
 
 impl<T> EndpointSet<T> {
-    fn new(mut settings: BalanceSettings, members: Vec<Member<T>>, shared: Arc<Shared>) -> Self {
+    fn new(
+        mut settings: BalanceSettings,
+        members: Vec<Member<T>>,
+        shared: Arc<BalancerShared>,
+    ) -> Self {
         settings.decay = settings.decay.max(Duration::from_millis(1));
         let pool = |wanted: &dyn Fn(&Member<T>) -> bool| {
             let numbered = (0_u32..).zip(&members).filter(|(_, member)| wanted(member));
@@ -247,7 +252,7 @@ impl<T> EndpointSet<T> {
         if until != 0 && now.0 >= until {
             state.ejected_until.store(0, Relaxed);
             state.probation.store(false, Relaxed);
-            state.rise(now);
+            state.begin_slow_start(now);
             self.forget_ejections();
         }
     }
@@ -265,8 +270,8 @@ impl<T> EndpointSet<T> {
         None
     }
 
-    /// A call to `index` was turned away. That is no illness, and to eject for it would only burden the others; but it is
-    /// not the success that ends a probation either.
+    /// A call to `index` was turned away. That is no fault of the endpoint, and to eject for it would only burden the
+    /// others; but it is not the success that ends a probation either.
     pub(super) fn pushed_back(&self, index: usize, now: Mono) -> Option<Cause> {
         let back_too_early = self.is_on_probation(index, now);
         back_too_early.then(|| self.eject(index, Cause::ConsecutiveFailures, now)).flatten()
@@ -303,16 +308,16 @@ impl<T> EndpointSet<T> {
         Some(cause)
     }
 
-    /// With nobody out any more, picks need not look for panic.
+    /// With no endpoint ejected any more, picks need not look for panic.
     fn forget_ejections(&self) {
-        // Whoever is ejected meanwhile must not be forgotten with the others.
+        // An endpoint that is ejected meanwhile must not be forgotten with the others.
         let _one_at_a_time = self.shared.ejecting.lock().unwrap_or_else(PoisonError::into_inner);
         if self.members.iter().all(|member| member.state.ejected_until.load(Relaxed) == 0) {
             self.shared.ejected_until.store(0, Relaxed);
         }
     }
 
-    /// Compares the set once per interval; whoever comes first after its end does it.
+    /// Compares the set once per interval; the first caller after its end does it.
     fn judge_if_due(&self, now: Mono) {
         let Some(settings) = &self.settings.outliers else { return };
         let due = self.shared.judged_next.load(Relaxed);
@@ -323,7 +328,7 @@ impl<T> EndpointSet<T> {
         if self.shared.judged_next.compare_exchange(due, next, Relaxed, Relaxed).is_err() {
             return;
         }
-        let reports: Vec<Report> =
+        let reports: Vec<IntervalReport> =
             (0..self.members.len()).map(|index| self.report(index)).collect();
         for (index, cause) in judge(&reports, settings) {
             self.eject(index, cause, now);
@@ -337,9 +342,9 @@ impl<T> EndpointSet<T> {
         }
     }
 
-    fn report(&self, index: usize) -> Report {
+    fn report(&self, index: usize) -> IntervalReport {
         let (failures, successes, p90) = self.members[index].state.window.take();
-        Report { index, failures, successes, p90 }
+        IntervalReport { index, failures, successes, p90 }
     }
 }
 
@@ -362,7 +367,7 @@ impl<T> Member<T> {
             latency: latency.and_then(|seconds| Duration::try_from_secs_f32(seconds).ok()),
             failing: state.failing(now, settings.decay),
             ejected_for: Some(until.since(now)).filter(|left| !left.is_zero()),
-            risen: state.risen(now, settings.slow_start),
+            slow_start_share: state.slow_start_share(now, settings.slow_start),
         }
     }
 }

@@ -7,7 +7,7 @@
 //! The bound: an endpoint is full with `load_factor * (calls in flight + 1) * its share of the weight` calls, rounded up.
 //! A full endpoint passes the key on to the next in the key's order, which is again the same one for all callers.
 
-use super::member::State;
+use super::member::EndpointState;
 use crate::rng::{mixed, unit};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -40,12 +40,12 @@ fn drawn(key: u64, name: u64) -> f64 {
     unit(mixed(key ^ name)).max(f64::MIN_POSITIVE)
 }
 
-/// One endpoint in the eyes of a key.
+/// One endpoint, as it is scored for a key.
 pub(super) struct Candidate<'a> {
     pub(super) index: usize,
     pub(super) name_hash: u64,
     pub(super) weight: u32,
-    pub(super) state: &'a State,
+    pub(super) state: &'a EndpointState,
 }
 
 /// The first endpoint in the order of `key` that is not full.

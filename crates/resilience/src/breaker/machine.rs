@@ -1,6 +1,6 @@
-//! The machine behind a [`super::Breaker`].
+//! The state machine of the circuit breaker ([`super::Breaker`]).
 //!
-//! All it knows is behind a lock, but for what nearly every call of a healthy life asks: while a closed breaker judges by rates over a
+//! Its state is behind a lock, except for the fast path: while a closed breaker judges by rates over a
 //! window of time, calls are admitted and counted as well without it. One word says whether that holds, and for which generation.
 
 use super::{
@@ -28,7 +28,7 @@ pub(super) struct Admitted {
     since: Mono,
 }
 
-/// What all who hold a breaker share.
+/// The state that the clones of a breaker share.
 pub struct Core {
     /// The generation that takes calls without the lock; 0 for none.
     unlocked: AtomicU64,
@@ -37,11 +37,11 @@ pub struct Core {
     slow_after_ns: AtomicU64,
     window: Option<LastTime>,
     settings: BreakerSettings,
-    state: Mutex<State>,
+    state: Mutex<BreakerState>,
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct BreakerState {
     phase: Phase,
     /// 0 until the first call: before it there is nothing to forget.
     generation: u64,
@@ -86,7 +86,7 @@ impl Core {
             slow_after_ns: AtomicU64::new(slow_ns(slow_after)),
             window,
             settings,
-            state: Mutex::new(State { last, seed, ..State::default() }),
+            state: Mutex::new(BreakerState { last, seed, ..BreakerState::default() }),
         }
     }
 
@@ -157,7 +157,7 @@ impl Core {
         }
     }
 
-    fn count(&self, state: &mut State, outcome: Outcome, slow: bool, now: Mono) {
+    fn count(&self, state: &mut BreakerState, outcome: Outcome, slow: bool, now: Mono) {
         let mark = Mark::new(outcome != Outcome::Success, slow);
         if let Some(window) = self.window.as_ref().filter(|_| state.phase == Phase::Closed) {
             window.add(mark, now);
@@ -178,7 +178,7 @@ impl Core {
         }
     }
 
-    fn trips(&self, state: &State, now: Mono) -> bool {
+    fn trips(&self, state: &BreakerState, now: Mono) -> bool {
         let row = self.row.load(Relaxed);
         match &self.settings.trip {
             Trip::ConsecutiveFailures(most) => row > *most,
@@ -188,13 +188,13 @@ impl Core {
     }
 
     /// What the window holds; nothing where there is none.
-    fn sums(&self, state: &State, now: Mono) -> Sums {
+    fn sums(&self, state: &BreakerState, now: Mono) -> Sums {
         let last = state.last.as_ref().map(LastCalls::sums);
         last.or(self.window.as_ref().map(|window| window.sums(now))).unwrap_or_default()
     }
 
     /// Begins a new generation in `phase` at `now`.
-    fn enter(&self, state: &mut State, phase: Phase, now: Mono) {
+    fn enter(&self, state: &mut BreakerState, phase: Phase, now: Mono) {
         let BreakerSettings { interval, ramp, ref trip, .. } = self.settings;
         match phase {
             Phase::Open => {
@@ -226,7 +226,7 @@ impl Core {
     }
 
     /// Says whether calls need the lock.
-    fn show(&self, state: &State) {
+    fn show(&self, state: &BreakerState) {
         let unlocked = self.window.is_some()
             && state.phase == Phase::Closed
             && state.ramp_until.is_none()
@@ -235,7 +235,7 @@ impl Core {
     }
 
     /// How long to stay open now.
-    fn open_for(&self, state: &State, now: Mono) -> Duration {
+    fn open_for(&self, state: &BreakerState, now: Mono) -> Duration {
         let BreakerSettings { timeout, timeout_max, .. } = self.settings;
         let asked = state.not_before.since(now);
         if timeout_max <= timeout {
@@ -247,7 +247,7 @@ impl Core {
     }
 
     /// Ends the generation, and the ramp, if its time is up.
-    fn age(&self, state: &mut State, now: Mono) {
+    fn age(&self, state: &mut BreakerState, now: Mono) {
         if state.ends.is_some_and(|ends| now >= ends) {
             let next = if state.phase == Phase::Open { Phase::HalfOpen } else { Phase::Closed };
             self.enter(state, next, now);
@@ -259,7 +259,7 @@ impl Core {
         }
     }
 
-    fn refusal(&self, state: &State, at: Mono) -> Option<Open> {
+    fn refusal(&self, state: &BreakerState, at: Mono) -> Option<Open> {
         if let Some(forced) = state.forced {
             return (forced == Forced::Open).then_some(Open::Forced);
         }
@@ -299,7 +299,7 @@ impl Core {
         }
     }
 
-    fn counts(&self, state: &State, now: Mono) -> Counts {
+    fn counts(&self, state: &BreakerState, now: Mono) -> Counts {
         let consecutive_failures = self.row.load(Relaxed);
         let counts = Counts { consecutive_failures, ..state.counts };
         match self.settings.trip {
@@ -363,13 +363,13 @@ impl Core {
         (state.phase, state.generation)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, BreakerState> {
         // A panic inside a custom trip leaves the machine between two consistent states, either of which will do.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How many calls in a thousand are admitted at `now`, while ramping.
-    fn ramp_share(&self, state: &State, now: Mono) -> Option<u32> {
+    fn ramp_share(&self, state: &BreakerState, now: Mono) -> Option<u32> {
         let left = state.ramp_until?.since(now);
         let third = self.settings.ramp / 3;
         match left {
@@ -381,7 +381,7 @@ impl Core {
     }
 
     /// Admits the share of the ramp, evenly spread over the calls.
-    fn ramp_on(&self, state: &mut State, now: Mono) -> Result<(), Open> {
+    fn ramp_on(&self, state: &mut BreakerState, now: Mono) -> Result<(), Open> {
         let Some(share) = self.ramp_share(state, now) else { return Ok(()) };
         state.credit += share;
         if state.credit < 1_000 {
@@ -392,7 +392,7 @@ impl Core {
     }
 }
 
-impl State {
+impl BreakerState {
     fn ramp_from(&mut self, now: Mono, ramp: Duration) {
         self.ramp_until = (!ramp.is_zero()).then(|| now.plus(ramp));
         self.credit = 1_000;

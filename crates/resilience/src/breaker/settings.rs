@@ -1,4 +1,4 @@
-//! What can be set about a breaker, and what holds when nothing is.
+//! Circuit breaker settings and their defaults.
 
 use super::Counts;
 use std::{fmt, sync::Arc, time::Duration};
@@ -131,7 +131,7 @@ impl Default for Rates {
     }
 }
 
-/// What a breaker looks back on.
+/// The sliding window over which a breaker computes rates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Window {
     /// The last so many calls, exactly; held within 1 and 100 000. One byte of memory each.

@@ -1,10 +1,11 @@
-//! What happened lately: the last N calls, or the last N seconds, in windows that truly slide and whose cost does not
-//! depend on what is in them.
+//! Sliding windows of call outcomes for the circuit breaker: the last N calls or the last N seconds, at a cost that does
+//! not depend on their content.
 //!
-//! * [`LastCalls`]: one byte per call in a ring, behind the lock of whoever has it.
+//! * [`LastCalls`]: one byte per call in a ring, behind the lock of its owner.
 //! * [`LastTime`]: ten buckets. A tenth of the span at a time falls out at the far end, so the window is between 90 % and
-//!   100 % of its span long. One atomic addition per call; a look sums ten words. Only a bucket's turn takes a lock, ten times per
-//!   span. An outcome that races with a turn may land in the neighbouring bucket, or be lost: one of many, and never twice.
+//!   100 % of its span long. One atomic addition per call; a look sums ten words. Only rotating the buckets takes a lock,
+//!   ten times per span. An outcome that races with a rotation may land in the neighbouring bucket, or be lost: one of
+//!   many, and never twice.
 
 use outrigger_kernel::Mono;
 use std::{
@@ -118,12 +119,12 @@ impl LastTime {
     /// Counts three small numbers at once.
     pub(crate) fn count(&self, packed: u64, now: Mono) {
         if now.0 >= self.ends.load(Relaxed) {
-            self.turn(now);
+            self.rotate(now);
         }
-        let Some(cell) = self.cells.get(self.place(self.epoch.load(Relaxed))) else { return };
+        let Some(cell) = self.cells.get(self.cell_index(self.epoch.load(Relaxed))) else { return };
         let before = cell.fetch_add(packed, Relaxed);
         if before & FIELD >= FIELD / 2 {
-            // Half a million adds fit into what is left, so nobody overflows while this is done.
+            // Half a million adds fit into what is left, so no counter overflows while this is done.
             let _previous = cell.try_update(Relaxed, Relaxed, |word| {
                 (word & FIELD >= FIELD / 2).then_some((word >> 1) & HALVES)
             });
@@ -132,7 +133,7 @@ impl LastTime {
 
     pub(crate) fn sums(&self, now: Mono) -> Sums {
         if now.0 >= self.ends.load(Relaxed) {
-            self.turn(now);
+            self.rotate(now);
         }
         self.cells.iter().fold(Sums::default(), |all, cell| {
             let own = Sums::unpacked(cell.load(Relaxed));
@@ -150,13 +151,13 @@ impl LastTime {
         }
     }
 
-    fn place(&self, epoch: u64) -> usize {
+    fn cell_index(&self, epoch: u64) -> usize {
         usize::try_from(epoch % BUCKETS as u64).unwrap_or_default()
     }
 
     /// Makes the bucket of `now` the present one and empties all that fell out.
     #[cold]
-    fn turn(&self, now: Mono) {
+    fn rotate(&self, now: Mono) {
         let _turning = self.turning.lock().unwrap_or_else(PoisonError::into_inner);
         let ends = self.ends.load(Relaxed);
         if now.0 < ends {
@@ -166,7 +167,7 @@ impl LastTime {
         // Buckets lie on multiples of their width: two windows that started at other times turn together.
         let steps = if ends == 0 { 1 } else { (now.0 - ends) / self.width_ns + 1 };
         for step in 1..=steps.min(BUCKETS as u64) {
-            if let Some(cell) = self.cells.get(self.place(epoch.wrapping_add(step))) {
+            if let Some(cell) = self.cells.get(self.cell_index(epoch.wrapping_add(step))) {
                 cell.store(0, Relaxed);
             }
         }

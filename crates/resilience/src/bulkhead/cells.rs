@@ -1,9 +1,9 @@
-//! Bulkheads in cells, a few for each tenant: whoever fills its own cells leaves everybody else some.
+//! Shuffle-sharded bulkhead: each tenant gets a few cells, so a tenant that fills its own leaves capacity for all others.
 //!
-//! A tenant is seated in the emptiest of its cells; when none has a seat it waits at the emptiest. See [`crate::ShuffleShard`]
-//! for how rarely two tenants have all cells in common.
+//! A tenant is admitted to the emptiest of its cells; when none has a permit it waits at the emptiest. See
+//! [`crate::ShuffleShard`] for how rarely two tenants have all cells in common.
 
-use super::{Bulkhead, BulkheadSettings, Entrant, Entry, Refused, Seats};
+use super::{Bulkhead, BulkheadSettings, Concurrency, Entrant, Entry, Refused};
 use crate::{Hand, ShuffleShard};
 use outrigger_kernel::Mono;
 
@@ -17,16 +17,17 @@ pub struct CellBulkheadSettings {
     pub cells: u32,
     /// How many of them a tenant has; held within 1 and [`crate::HAND_MAX`].
     pub hand: usize,
-    /// Each cell. [`Default`] gives each ten seats: cells fill one by one only if they have a size.
+    /// Each cell. [`Default`] gives each ten permits: cells fill one by one only if they have a size.
     pub cell: BulkheadSettings,
     /// What the draw depends on; nodes that must agree use the same.
     pub seed: u64,
 }
 
 impl Default for CellBulkheadSettings {
-    /// 16 cells of ten seats, four for each tenant.
+    /// 16 cells of ten permits, four for each tenant.
     fn default() -> Self {
-        let cell = BulkheadSettings { seats: Seats::Fixed(10), ..BulkheadSettings::default() };
+        let cell =
+            BulkheadSettings { seats: Concurrency::Fixed(10), ..BulkheadSettings::default() };
         Self { cells: 16, hand: 4, cell, seed: 0 }
     }
 }
@@ -37,7 +38,7 @@ impl Default for CellBulkheadSettings {
 /// use outrigger_kernel::Mono;
 /// use outrigger_resilience::{CellBulkhead, CellBulkheadSettings, Entrant};
 /// let cells = CellBulkhead::new(CellBulkheadSettings::default());
-/// // However much the noisy one asks for, it gets forty seats and a queue.
+/// // However much the noisy one asks for, it gets forty permits and a queue.
 /// let noisy: Vec<_> = (0..10_000).filter_map(|_| cells.enter(b"noisy", &Entrant::default(), Mono(0)).ok()).collect();
 /// assert!(noisy.len() <= 40 + 4 * 100);
 /// assert!(cells.enter(b"quiet", &Entrant::default(), Mono(0)).is_ok());
@@ -68,7 +69,7 @@ impl CellBulkhead {
         self.cells.get(usize::try_from(cell).ok()?)
     }
 
-    /// Asks for a seat in one of the tenant's cells.
+    /// Asks for a permit in one of the tenant's cells.
     ///
     /// # Errors
     /// [`Refused`] when none of them has one, nor room to wait.
@@ -87,12 +88,12 @@ impl CellBulkhead {
         emptiest.enter(entrant, now)
     }
 
-    /// The cell of a hand that has the most room now, for a caller that asks it for seats itself.
+    /// The cell of a hand that has the most room now, for a caller that asks it for permits itself.
     #[must_use]
     pub fn emptiest(&self, hand: &Hand, now: Mono) -> Option<&Bulkhead> {
         let load = |cell: &&Bulkhead| {
             let status = cell.status(now);
-            // Seats are what counts; of full cells the one with the shorter queue.
+            // Permits are what counts; of full cells the one with the shorter queue.
             (u64::from(status.seated) + u64::from(status.waiting)) * 1_000
                 / u64::from(status.seats.max(1))
         };

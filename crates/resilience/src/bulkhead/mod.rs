@@ -1,43 +1,44 @@
-//! A bulkhead: at most so many calls to one target at a time, so that one slow target cannot take everything with it.
+//! Bulkhead (concurrency limit): at most so many calls to one target at a time, so that one slow target cannot take
+//! everything with it.
 //!
 //! ```text
 //!   enter --> rank below the threshold? --> SHED         (shed/, when switched on)
 //!        \--> cannot end before its deadline? --> TOO LATE
-//!        \--> a seat is free and nobody waits --> SEATED --> finish / drop --> the seat goes to the next in line
-//!        \--> room in the queue --> QUEUED --+--> granted --> SEATED
+//!        \--> a permit is free and no call waits --> ADMITTED --> finish / drop --> the permit goes to the next in line
+//!        \--> room in the queue --> QUEUED --+--> granted --> ADMITTED
 //!        \--> FULL                           +--> waited too long, evicted, cancelled
 //! ```
 //!
-//! The number of seats is fixed or found by itself ([`Seats::Adaptive`], see `limit/`). A [`Seat`] is given back when it
-//! is dropped: a cancelled or panicking call leaks nothing. It is meant to be held while a call is on the wire and not
-//! while it waits for a retry.
+//! The number of permits is fixed or adaptive ([`Concurrency::Adaptive`], see `limit/`). A [`BulkheadPermit`] is
+//! given back when it is dropped: a cancelled or panicking call leaks nothing. It is meant to be held while a call is on
+//! the wire and not while it waits for a retry.
 //!
-//! The pure part of waiting is [`Waiter::poll_seat`]: the time comes in as an argument. [`Bulkhead::seat`] is the thin
+//! The pure part of waiting is [`Waiter::poll_acquire`]: the time comes in as an argument. [`Bulkhead::acquire`] is the thin
 //! driver that waits with the timer of a [`World`].
 //!
 //! | setting | default | bound |
 //! |---|---|---|
-//! | seats | adaptive, 2 to 1000 | 1 to 1 000 000 |
+//! | permits (`seats`) | adaptive, 2 to 1000 | 1 to 1 000 000 |
 //! | queue | 100 waiting | at most 65 536 |
 //! | wait | at most 50 ms and 10 % of the time left, and never into the time a call needs | |
-//! | pressure | 5 ms, or as long as a call takes, once somebody has waited at any time for 100 ms, or while calls are shed; not for critical-plus | zero for no such limit |
+//! | pressure | 5 ms, or as long as a call takes, once the queue has not been empty for 100 ms, or while calls are shed; not for critical-plus | zero for no such limit |
 //!
-//! One atomic operation to take a free seat and one to give it back; everything else takes a short lock. Memory: some 700
+//! One atomic operation to take a free permit and one to give it back; everything else takes a short lock. Memory: some 700
 //! bytes, 2 KiB more when it sheds by rank, some 64 bytes for each that waits.
 
 mod cells;
+mod permit;
 mod queue;
-mod seat;
-mod seating;
 mod settings;
+mod shared;
 
 use crate::{AdaptiveLimit, Rank, shed::Shedder, timer::Timer};
 pub use cells::{CellBulkhead, CellBulkheadSettings};
 use outrigger_kernel::{Deadline, Mono, World};
+pub use permit::{BulkheadPermit, BulkheadPermitRef, Waiter};
 use queue::Queue;
-pub use seat::{Seat, SeatRef, Waiter};
-use seating::{Core, WAITING, low, seated};
-pub use settings::{BulkheadSettings, Seats};
+pub use settings::{BulkheadSettings, Concurrency};
+use shared::{BulkheadCore, WAITING, in_use, low};
 use std::{
     fmt,
     future::poll_fn,
@@ -51,14 +52,14 @@ use std::{
     time::Duration,
 };
 
-/// Who asks for a seat.
+/// A call that asks for a permit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Entrant {
     /// What it is worth.
     pub rank: Rank,
     /// After when its answer is of no use.
     pub deadline: Option<Deadline>,
-    /// Health checks and administration: always seated at once, outside all limits. For traffic that is bounded otherwise.
+    /// Health checks and administration: always admitted at once, outside all limits. For traffic that is bounded otherwise.
     pub exempt: bool,
 }
 
@@ -66,10 +67,10 @@ pub struct Entrant {
 ///
 /// ```
 /// use outrigger_kernel::Mono;
-/// use outrigger_resilience::{Bulkhead, BulkheadSettings, Entrant, Entry, Seats};
+/// use outrigger_resilience::{Bulkhead, BulkheadSettings, Entrant, Entry, Concurrency};
 ///
 /// let bulkhead = Bulkhead::new(BulkheadSettings {
-///     seats: Seats::Fixed(1),
+///     permits: Concurrency::Fixed(1),
 ///     queue_max: 0,
 ///     ..BulkheadSettings::default()
 /// });
@@ -81,14 +82,14 @@ pub struct Entrant {
 /// # Ok::<(), outrigger_resilience::Refused>(())
 /// ```
 #[derive(Clone)]
-pub struct Bulkhead(Arc<Core>);
+pub struct Bulkhead(Arc<BulkheadCore>);
 
 /// A bulkhead as a metric or a console shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BulkheadStatus {
-    /// How many seats there are now.
+    /// How many permits there are now.
     pub seats: u32,
-    /// How many are taken.
+    /// How many permits are in use.
     pub seated: u32,
     /// How many wait.
     pub waiting: u32,
@@ -98,10 +99,10 @@ pub struct BulkheadStatus {
     pub level: u16,
 }
 
-/// Why there was no seat.
+/// Why there was no permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// No seat and no room in the queue, or somebody worth more needed it.
+    /// No permit and no room in the queue, or a call of higher rank needed it.
     Full,
     /// Waited as long as may be waited.
     Waited,
@@ -124,7 +125,7 @@ impl Why {
     }
 }
 
-/// There was no seat.
+/// There was no permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no room for another call ({}); try again in {retry_after:?}", why.as_str())]
 pub struct Refused {
@@ -134,11 +135,11 @@ pub struct Refused {
     pub retry_after: Duration,
 }
 
-/// What became of an entrant.
+/// The result of asking for a permit.
 #[derive(Debug)]
 pub enum Entry {
     /// It may go ahead.
-    Seated(Seat),
+    Seated(BulkheadPermit),
     /// It waits.
     Queued(Waiter),
 }
@@ -149,10 +150,10 @@ impl Bulkhead {
     pub fn new(settings: BulkheadSettings) -> Self {
         let settings = settings.bounded();
         let limit = AdaptiveLimit::new(match settings.seats {
-            Seats::Fixed(seats) => crate::LimitSettings::fixed(seats),
-            Seats::Adaptive(limit) => limit,
+            Concurrency::Fixed(seats) => crate::LimitSettings::fixed(seats),
+            Concurrency::Adaptive(limit) => limit,
         });
-        Self(Arc::new(Core {
+        Self(Arc::new(BulkheadCore {
             taken: AtomicU64::new(0),
             limit,
             shedder: settings.sheds.then(Shedder::new),
@@ -166,33 +167,33 @@ impl Bulkhead {
         }))
     }
 
-    /// A seat if one is free and nobody waits; nothing is queued, measured or shed. What a hedge uses.
+    /// A permit if one is free and no call waits; nothing is queued, measured or shed. What a hedge uses.
     #[inline]
     #[must_use]
-    pub fn try_seat(&self) -> Option<SeatRef<'_>> {
-        self.0.sit().then(|| SeatRef { core: &self.0 })
+    pub fn try_acquire(&self) -> Option<BulkheadPermitRef<'_>> {
+        self.0.try_take().then(|| BulkheadPermitRef { core: &self.0 })
     }
 
     /// The same, for a call that outlives the borrow and is to be measured.
     #[must_use]
-    pub fn try_seat_owned(&self, now: Mono) -> Option<Seat> {
-        self.0.sit().then(|| self.seat_of(now, true))
+    pub fn try_acquire_owned(&self, now: Mono) -> Option<BulkheadPermit> {
+        self.0.try_take().then(|| self.new_permit(now, true))
     }
 
-    /// A seat for an answer whose body is still on its way when its call as such ends. It is there whether one is free or not:
-    /// taken before the call gives back its own, it is that one, and nobody in line gets it in between.
-    pub fn keep_seat(&self) -> Seat {
+    /// A permit for an answer whose body is still on its way when its call as such ends. It is there whether one is free
+    /// or not: taken before the call gives back its own, it is that one, and no waiter gets it in between.
+    pub fn force_acquire(&self) -> BulkheadPermit {
         self.0.taken.fetch_add(1, AcqRel);
-        self.seat_of(Mono(0), true)
+        self.new_permit(Mono(0), true)
     }
 
-    /// Asks for a seat.
+    /// Asks for a permit.
     ///
     /// # Errors
     /// [`Refused`] when there is none and no waiting for one.
     pub fn enter(&self, entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
         if entrant.exempt {
-            return Ok(Entry::Seated(self.seat_of(now, false)));
+            return Ok(Entry::Seated(self.new_permit(now, false)));
         }
         if let Some(shedder) = &self.0.shedder {
             let busy = self.0.full();
@@ -203,34 +204,38 @@ impl Bulkhead {
         if self.0.too_late(entrant, now) {
             return Err(self.refused(Why::TooLate));
         }
-        if self.0.sit() {
+        if self.0.try_take() {
             if let Some(shedder) = &self.0.shedder {
                 shedder.served();
             }
-            return Ok(Entry::Seated(self.seat_of(now, true)));
+            return Ok(Entry::Seated(self.new_permit(now, true)));
         }
-        self.line_up(entrant, now)
+        self.enqueue(entrant, now)
     }
 
-    /// Asks for a seat, and waits for it if it comes to that.
+    /// Asks for a permit, and waits for it if it comes to that.
     ///
     /// # Errors
     /// [`Refused`] when there is none.
-    pub async fn seat(&self, world: &dyn World, entrant: &Entrant) -> Result<Seat, Refused> {
+    pub async fn acquire(
+        &self,
+        world: &dyn World,
+        entrant: &Entrant,
+    ) -> Result<BulkheadPermit, Refused> {
         let mut waiter = match self.enter(entrant, world.mono())? {
-            Entry::Seated(seat) => return Ok(seat),
+            Entry::Seated(permit) => return Ok(permit),
             Entry::Queued(waiter) => waiter,
         };
         let mut timer = Timer::default();
         poll_fn(|cx| waiter.poll_in_time(&mut timer, world, cx)).await
     }
 
-    /// How it stands.
+    /// Its current status.
     #[must_use]
     pub fn status(&self, now: Mono) -> BulkheadStatus {
         let taken = self.0.taken.load(Relaxed);
         BulkheadStatus {
-            seats: self.0.seats(),
+            seats: self.0.capacity(),
             seated: low(taken),
             waiting: low(taken >> 32),
             service: self.0.limit.service(now),
@@ -244,28 +249,61 @@ impl Bulkhead {
         self.0.shedder.as_ref().map_or(0, Shedder::level)
     }
 
+    /// The old name of [`Self::try_acquire`].
+    #[deprecated(note = "it is called try_acquire")]
+    #[must_use]
+    pub fn try_seat(&self) -> Option<BulkheadPermitRef<'_>> {
+        self.try_acquire()
+    }
+
+    /// The old name of [`Self::try_acquire_owned`].
+    #[deprecated(note = "it is called try_acquire_owned")]
+    #[must_use]
+    pub fn try_seat_owned(&self, now: Mono) -> Option<BulkheadPermit> {
+        self.try_acquire_owned(now)
+    }
+
+    /// The old name of [`Self::force_acquire`].
+    #[deprecated(note = "it is called force_acquire")]
+    pub fn keep_seat(&self) -> BulkheadPermit {
+        self.force_acquire()
+    }
+
+    /// The old name of [`Self::acquire`].
+    ///
+    /// # Errors
+    /// As there.
+    #[deprecated(note = "it is called acquire")]
+    pub async fn seat(
+        &self,
+        world: &dyn World,
+        entrant: &Entrant,
+    ) -> Result<BulkheadPermit, Refused> {
+        self.acquire(world, entrant).await
+    }
+
     fn refused(&self, why: Why) -> Refused {
         let retry_after = self.0.shedder.as_ref().map_or(RETRY_AFTER_MIN, Shedder::retry_after);
         Refused { why, retry_after }
     }
 
-    fn seat_of(&self, now: Mono, counted: bool) -> Seat {
-        Seat { bulkhead: Some(self.clone()), since: now, counted }
+    fn new_permit(&self, now: Mono, counted: bool) -> BulkheadPermit {
+        BulkheadPermit { bulkhead: Some(self.clone()), since: now, counted }
     }
 
-    fn line_up(&self, entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
+    fn enqueue(&self, entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
         let core = &self.0;
         let until = core.wait_until(entrant, now);
         let mut queue = core.queue(now);
         // Those whose time is up make room before a call is refused for want of it.
-        core.hand_on(&mut queue, now);
+        core.grant_waiting(&mut queue, now);
         let may_wait = until > now && core.settings.queue_max > 0;
         let pushed = may_wait.then(|| queue.push(entrant.rank, now, until)).flatten();
         if let Some((answer, evicted)) = pushed {
             core.taken.fetch_add(WAITING, AcqRel);
             core.gone(evicted);
-            // A seat may have been given back before it could be seen that a call waits.
-            core.hand_on(&mut queue, now);
+            // A permit may have been given back before it could be seen that a call waits.
+            core.grant_waiting(&mut queue, now);
             return Ok(Entry::Queued(Waiter {
                 bulkhead: self.clone(),
                 answer: Some(answer),
@@ -274,8 +312,8 @@ impl Bulkhead {
         }
         drop(queue);
         // One may have left in the meantime.
-        if core.sit() {
-            return Ok(Entry::Seated(self.seat_of(now, true)));
+        if core.try_take() {
+            return Ok(Entry::Seated(self.new_permit(now, true)));
         }
         if let Some(shedder) = &core.shedder {
             shedder.refused();
@@ -289,8 +327,8 @@ const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 impl fmt::Debug for Bulkhead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let taken = self.0.taken.load(Relaxed);
-        let seats = self.0.seats();
-        write!(f, "Bulkhead({} of {seats}, {} waiting)", seated(taken), taken >> 32)
+        let seats = self.0.capacity();
+        write!(f, "Bulkhead({} of {seats}, {} waiting)", in_use(taken), taken >> 32)
     }
 }
 

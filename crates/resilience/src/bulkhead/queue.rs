@@ -1,13 +1,13 @@
-//! The queue of a bulkhead, pure: who waits, who is next, who is let go of.
+//! The wait queue of a bulkhead: priority by criticality, CoDel and adaptive LIFO, as a pure state machine.
 //!
-//! Eight lines for each criticality, by cohort; the highest criticality that has somebody waiting is served first. Within it:
+//! Eight lines for each criticality, by cohort; the highest criticality that has a waiter is served first. Within it:
 //!
 //! * usually the one that has waited longest is next, whatever the cohort;
-//! * *under pressure*, when there has been somebody waiting for a whole `interval`, the newest of the highest line is next, and
-//!   nobody but critical-plus waits longer than `target`, or than a call takes. A queue that never empties gives nothing but
-//!   delay, and serving it in order means to serve exactly those whose time is nearly over;
-//! * while calls are being *shed* at the door the same holds, but of those who may wait no longer than that the oldest of the
-//!   highest line is next: hardly more come in than can be served, and whoever a newer one passes is lost.
+//! * *under pressure*, when the queue has not been empty for a whole `interval`, the newest of the highest line is next, and
+//!   no call but critical-plus waits longer than `target`, or than a call takes. A queue that never empties gives nothing
+//!   but delay, and serving it in order means to serve exactly those whose time is nearly over;
+//! * while calls are being *shed* on arrival the same holds, but of those who may wait no longer than that the oldest of the
+//!   highest line is next: hardly more come in than can be served, and a call that a newer one overtakes is lost.
 //!
 //! When it is full, room is made by the oldest of the lowest line below the newcomer's criticality, and under pressure below
 //! its cohort or beside it.
@@ -27,7 +27,7 @@ use std::{collections::VecDeque, ops::Range, time::Duration};
 const BANDS: usize = 8;
 const LINES: usize = Criticality::COUNT * BANDS;
 
-/// What becomes of a call that waits: a seat, or none.
+/// What becomes of a call that waits: a permit, or none.
 pub(super) type Answer = Result<(), Why>;
 
 /// A call in line. One that has left still stands there and is passed over.
@@ -114,7 +114,7 @@ impl Queue {
         below.find_map(|line| std::iter::from_fn(|| line.pop_front()).find(Waiting::is_there))
     }
 
-    /// Grants the next one its seat. Those whose time is up on the way there are refused; their number comes with it.
+    /// Grants the next one its permit. Those whose time is up on the way there are refused; their number comes with it.
     /// `shedding` is as good as pressure; `service` is what a call takes.
     pub(super) fn grant(&mut self, now: Mono, shedding: bool, service: Duration) -> (bool, usize) {
         let pressed = (shedding || self.pressed(now)).then(|| self.target.max(service));

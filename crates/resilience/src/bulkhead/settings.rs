@@ -1,16 +1,16 @@
-//! What can be set about a bulkhead, and what holds when nothing is.
+//! Bulkhead settings and their defaults.
 
 use crate::LimitSettings;
 use std::time::Duration;
 
-/// Most seats a bulkhead can have.
-const SEATS_MAX: u32 = 1_000_000;
+/// Most permits a bulkhead can have.
+const PERMITS_MAX: u32 = 1_000_000;
 /// Most that can wait at one bulkhead.
 const QUEUE_MAX: u32 = 65_536;
 
 /// How many calls may be under way.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Seats {
+pub enum Concurrency {
     /// So many; held within 1 and 1 000 000.
     Fixed(u32),
     /// As many as the target turns out to manage, within bounds.
@@ -21,7 +21,7 @@ pub enum Seats {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BulkheadSettings {
     /// How many calls may be under way.
-    pub seats: Seats,
+    pub seats: Concurrency,
     /// How many may wait; 0 for none, at most 65 536.
     pub queue_max: u32,
     /// How long one may wait.
@@ -33,7 +33,7 @@ pub struct BulkheadSettings {
     pub pressure_target: Duration,
     /// For how long the queue must not have been empty to be under pressure.
     pub pressure_interval: Duration,
-    /// Whether calls of low rank are shed while there is not enough for all. For the side that serves: a caller that limits
+    /// Whether calls of low rank are shed while there is not enough for all. For servers: a caller that limits
     /// itself does better with [`crate::Throttle`].
     pub sheds: bool,
 }
@@ -41,7 +41,7 @@ pub struct BulkheadSettings {
 impl Default for BulkheadSettings {
     fn default() -> Self {
         Self {
-            seats: Seats::Adaptive(LimitSettings::default()),
+            seats: Concurrency::Adaptive(LimitSettings::default()),
             queue_max: 100,
             wait_max: Duration::from_millis(50),
             wait_percent: 10,
@@ -53,15 +53,22 @@ impl Default for BulkheadSettings {
 }
 
 impl BulkheadSettings {
-    /// The settings of a server's front door: adaptive, and shedding by rank.
+    /// The settings for a server's incoming calls: adaptive, and shedding by rank.
     #[must_use]
-    pub fn front_door() -> Self {
+    pub fn for_server() -> Self {
         Self { sheds: true, ..Self::default() }
     }
 
+    /// The old name of [`Self::for_server`].
+    #[deprecated(note = "it is called for_server")]
+    #[must_use]
+    pub fn front_door() -> Self {
+        Self::for_server()
+    }
+
     pub(super) fn bounded(mut self) -> Self {
-        if let Seats::Fixed(seats) = &mut self.seats {
-            *seats = (*seats).clamp(1, SEATS_MAX);
+        if let Concurrency::Fixed(seats) = &mut self.seats {
+            *seats = (*seats).clamp(1, PERMITS_MAX);
         }
         self.queue_max = self.queue_max.min(QUEUE_MAX);
         self.wait_percent = self.wait_percent.min(100);

@@ -1,6 +1,9 @@
-//! The bulkhead's seats and line, step by step and in random histories.
+//! The bulkhead's permits and queue, step by step and in random histories.
 
-use super::{Bulkhead, BulkheadSettings, Entrant, Entry, Seat, Seats, Waiter, Why, queue::Queue};
+use super::{
+    Bulkhead, BulkheadPermit, BulkheadSettings, Concurrency, Entrant, Entry, Waiter, Why,
+    queue::Queue,
+};
 use crate::{Criticality, Ended, Rank};
 use outrigger_kernel::{Deadline, Mono, World};
 use proptest::prelude::*;
@@ -15,7 +18,7 @@ fn at(ms: u64) -> Mono {
 }
 
 fn bulkhead(seats: u32, queue_max: u32) -> Bulkhead {
-    let seats = Seats::Fixed(seats);
+    let seats = Concurrency::Fixed(seats);
     Bulkhead::new(BulkheadSettings { seats, queue_max, ..BulkheadSettings::default() })
 }
 
@@ -23,9 +26,9 @@ fn of(criticality: Criticality) -> Entrant {
     Entrant { rank: Rank::new(criticality, 64), ..Entrant::default() }
 }
 
-fn seat(entry: Entry) -> Seat {
+fn permit(entry: Entry) -> BulkheadPermit {
     match entry {
-        Entry::Seated(seat) => seat,
+        Entry::Seated(permit) => permit,
         Entry::Queued(_) => panic!("queued"),
     }
 }
@@ -33,42 +36,42 @@ fn seat(entry: Entry) -> Seat {
 fn waiter(entry: Entry) -> Waiter {
     match entry {
         Entry::Queued(waiter) => waiter,
-        Entry::Seated(_) => panic!("seated"),
+        Entry::Seated(_) => panic!("admitted"),
     }
 }
 
-fn poll(waiter: &mut Waiter, now: Mono) -> Option<Result<Seat, Why>> {
-    match waiter.poll_seat(now, Waker::noop()) {
+fn poll(waiter: &mut Waiter, now: Mono) -> Option<Result<BulkheadPermit, Why>> {
+    match waiter.poll_acquire(now, Waker::noop()) {
         Poll::Ready(done) => Some(done.map_err(|refused| refused.why)),
         Poll::Pending => None,
     }
 }
 
 #[test]
-fn first_come_first_served_and_a_dropped_seat_goes_on() {
+fn first_come_first_served_and_a_dropped_permit_goes_on() {
     let bulkhead = bulkhead(1, 10);
-    let first = seat(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let mut second = waiter(bulkhead.enter(&Entrant::default(), at(1)).unwrap());
     let mut third = waiter(bulkhead.enter(&Entrant::default(), at(2)).unwrap());
     assert!(poll(&mut second, at(3)).is_none());
-    assert!(bulkhead.try_seat().is_none());
+    assert!(bulkhead.try_acquire().is_none());
     drop(first);
     assert!(poll(&mut third, at(4)).is_none());
     let seated = poll(&mut second, at(4)).unwrap().unwrap();
-    assert!(bulkhead.try_seat().is_none(), "nobody overtakes the line");
+    assert!(bulkhead.try_acquire().is_none(), "no call overtakes the queue");
     seated.finish(Ended::Answered, at(5));
     drop(poll(&mut third, at(5)).unwrap().unwrap());
     let status = bulkhead.status(at(6));
     assert_eq!((status.seated, status.waiting), (0, 0));
-    assert!(bulkhead.try_seat().is_some());
+    assert!(bulkhead.try_acquire().is_some());
 }
 
 #[test]
-fn a_seat_that_is_kept_goes_to_nobody_in_between() {
+fn a_permit_that_is_kept_goes_to_no_waiter_in_between() {
     let bulkhead = bulkhead(1, 10);
-    let first = seat(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let mut second = waiter(bulkhead.enter(&Entrant::default(), at(1)).unwrap());
-    let kept = bulkhead.keep_seat();
+    let kept = bulkhead.force_acquire();
     first.finish(Ended::Answered, at(2));
     assert!(poll(&mut second, at(3)).is_none());
     drop(kept);
@@ -76,9 +79,9 @@ fn a_seat_that_is_kept_goes_to_nobody_in_between() {
 }
 
 #[test]
-fn cancelled_waiters_leave_the_line_and_pass_on_what_they_were_granted() {
+fn cancelled_waiters_leave_the_queue_and_pass_on_what_they_were_granted() {
     let bulkhead = bulkhead(1, 10);
-    let first = seat(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let second = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let third = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let mut fourth = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
@@ -92,18 +95,18 @@ fn cancelled_waiters_leave_the_line_and_pass_on_what_they_were_granted() {
 }
 
 #[test]
-fn nobody_waits_longer_than_allowed() {
+fn no_call_waits_longer_than_allowed() {
     let bulkhead = bulkhead(1, 10);
-    let _first = seat(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let mut patient = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    assert_eq!(patient.until(), at(50));
+    let _first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let mut queued = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    assert_eq!(queued.until(), at(50));
     let deadline = Some(Deadline(at(100)));
     let mut hurried =
         waiter(bulkhead.enter(&Entrant { deadline, ..Entrant::default() }, at(0)).unwrap());
     assert_eq!(hurried.until(), at(10), "a tenth of what is left");
     assert!(poll(&mut hurried, at(9)).is_none());
     assert_eq!(poll(&mut hurried, at(10)).unwrap().unwrap_err(), Why::Waited);
-    assert_eq!(poll(&mut patient, at(50)).unwrap().unwrap_err(), Why::Waited);
+    assert_eq!(poll(&mut queued, at(50)).unwrap().unwrap_err(), Why::Waited);
     assert_eq!(bulkhead.status(at(50)).waiting, 0);
 }
 
@@ -111,8 +114,8 @@ fn nobody_waits_longer_than_allowed() {
 fn what_cannot_end_in_time_does_not_begin() {
     let bulkhead = bulkhead(10, 10);
     for n in 0..100 {
-        let seat = seat(bulkhead.enter(&Entrant::default(), at(n * 20)).unwrap());
-        seat.finish(Ended::Answered, at(n * 20 + 20));
+        let permit = permit(bulkhead.enter(&Entrant::default(), at(n * 20)).unwrap());
+        permit.finish(Ended::Answered, at(n * 20 + 20));
     }
     let now = at(2_000);
     assert_eq!(bulkhead.status(now).service, Duration::from_millis(20));
@@ -127,15 +130,15 @@ fn what_cannot_end_in_time_does_not_begin() {
         deadline: Some(Deadline(later.plus(Duration::from_millis(1)))),
         ..Entrant::default()
     };
-    assert!(bulkhead.enter(&tight, later).is_ok(), "what was long ago keeps nobody out for ever");
+    assert!(bulkhead.enter(&tight, later).is_ok(), "what was long ago keeps no call out for ever");
 }
 
 #[test]
 fn under_pressure_the_newest_is_next_and_the_oldest_goes() {
     let bulkhead = bulkhead(1, 3);
-    let mut seated = seat(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let mut seated = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let mut standing = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    // Somebody waits all the time, though each only for 19 ms.
+    // Some call waits all the time, though each only for 19 ms.
     for n in 1..6_u64 {
         let next = waiter(bulkhead.enter(&Entrant::default(), at(n * 19)).unwrap());
         drop(seated);
@@ -168,7 +171,7 @@ fn while_calls_are_shed_the_oldest_is_next_unless_it_may_wait_for_long() {
 #[test]
 fn worth_goes_first_and_makes_room() {
     let bulkhead = bulkhead(1, 2);
-    let seated = seat(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let seated = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let mut crawl = waiter(bulkhead.enter(&of(Criticality::Sheddable), at(0)).unwrap());
     let mut page = waiter(bulkhead.enter(&of(Criticality::Critical), at(1)).unwrap());
     assert_eq!(bulkhead.enter(&of(Criticality::Sheddable), at(1)).unwrap_err().why, Why::Full);
@@ -182,13 +185,14 @@ fn worth_goes_first_and_makes_room() {
 }
 
 #[test]
-fn exempt_calls_are_always_seated() {
+fn exempt_calls_are_always_admitted() {
     let bulkhead = bulkhead(1, 0);
-    let _seated = seat(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    let _permit = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let exempt = Entrant { exempt: true, ..Entrant::default() };
-    let health: Vec<_> = (0..100).map(|_| seat(bulkhead.enter(&exempt, at(0)).unwrap())).collect();
+    let health: Vec<_> =
+        (0..100).map(|_| permit(bulkhead.enter(&exempt, at(0)).unwrap())).collect();
     assert_eq!(bulkhead.status(at(0)).seated, 1);
-    health.into_iter().for_each(|seat| seat.finish(Ended::Answered, at(1)));
+    health.into_iter().for_each(|permit| permit.finish(Ended::Answered, at(1)));
     assert_eq!(bulkhead.status(at(1)).seated, 1);
 }
 
@@ -196,14 +200,14 @@ fn exempt_calls_are_always_seated() {
 async fn the_driver_waits_and_gives_up() {
     let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
     let bulkhead = bulkhead(1, 10);
-    let first = bulkhead.seat(&*world, &Entrant::default()).await.unwrap();
+    let first = bulkhead.acquire(&*world, &Entrant::default()).await.unwrap();
     let started = world.mono();
-    let refused = bulkhead.seat(&*world, &Entrant::default()).await.unwrap_err();
+    let refused = bulkhead.acquire(&*world, &Entrant::default()).await.unwrap_err();
     assert_eq!(refused.why, Why::Waited);
     let waited = world.mono().since(started).as_millis();
     assert!((50..=52).contains(&waited), "{waited} ms");
     let entrant = Entrant::default();
-    let waiting = bulkhead.seat(&*world, &entrant);
+    let waiting = bulkhead.acquire(&*world, &entrant);
     let release = async {
         world.sleep(Duration::from_millis(10)).await;
         drop(first);
@@ -214,7 +218,7 @@ async fn the_driver_waits_and_gives_up() {
 }
 
 #[test]
-fn threads_never_exceed_the_seats_and_leak_none() {
+fn threads_never_exceed_the_permits_and_leak_none() {
     let bulkhead = bulkhead(3, 4);
     let (inside, most) =
         (std::sync::atomic::AtomicU32::new(0), std::sync::atomic::AtomicU32::new(0));
@@ -224,7 +228,7 @@ fn threads_never_exceed_the_seats_and_leak_none() {
             scope.spawn(|| {
                 for n in 0..5_000_u64 {
                     let held = match bulkhead.enter(&Entrant::default(), at(n / 100)) {
-                        Ok(Entry::Seated(seat)) => Some(seat),
+                        Ok(Entry::Seated(permit)) => Some(permit),
                         Ok(Entry::Queued(mut waiter)) => {
                             let looked = (0..20).find_map(|_| poll(&mut waiter, at(n / 100)));
                             looked.and_then(Result::ok)
@@ -269,12 +273,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Whatever happens: never more seated than seats, never more waiting than places, no seat is lost, nobody waits
-    /// while a seat is free, and nobody is seated past its time.
+    /// Whatever happens: never more admitted than permits, never more waiting than the queue holds, no permit is lost, no
+    /// call waits while a permit is free, and none is admitted past its time.
     #[test]
-    fn seats_are_neither_lost_nor_doubled(seats in 1_u32..4, queue_max in 0_u32..5, steps in steps()) {
+    fn permits_are_neither_lost_nor_doubled(seats in 1_u32..4, queue_max in 0_u32..5, steps in steps()) {
         let bulkhead = bulkhead(seats, queue_max);
-        let (mut seated, mut waiting): (Vec<Seat>, Vec<Waiter>) = Default::default();
+        let (mut seated, mut waiting): (Vec<BulkheadPermit>, Vec<Waiter>) = Default::default();
         let mut now = at(0);
         for step in steps {
             match step {
@@ -282,7 +286,7 @@ proptest! {
                     let deadline = deadline_ms.map(|ms| Deadline(now.plus(Duration::from_millis(ms))));
                     let entrant = Entrant { deadline, ..of(Criticality::ALL[class]) };
                     match bulkhead.enter(&entrant, now) {
-                        Ok(Entry::Seated(seat)) => seated.push(seat),
+                        Ok(Entry::Seated(permit)) => seated.push(permit),
                         Ok(Entry::Queued(waiter)) => waiting.push(waiter),
                         Err(_) => {}
                     }
@@ -304,9 +308,9 @@ proptest! {
                     let until = waiting[index].until();
                     if let Some(done) = poll(&mut waiting[index], now) {
                         drop(waiting.swap_remove(index));
-                        if let Ok(seat) = done {
+                        if let Ok(permit) = done {
                             prop_assert!(now <= until);
-                            seated.push(seat);
+                            seated.push(permit);
                         }
                     }
                 }
@@ -317,7 +321,7 @@ proptest! {
             prop_assert!(status.seated <= seats && status.waiting <= queue_max);
             prop_assert!(status.seated as usize >= seated.len());
             prop_assert!(status.waiting as usize <= waiting.len());
-            prop_assert!(status.waiting == 0 || status.seated == seats, "somebody waits beside a free seat: {:?}", status);
+            prop_assert!(status.waiting == 0 || status.seated == seats, "a call waits beside a free permit: {:?}", status);
         }
         waiting.clear();
         seated.clear();

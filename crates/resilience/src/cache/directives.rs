@@ -111,9 +111,9 @@ impl Directives {
 /// At the commas outside quotes.
 fn split(text: &str) -> impl Iterator<Item = &str> {
     let mut quoted = false;
-    text.split(move |letter| {
-        quoted ^= letter == '"';
-        letter == ',' && !quoted
+    text.split(move |character| {
+        quoted ^= character == '"';
+        character == ',' && !quoted
     })
 }
 

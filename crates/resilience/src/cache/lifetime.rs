@@ -1,9 +1,9 @@
-//! How a kept answer stands at an instant.
+//! Freshness of a cache entry at an instant: fresh, due for early refresh, stale but usable, or expired.
 //!
 //! **Early refresh** keeps readers from ever meeting an expired entry: while it is fresh, one of them is told to refresh
 //! it in the background. [`Early::Chance`] is the rule of Vattani, Chierichetti and Lowenstein ("Optimal Probabilistic
 //! Cache Stampede Prevention", 2015): refresh when `now + load_took * beta * -ln(random) >= expiry`. It needs no agreement
-//! between nodes, adapts to how long a load takes, and does nothing for entries nobody reads. [`Early::Share`] is the
+//! between nodes, adapts to how long a load takes, and does nothing for entries that are not read. [`Early::Share`] is the
 //! simple one: from a share of the lifetime on.
 //!
 //! **Jitter** shortens a lifetime by up to a share of it, so that entries stored together do not expire together. It never
@@ -48,14 +48,14 @@ pub struct Lifetime {
     pub load_took: Duration,
 }
 
-/// How an answer stands.
+/// The freshness of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// To be used.
     Fresh,
     /// To be used, and this reader should see to a refresh.
     Early,
-    /// To be used while somebody refreshes it.
+    /// To be used while it is being refreshed.
     Stale,
     /// To be used only if a load fails.
     OnError,
@@ -72,7 +72,7 @@ impl Lifetime {
         self
     }
 
-    /// How it stands at `now`, given random bits.
+    /// Its freshness at `now`, given random bits.
     #[must_use]
     pub fn standing(&self, now: Mono, early: Early, random: u64) -> Standing {
         let age = now.since(self.stored);

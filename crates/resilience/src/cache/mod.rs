@@ -1,8 +1,8 @@
-//! Caching: answers kept for as long as they may be, and never loaded twice at a time.
+//! Caches: a bounded store, a read-through cache and an HTTP response cache, all without concurrent loads of one key.
 //!
 //! | part | file | what |
 //! |---|---|---|
-//! | [`Lifetime`], [`Early`] | `lifetime.rs` | how a kept answer stands: fresh, to be refreshed early, stale but usable, gone |
+//! | [`Lifetime`], [`Early`] | `lifetime.rs` | the freshness of an entry: fresh, to be refreshed early, stale but usable, gone |
 //! | [`Store`] | `store.rs` | where answers are kept: bounded in entries and bytes, S3-FIFO |
 //! | [`ReadThrough`] | `read_through.rs` | store and single flight around any load |
 //! | [`ResponseCache`] | `response.rs`, `rules.rs`, `directives.rs` | HTTP responses by the rules of RFC 9111 and RFC 5861 |

@@ -1,4 +1,4 @@
-//! A cache that loads what it has not, once at a time.
+//! Read-through cache with single flight: loads a missing value once, however many readers ask for it.
 //!
 //! ```text
 //!   get(key) -- fresh ---------------------------------------> value
@@ -16,7 +16,7 @@
 //! from before whatever the removal was for.
 //!
 //! Errors are kept for `errors_for` (100 ms), so that a target that fails is asked ten times a second and not by every
-//! reader. A load has its own deadline, `load_within` (30 s), whoever waits for it.
+//! reader. A load has its own deadline, `load_within` (30 s), independent of its waiters.
 
 use super::{Early, Lifetime, Standing, Store, StoreBounds};
 use crate::{SingleFlight, SingleFlightSettings};
@@ -136,9 +136,9 @@ struct Aged<V> {
 }
 
 /// A read-through cache. Clones are the same cache.
-pub struct ReadThrough<K, V, E>(Arc<Inner<K, V, E>>);
+pub struct ReadThrough<K, V, E>(Arc<ReadThroughInner<K, V, E>>);
 
-struct Inner<K, V, E> {
+struct ReadThroughInner<K, V, E> {
     settings: ReadThroughSettings,
     store: Store<K, Arc<Kept<V, E>>>,
     flights: SingleFlight<K, Outcome<V, E>>,
@@ -160,7 +160,7 @@ where
             waiters_max: settings.waiters_max,
             forget_after: settings.load_within,
         });
-        Self(Arc::new(Inner {
+        Self(Arc::new(ReadThroughInner {
             settings,
             store: Store::new(settings.bounds),
             flights,
@@ -188,7 +188,7 @@ where
                 return answer;
             }
         }
-        self.fly(world, key, load)?.await.unwrap_or(Err(Missed::Unfinished))
+        self.join_load(world, key, load)?.await.unwrap_or(Err(Missed::Unfinished))
     }
 
     /// Forgets `key`, and keeps a load of it that is under way from being kept by those who come now.
@@ -211,7 +211,7 @@ where
         self.0.store.is_empty()
     }
 
-    fn fly<F, L>(
+    fn join_load<F, L>(
         &self,
         world: &Arc<dyn World>,
         key: K,
@@ -226,14 +226,14 @@ where
         self.0.flights.join(key, world.mono(), begin)
     }
 
-    /// Loads in the background, unless somebody does already.
+    /// Loads in the background, unless a load is in flight.
     fn refresh<F, L>(&self, world: &Arc<dyn World>, key: K, load: L)
     where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
     {
         // With the waiters at their bound, the flight needs no other.
-        let Ok(joined) = self.fly(world, key, load) else { return };
+        let Ok(joined) = self.join_load(world, key, load) else { return };
         if joined.is_first() {
             let task = async move { drop(joined.await) };
             drop(world.spawn("cache refresh", Box::pin(task)));
@@ -241,7 +241,7 @@ where
     }
 }
 
-impl<K, V, E> Inner<K, V, E>
+impl<K, V, E> ReadThroughInner<K, V, E>
 where
     K: Clone + Eq + Hash,
     V: Clone,

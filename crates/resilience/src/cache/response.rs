@@ -9,7 +9,7 @@
 //!                 --> NotCached ----------- 504: the caller wanted nothing else
 //! ```
 //!
-//! It is the decision, not the traffic: whoever sends does so through a [`crate::SingleFlight`] keyed by
+//! It is the decision, not the traffic: the caller sends through a [`crate::SingleFlight`] keyed by
 //! [`ResponseCache::flight_key`], and looks once more inside the flight. What may not be kept may not be shared with
 //! the other waiters either; they send for themselves.
 //!
@@ -19,13 +19,13 @@
 //! and keeps callers apart that must not see each other's answers, whatever the headers say.
 //!
 //! **Writes.** What a write may have changed is removed ([`ResponseCache::after`]); an answer asked for before that is not
-//! kept when it arrives later, and nobody who asks after it joins a flight from before.
+//! kept when it arrives later, and no later request joins a flight from before.
 //!
 //! **Bounds.** Entries and bytes by [`StoreBounds`], a body by `body_max` (1 MiB), variants of one address (`Vary`) by
 //! [`VARIANTS_MAX`], of which the oldest goes.
 //!
 //! **Without a word from the origin** a 404, 405, 410, 414 or 501 is fresh for `negative_for` (1 s), anything else for
-//! `fresh_for` if somebody sets it, and otherwise, with `Last-Modified`, for a tenth of how long it had not changed, at most
+//! `fresh_for` if that is set, and otherwise, with `Last-Modified`, for a tenth of how long it had not changed, at most
 //! a day. A shared cache keeps none of that if it was asked for with a cookie.
 //!
 //! Lifetimes are shortened by up to `jitter` (a tenth), never lengthened. Not kept: partial responses and requests for
@@ -69,8 +69,8 @@ pub struct CacheSettings {
     pub stale_if_error: Duration,
     /// How long an error is fresh that does not say.
     pub negative_for: Duration,
-    /// For how long a response is fresh that does not say; zero to go by when it was changed. Somebody has to know that its
-    /// answers may be shared for this to be anything else.
+    /// For how long a response is fresh that does not say; zero to go by when it was changed. The operator has to know
+    /// that its answers may be shared for this to be anything else.
     pub fresh_for: Duration,
     /// For which share of its unchanged time a response is fresh that does not say, without `fresh_for`.
     pub heuristic_share: f64,
@@ -142,7 +142,7 @@ pub enum Uncacheable {
     /// Its status does not allow it.
     #[error("the status does not allow it")]
     Status,
-    /// One of both sides said `no-store`.
+    /// The request or the response said `no-store`.
     #[error("no-store")]
     NoStore,
     /// It is for one user.
@@ -163,17 +163,17 @@ pub enum Uncacheable {
 }
 
 /// A cache of responses. Clones are the same cache.
-pub struct ResponseCache<B>(Arc<Inner<B>>);
+pub struct ResponseCache<B>(Arc<CacheInner<B>>);
 
-struct Inner<B> {
+struct CacheInner<B> {
     settings: CacheSettings,
     store: Store<String, Variants<B>>,
-    /// When something was removed last, of the addresses that share the place.
+    /// When something was removed last, of the addresses that share the slot.
     removed: [AtomicU64; REMOVALS],
     hasher: RandomState,
 }
 
-/// Places that removals are spread over.
+/// Slots that removals are spread over.
 const REMOVALS: usize = 64;
 
 type Variants<B> = Arc<[Arc<Stored<B>>]>;
@@ -184,7 +184,7 @@ impl<B: Clone> ResponseCache<B> {
     pub fn new(settings: CacheSettings) -> Self {
         let store = Store::new(settings.bounds);
         let removed = std::array::from_fn(|_| AtomicU64::new(0));
-        Self(Arc::new(Inner { settings, store, removed, hasher: RandomState::new() }))
+        Self(Arc::new(CacheInner { settings, store, removed, hasher: RandomState::new() }))
     }
 
     /// How it behaves.
@@ -227,7 +227,7 @@ impl<B: Clone> ResponseCache<B> {
             return Err(Uncacheable::TooLong);
         }
         let took = times.now.since(times.asked_at);
-        let shelf = rules::shelve(settings, request, response, times.wall, took)?;
+        let validity = rules::validity_of(settings, request, response, times.wall, took)?;
         let varied = rules::varied(request.headers, response.headers)?;
         let headers = response.headers;
         let kept = headers.iter().filter(|(name, _)| rules::is_kept(name, headers));
@@ -239,11 +239,11 @@ impl<B: Clone> ResponseCache<B> {
             body,
             bytes: body_bytes + head_bytes,
             varied,
-            age: shelf.age,
-            lifetime: shelf.lifetime(settings, took, &times),
-            always_ask: shelf.always_ask,
-            never_stale: shelf.never_stale,
-            for_all: shelf.for_all,
+            age: validity.age,
+            lifetime: validity.lifetime(settings, took, &times),
+            always_ask: validity.always_ask,
+            never_stale: validity.never_stale,
+            for_all: validity.for_all,
         });
         if self.put(request, Arc::clone(&stored), times.asked_at) {
             Ok(stored)
@@ -252,7 +252,7 @@ impl<B: Clone> ResponseCache<B> {
         }
     }
 
-    /// Whether a response may be kept, by its head alone: for whoever has to collect its body first.
+    /// Whether a response may be kept, by its head alone: for a caller that has to collect its body first.
     ///
     /// # Errors
     /// [`Uncacheable`], as [`ResponseCache::keep`] would say it.
@@ -263,7 +263,7 @@ impl<B: Clone> ResponseCache<B> {
         times: &Times,
     ) -> Result<(), Uncacheable> {
         let took = times.now.since(times.asked_at);
-        rules::shelve(&self.0.settings, request, response, times.wall, took)?;
+        rules::validity_of(&self.0.settings, request, response, times.wall, took)?;
         rules::varied(request.headers, response.headers)?;
         Ok(())
     }
@@ -436,7 +436,7 @@ fn key(request: &RequestHead<'_>) -> String {
     [request.scope, "\n", request.uri].concat()
 }
 
-impl rules::Shelf {
+impl rules::Validity {
     fn lifetime(&self, settings: &CacheSettings, took: Duration, times: &Times) -> Lifetime {
         let fresh_for = self.fresh_for.saturating_sub(self.age);
         // What arrives stale has used up some of its grace.

@@ -1,4 +1,4 @@
-//! What RFC 9111 says about one response: whether it may be kept, for how long it is fresh, and how old it was on arrival.
+//! The rules of RFC 9111 for one response: whether it is cacheable, its freshness lifetime, and its age on arrival.
 
 use super::{CacheSettings, Directives, RequestHead, ResponseHead, Uncacheable};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
@@ -15,7 +15,7 @@ const HEURISTIC: [u16; 11] = [200, 203, 204, 300, 301, 308, 404, 405, 410, 414, 
 
 /// How long a response is of use, from its arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Shelf {
+pub(super) struct Validity {
     pub(super) age: Duration,
     pub(super) fresh_for: Duration,
     pub(super) stale_for: Duration,
@@ -29,13 +29,13 @@ pub(super) struct Shelf {
 }
 
 /// Whether the response may be kept, and for how long it is of use.
-pub(super) fn shelve(
+pub(super) fn validity_of(
     settings: &CacheSettings,
     request: &RequestHead<'_>,
     response: &ResponseHead<'_>,
     arrived: Wall,
     took: Duration,
-) -> Result<Shelf, Uncacheable> {
+) -> Result<Validity, Uncacheable> {
     let (asked, said) = (Directives::of(request.headers), Directives::of(response.headers));
     may_be_kept(settings, request, response, &asked, &said)?;
     let date = time(response.headers, &header::DATE);
@@ -50,7 +50,7 @@ pub(super) fn shelve(
     let stale = |own: Option<Duration>, usual| {
         if never_stale { Duration::ZERO } else { own.unwrap_or(usual) }
     };
-    let shelf = Shelf {
+    let validity = Validity {
         age,
         fresh_for,
         stale_for: stale(said.stale_while_revalidate, settings.stale_while_revalidate),
@@ -60,9 +60,9 @@ pub(super) fn shelve(
         for_all: !settings.shared || is_for_all(&said),
     };
     let is_of_use = fresh_for > age
-        || !(shelf.stale_for.is_zero() && shelf.on_error_for.is_zero())
+        || !(validity.stale_for.is_zero() && validity.on_error_for.is_zero())
         || has_validator(response.headers);
-    if is_of_use { Ok(shelf) } else { Err(Uncacheable::NoLifetime) }
+    if is_of_use { Ok(validity) } else { Err(Uncacheable::NoLifetime) }
 }
 
 fn may_be_kept(
@@ -94,7 +94,7 @@ fn may_be_kept(
         if request.headers.contains_key(header::AUTHORIZATION) && !is_for_all(said) {
             return Err(Uncacheable::Private);
         }
-        // Allowed by the letter, but a cookie is made for one user far more often than not.
+        // Allowed by the RFC, but a cookie is made for one user far more often than not.
         if response.headers.contains_key(header::SET_COOKIE) && !said.public {
             return Err(Uncacheable::Private);
         }
@@ -136,7 +136,7 @@ fn heuristically_fresh(
     date: Option<Wall>,
     arrived: Wall,
 ) -> Option<Duration> {
-    // A request with a cookie is one of somebody, and nobody says that its answer is not.
+    // A request with a cookie belongs to one user, and nothing says that its answer does not.
     let is_somebodys = settings.shared && request.headers.contains_key(header::COOKIE);
     if !HEURISTIC.contains(&response.status.as_u16()) || is_somebodys {
         return None;

@@ -1,4 +1,4 @@
-//! Where answers are kept: a map with a bound on entries and bytes that keeps what is asked for again.
+//! The cache's storage: a map bounded in entries and bytes that keeps frequently used entries.
 //!
 //! It is `quick_cache`, whose Clock-PRO keeps new entries from pushing out what is used. That bounds one weight, so an entry weighs
 //! its bytes, but at least as much as leaves room for as many entries as there may be.

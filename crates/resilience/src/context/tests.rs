@@ -14,7 +14,7 @@ fn read(headers: &[(&str, &'static str)], method: &str, trusted: bool) -> CallCo
 }
 
 #[test]
-fn the_earliest_deadline_wins_and_nobody_gets_more_than_the_limit() {
+fn the_earliest_deadline_wins_and_no_call_gets_more_than_the_limit() {
     let left = |headers: &[(&str, &'static str)]| {
         read(headers, "POST", true).deadline.remaining(Mono(0)).as_millis()
     };

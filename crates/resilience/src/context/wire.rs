@@ -1,4 +1,4 @@
-//! The context in headers.
+//! Parsing and printing of the call context as HTTP and gRPC headers.
 
 use super::{CallContext, Idempotency, Incoming, header};
 use crate::{Criticality, Pushback, Rank};
@@ -103,7 +103,7 @@ impl Pushback {
             Self::Elsewhere => set(header::RETRY, format_args!("elsewhere")),
             Self::After(wait) => {
                 set(header::RETRY, format_args!("after={}", wait.as_millis()));
-                // For everybody else; a second early would be too early.
+                // For all other clients; a second early would be too early.
                 let seconds = wait.as_millis().div_ceil(1_000);
                 set(header::RETRY_AFTER, format_args!("{seconds}"));
             }
@@ -258,7 +258,7 @@ impl Headers {
         if self.attempt > 1 {
             set(header::ATTEMPT, format_args!("{}", self.attempt));
         }
-        // A hedge's calls are hedges too: whoever has to choose drops them first, at every hop.
+        // A hedge's calls are hedges too: every hop that has to shed drops them first.
         if self.hedge || self.context.hedge {
             set(header::HEDGE, format_args!("1"));
         }

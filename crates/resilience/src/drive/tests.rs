@@ -86,7 +86,7 @@ impl Watch for Notes {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_watches_is_told_what_each_part_does() {
+async fn an_observer_is_told_what_each_part_does() {
     let world = SimWorld::new(1);
     let policy = Policy {
         timeout: Some(SECOND),

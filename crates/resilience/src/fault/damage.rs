@@ -1,4 +1,4 @@
-//! What is done to the bytes of an answer: flipped bits, and a slower pace.
+//! Fault injection into response bodies: bit corruption and bandwidth limits.
 
 use crate::rng::Rng;
 use outrigger_kernel::Mono;

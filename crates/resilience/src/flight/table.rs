@@ -1,4 +1,4 @@
-//! Where flights are kept: a table in parts, each behind a lock, in which a flight is a place.
+//! The sharded table of single-flight loads: each shard has a lock, and each flight a slot in one.
 
 use super::SingleFlightSettings;
 use hashbrown::HashTable;
@@ -22,11 +22,11 @@ pub(super) struct Table<K, V> {
 }
 
 pub(super) struct Shard<K, V> {
-    /// The places of the flights that can be joined, by their keys.
+    /// The slots of the flights that can be joined, by their keys.
     known: HashTable<usize>,
-    /// Each in its place until the last one who waits for it leaves.
+    /// Each in its slot until the last one who waits for it leaves.
     flights: Vec<Flight<K, V>>,
-    /// Places of flights that are over.
+    /// Slots of flights that are over.
     free: Vec<usize>,
 }
 
@@ -73,7 +73,7 @@ impl<K, V> Table<K, V> {
         self.hasher.hash_one(key)
     }
 
-    /// Zero where nobody tells the time.
+    /// Zero where there is no clock.
     pub(super) fn now(&self) -> Mono {
         self.world.get().map_or(Mono(0), |world| world.mono())
     }
@@ -104,7 +104,7 @@ impl<K, V> Shard<K, V> {
         self.known.len()
     }
 
-    /// Lets nobody join a flight any more. One that was forgotten may have a successor, which stays.
+    /// Closes a flight to new waiters. One that was forgotten may have a successor, which stays.
     fn close(&mut self, at: usize) {
         let hash = self.flights[at].hash;
         if let Ok(known) = self.known.find_entry(hash, |known| *known == at) {
@@ -112,7 +112,7 @@ impl<K, V> Shard<K, V> {
         }
     }
 
-    /// Forgets a flight that nobody waits for. Its load is to be dropped outside the lock: it may do anything then.
+    /// Forgets a flight without waiters. Its load is to be dropped outside the lock: it may do anything then.
     pub(super) fn clear(&mut self, at: usize) -> Load<V> {
         self.close(at);
         self.free.push(at);
@@ -133,7 +133,7 @@ impl<K: Eq, V> Shard<K, V> {
         self.known.find(hash, |at| self.flights[*at].key == *key).copied()
     }
 
-    /// Lets nobody join the flight of a key any more.
+    /// Closes the flight of a key to new waiters.
     pub(super) fn forget(&mut self, hash: u64, key: &K) {
         if let Some(at) = self.find(hash, key) {
             self.close(at);
@@ -171,7 +171,7 @@ impl<K, V> Flight<K, V> {
         self.next - 1
     }
 
-    /// Whether this waiter polls the load, as it does if nobody else did. If not, it is noted what wakes it.
+    /// Whether this waiter polls the load, as it does if no other did. If not, it is noted what wakes it.
     pub(super) fn drives(&mut self, number: u64, waker: &Waker) -> bool {
         if *self.driver.get_or_insert(number) == number {
             self.others.remove(&number);

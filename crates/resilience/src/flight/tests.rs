@@ -47,16 +47,16 @@ fn read(counts: &[AtomicU32; 2]) -> (u32, u32) {
 
 /// A waker that counts.
 #[derive(Default)]
-struct Bell(AtomicU32);
+struct CountingWaker(AtomicU32);
 
-impl Wake for Bell {
+impl Wake for CountingWaker {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, SeqCst);
     }
 }
 
-fn poll<F: Future + Unpin>(future: &mut F, bell: &Arc<Bell>) -> Poll<F::Output> {
-    pin!(future).poll(&mut Context::from_waker(&Waker::from(Arc::clone(bell))))
+fn poll<F: Future + Unpin>(future: &mut F, counter: &Arc<CountingWaker>) -> Poll<F::Output> {
+    pin!(future).poll(&mut Context::from_waker(&Waker::from(Arc::clone(counter))))
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +165,7 @@ async fn a_hung_load_is_forgotten() {
 }
 
 #[test]
-fn a_crowd_is_turned_away() {
+fn too_many_waiters_are_turned_away() {
     let settings = SingleFlightSettings { waiters_max: 2, ..SingleFlightSettings::default() };
     let flights: Table = SingleFlight::new(settings);
     let join = || flights.join(7, Mono(0), std::future::pending);
@@ -178,38 +178,39 @@ fn a_crowd_is_turned_away() {
 #[test]
 fn progress_wakes_one_and_the_end_wakes_each_once() {
     let flights = flights();
-    let gate: Arc<std::sync::Mutex<(u32, Option<Waker>)>> = Arc::default();
-    let inner = Arc::clone(&gate);
+    let progress: Arc<std::sync::Mutex<(u32, Option<Waker>)>> = Arc::default();
+    let inner = Arc::clone(&progress);
     let load = move || {
         std::future::poll_fn(move |context| {
-            let mut gate = inner.lock().unwrap();
-            gate.1 = Some(context.waker().clone());
-            if gate.0 >= 10 { Poll::Ready(7) } else { Poll::Pending }
+            let mut progress = inner.lock().unwrap();
+            progress.1 = Some(context.waker().clone());
+            if progress.0 >= 10 { Poll::Ready(7) } else { Poll::Pending }
         })
     };
     let mut waiters = vec![flights.join(7, Mono(0), load).unwrap()];
     waiters.extend((0..99).map(|_| flights.join(7, Mono(0), std::future::pending).unwrap()));
-    let bells: Vec<Arc<Bell>> = (0..100).map(|_| Arc::default()).collect();
+    let counters: Vec<Arc<CountingWaker>> = (0..100).map(|_| Arc::default()).collect();
     let mut poll_all = || {
-        let polls = waiters.iter_mut().zip(&bells).map(|(waiter, bell)| poll(waiter, bell));
+        let polls =
+            waiters.iter_mut().zip(&counters).map(|(waiter, counter)| poll(waiter, counter));
         polls.filter(|polled| polled.is_ready()).count()
     };
     assert_eq!(poll_all(), 0);
     for step in 1..=10 {
         let waker = {
-            let mut gate = gate.lock().unwrap();
-            gate.0 = step;
-            gate.1.take().unwrap()
+            let mut progress = progress.lock().unwrap();
+            progress.0 = step;
+            progress.1.take().unwrap()
         };
         waker.wake();
         if step < 10 {
             assert_eq!(poll_all(), 0);
         }
     }
-    let rung = || bells.iter().map(|bell| bell.0.load(SeqCst)).collect::<Vec<_>>();
-    assert_eq!((rung()[0], rung()[1..].iter().sum::<u32>()), (10, 0), "followers sleep");
+    let wakes = || counters.iter().map(|counter| counter.0.load(SeqCst)).collect::<Vec<_>>();
+    assert_eq!((wakes()[0], wakes()[1..].iter().sum::<u32>()), (10, 0), "followers sleep");
     assert_eq!(poll_all(), 100);
-    assert!(rung()[1..].iter().all(|rings| *rings == 1));
+    assert!(wakes()[1..].iter().all(|times| *times == 1));
 }
 
 #[test]
@@ -217,27 +218,27 @@ fn a_panic_ends_the_flight_for_all() {
     let flights = flights();
     let mut first = flights.join(7, Mono(0), || async { panic!("as planned") }).unwrap();
     let mut second = flights.join(7, Mono(0), || async { 1 }).unwrap();
-    let bell = Arc::default();
+    let counter = Arc::default();
     let unwound = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        let _polled = poll(&mut first, &bell);
+        let _polled = poll(&mut first, &counter);
     }));
     assert!(unwound.is_err());
-    assert_eq!(poll(&mut second, &bell), Poll::Ready(Err(Lost)));
+    assert_eq!(poll(&mut second, &counter), Poll::Ready(Err(Lost)));
     assert!(flights.is_empty());
     let mut next = flights.join(7, Mono(0), || async { 3 }).unwrap();
-    assert_eq!(poll(&mut next, &bell), Poll::Ready(Ok(3)));
+    assert_eq!(poll(&mut next, &counter), Poll::Ready(Ok(3)));
 }
 
 #[test]
-fn who_began_it_and_is_not_polled_keeps_nobody_waiting() {
+fn who_began_it_and_is_not_polled_keeps_no_caller_waiting() {
     let flights = flights();
     let mut idle = flights.join(7, Mono(0), || async { 1 }).unwrap();
     let mut eager = flights.join(7, Mono(0), std::future::pending).unwrap();
-    let bell = Arc::default();
-    assert_eq!(poll(&mut eager, &bell), Poll::Ready(Ok(1)));
+    let counter = Arc::default();
+    assert_eq!(poll(&mut eager, &counter), Poll::Ready(Ok(1)));
     assert!(flights.is_empty());
-    assert_eq!(poll(&mut idle, &bell), Poll::Ready(Ok(1)));
-    assert_eq!(poll(&mut idle, &bell), Poll::Ready(Err(Lost)), "told once");
+    assert_eq!(poll(&mut idle, &counter), Poll::Ready(Ok(1)));
+    assert_eq!(poll(&mut idle, &counter), Poll::Ready(Err(Lost)), "told once");
 }
 
 #[test]
@@ -247,10 +248,10 @@ fn a_forgotten_flight_goes_on_beside_its_successor() {
     flights.forget(&7);
     let mut new = flights.join(7, Mono(0), || async { 2 }).unwrap();
     assert!(new.is_first());
-    let bell = Arc::default();
-    assert_eq!(poll(&mut old, &bell), Poll::Ready(Ok(1)));
+    let counter = Arc::default();
+    assert_eq!(poll(&mut old, &counter), Poll::Ready(Ok(1)));
     assert!(!flights.join(7, Mono(0), || async { 3 }).unwrap().is_first(), "the new one stays");
-    assert_eq!(poll(&mut new, &bell), Poll::Ready(Ok(2)));
+    assert_eq!(poll(&mut new, &counter), Poll::Ready(Ok(2)));
     assert!(flights.is_empty());
 }
 
@@ -258,20 +259,20 @@ fn a_forgotten_flight_goes_on_beside_its_successor() {
 async fn a_flight_begun_at_an_unknown_time_is_as_old_as_its_first_wait() {
     let (flights, world) = (flights(), SimWorld::new(1));
     flights.timed_by(world.clone());
-    let board = || flights.board(7, None, std::future::pending::<u32>).unwrap();
+    let join_at = || flights.join_at(7, None, std::future::pending::<u32>).unwrap();
     let wait = |seconds| world.sleep(Duration::from_secs(seconds));
-    let mut hung = board();
+    let mut hung = join_at();
     wait(10).await;
     assert_eq!(poll(&mut hung, &Arc::default()), Poll::Pending);
     wait(29).await;
-    assert!(!board().is_first());
+    assert!(!join_at().is_first());
     wait(1).await;
-    let next = board();
+    let next = join_at();
     assert!(next.is_first(), "30 s after it was known to take time");
     wait(60).await;
-    assert!(!board().is_first(), "nobody has said how old this one is");
+    assert!(!join_at().is_first(), "the age of this one is unknown");
     wait(30).await;
-    assert!(board().is_first());
+    assert!(join_at().is_first());
 }
 
 /// A load that waits for a flight of the same table, and ends or is dropped while it does.

@@ -65,7 +65,7 @@ where
             world: Arc::clone(&self.world),
             verdict: self.verdict.clone(),
         });
-        let stage = Stage::Waiting { service, request: Some(request) };
+        let stage = ReadyStage::Waiting { service, request: Some(request) };
         GuardedFuture::new(pass, || OnceReady { stage })
     }
 }
@@ -102,13 +102,13 @@ pin_project! {
     /// A call to a service that may not be ready yet.
     pub struct OnceReady<S, R, F> {
         #[pin]
-        stage: Stage<S, R, F>,
+        stage: ReadyStage<S, R, F>,
     }
 }
 
 pin_project! {
     #[project = Now]
-    enum Stage<S, R, F> {
+    enum ReadyStage<S, R, F> {
         Waiting { service: Option<S>, request: Option<R> },
         Calling { #[pin] call: F },
     }
@@ -129,7 +129,7 @@ impl<S: Service<R>, R> Future for OnceReady<S, R, S::Future> {
                     service.call(request)
                 }
             };
-            stage.set(Stage::Calling { call });
+            stage.set(ReadyStage::Calling { call });
         }
     }
 }

@@ -1,7 +1,7 @@
-//! A [`Bulkhead`] as a layer: fixed or adaptive seats, a bounded queue, shedding by rank, whatever it was made with.
+//! A [`Bulkhead`] as a layer: fixed or adaptive permits, a bounded queue, shedding by rank, whatever it was made with.
 
 use super::{Denied, With};
-use crate::{Bulkhead, Ended, Entrant, Entry, Refused, Seat, Waiter, timer::Timer};
+use crate::{Bulkhead, BulkheadPermit, Ended, Entrant, Entry, Refused, Waiter, timer::Timer};
 use outrigger_kernel::World;
 use pin_project_lite::pin_project;
 use std::{
@@ -52,28 +52,28 @@ where
     fn call(&mut self, request: Request) -> Self::Future {
         let BulkheadLayer { world, bulkhead, entrant, ended } = &self.layer;
         let (world, ended) = (world.clone(), ended.clone());
-        let stand = match bulkhead.enter(&entrant(&request), world.mono()) {
-            Ok(Entry::Seated(seat)) => {
-                Stand::Running { call: self.inner.call(request), seat: Some(seat) }
+        let stage = match bulkhead.enter(&entrant(&request), world.mono()) {
+            Ok(Entry::Seated(permit)) => {
+                BulkheadStage::Running { call: self.inner.call(request), permit: Some(permit) }
             }
             Ok(Entry::Queued(waiter)) => {
                 let timer = Timer::default();
                 // The service that was found ready goes along; the one kept here will be asked again.
                 let clone = self.inner.clone();
                 let service = std::mem::replace(&mut self.inner, clone);
-                Stand::Waiting { waiter, timer, service, request: Some(request) }
+                BulkheadStage::Waiting { waiter, timer, service, request: Some(request) }
             }
-            Err(refused) => Stand::Refused { refused },
+            Err(refused) => BulkheadStage::Refused { refused },
         };
-        BulkheadFuture { stand, world, ended }
+        BulkheadFuture { stage, world, ended }
     }
 }
 
 pin_project! {
-    #[project = StandProjection]
-    enum Stand<S, Request> where S: Service<Request> {
+    #[project = StageProjection]
+    enum BulkheadStage<S, Request> where S: Service<Request> {
         Waiting { waiter: Waiter, timer: Timer, service: S, request: Option<Request> },
-        Running { #[pin] call: S::Future, seat: Option<Seat> },
+        Running { #[pin] call: S::Future, permit: Option<BulkheadPermit> },
         Refused { refused: Refused },
     }
 }
@@ -82,7 +82,7 @@ pin_project! {
     /// A call through a bulkhead.
     pub struct BulkheadFuture<S, Request, C> where S: Service<Request> {
         #[pin]
-        stand: Stand<S, Request>,
+        stage: BulkheadStage<S, Request>,
         world: Arc<dyn World>,
         ended: C,
     }
@@ -98,30 +98,31 @@ where
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
         loop {
-            let next = match this.stand.as_mut().project() {
-                StandProjection::Refused { refused } => {
+            let next = match this.stage.as_mut().project() {
+                StageProjection::Refused { refused } => {
                     return Poll::Ready(Err(Denied::Refused(*refused)));
                 }
-                StandProjection::Running { call, seat } => {
+                StageProjection::Running { call, permit } => {
                     let answer = ready!(call.poll(cx));
-                    if let Some(seat) = seat.take() {
-                        seat.finish((this.ended)(&answer), this.world.mono());
+                    if let Some(permit) = permit.take() {
+                        permit.finish((this.ended)(&answer), this.world.mono());
                     }
                     return Poll::Ready(answer.map_err(Denied::Failed));
                 }
-                StandProjection::Waiting { waiter, timer, service, request } => {
-                    let seated = ready!(waiter.poll_in_time(timer, &**this.world, cx));
-                    match (seated, request.take()) {
-                        (Ok(seat), Some(request)) => {
-                            Stand::Running { call: service.call(request), seat: Some(seat) }
-                        }
-                        (Err(refused), _) => Stand::Refused { refused },
+                StageProjection::Waiting { waiter, timer, service, request } => {
+                    let acquired = ready!(waiter.poll_in_time(timer, &**this.world, cx));
+                    match (acquired, request.take()) {
+                        (Ok(permit), Some(request)) => BulkheadStage::Running {
+                            call: service.call(request),
+                            permit: Some(permit),
+                        },
+                        (Err(refused), _) => BulkheadStage::Refused { refused },
                         // A request is taken once, on the way to running.
                         (Ok(_), None) => return Poll::Pending,
                     }
                 }
             };
-            this.stand.set(next);
+            this.stage.set(next);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! [`ResponseCache`] as a layer, with the single flight it asks for.
 //!
 //! For services whose answers have their body in one piece (`http::Response<D>` with `D` cheap to clone, such as `Bytes`).
-//! Whoever streams bodies decides by the head whether to collect one, and uses the cache itself.
+//! A caller that streams bodies decides by the head whether to collect one, and uses the cache itself.
 
 use super::With;
 use crate::{
@@ -146,7 +146,7 @@ where
             Ok(respond(&hit))
         }
         Lookup::Miss | Lookup::Ask(_) => {
-            // In the hands of whoever began the flight: what only that one may see.
+            // Held by the caller that began the flight: what only that one may see.
             let own = Arc::new(Mutex::new(None));
             let key = shared.cache.flight_key(&asked.head());
             let fetch =

@@ -61,7 +61,7 @@ where
             plan = faults.plan(now, world.random(), |name| header(&request, name));
         }
         if plan.is_nothing() {
-            return FaultFuture { fate: Fate::Spared { call: self.inner.call(request) } };
+            return FaultFuture { stage: FaultStage::Spared { call: self.inner.call(request) } };
         }
         let (world, answer) = (Arc::clone(world), answer.clone());
         // What does not leave is not begun.
@@ -79,21 +79,21 @@ where
                 _ => std::future::pending().await,
             }
         });
-        FaultFuture { fate: Fate::Struck { course } }
+        FaultFuture { stage: FaultStage::Struck { course } }
     }
 }
 
 pin_project! {
-    /// A call, spared or struck.
+    /// A call, with or without an injected fault.
     pub struct FaultFuture<F, T, E> {
         #[pin]
-        fate: Fate<F, T, E>,
+        stage: FaultStage<F, T, E>,
     }
 }
 
 pin_project! {
     #[project = Course]
-    enum Fate<F, T, E> {
+    enum FaultStage<F, T, E> {
         Spared { #[pin] call: F },
         Struck { course: BoxFuture<'static, Result<T, Denied<Abort, E>>> },
     }
@@ -103,7 +103,7 @@ impl<F: Future<Output = Result<T, E>>, T, E> Future for FaultFuture<F, T, E> {
     type Output = Result<T, Denied<Abort, E>>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match self.project().fate.project() {
+        match self.project().stage.project() {
             Course::Spared { call } => call.poll(cx).map_err(Denied::Failed),
             Course::Struck { course } => course.as_mut().poll(cx),
         }

@@ -1,4 +1,4 @@
-//! What layers have in common that let a call in or refuse it, and want to know how it ended.
+//! The common part of the `tower` layers that admit or refuse a call and observe its outcome.
 
 use super::Denied;
 use pin_project_lite::pin_project;

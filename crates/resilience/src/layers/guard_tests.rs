@@ -2,8 +2,8 @@
 
 use super::{BreakerLayer, BulkheadLayer, Denied, RateLimitLayer, ThrottleLayer};
 use crate::{
-    Algorithm, Breaker, BreakerSettings, Bulkhead, BulkheadSettings, Decision, Ended, Entrant,
-    KeyedRateLimiter, Open, Outcome, Phase, Quota, Rank, Refused, Seats, Throttle,
+    Algorithm, Breaker, BreakerSettings, Bulkhead, BulkheadSettings, Concurrency, Decision, Ended,
+    Entrant, KeyedRateLimiter, Open, Outcome, Phase, Quota, Rank, Refused, Throttle,
     ThrottleSettings, Throttled, Why,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
@@ -86,10 +86,13 @@ async fn a_breaker_opens_on_failures_and_on_calls_that_an_outer_timeout_cancels(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bulkhead_queues_seats_and_refuses() {
+async fn a_bulkhead_queues_admits_and_refuses() {
     let (world, backend) = backend();
-    let settings =
-        BulkheadSettings { seats: Seats::Fixed(1), queue_max: 1, ..BulkheadSettings::default() };
+    let settings = BulkheadSettings {
+        seats: Concurrency::Fixed(1),
+        queue_max: 1,
+        ..BulkheadSettings::default()
+    };
     let bulkhead = Bulkhead::new(settings);
     let entrant = |_: &Ask| Entrant::default();
     let ended = |_: &Result<u16, u16>| Ended::Answered;
@@ -101,7 +104,7 @@ async fn a_bulkhead_queues_seats_and_refuses() {
     assert_eq!((first, second), (Ok(200), Ok(200)));
     assert!(matches!(third, Err(Denied::Refused(Refused { why: Why::Full, .. }))));
     assert_eq!(backend.calls.load(SeqCst), 2);
-    // One that waits in vain is told so when its time is up, and a dropped call frees its seat.
+    // One that waits in vain is told so when its time is up, and a dropped call frees its permit.
     let hanging = service.call(Ask { ms: 60_000, status: 200 });
     let waits = service.call(slow).await;
     assert!(matches!(waits, Err(Denied::Refused(Refused { why: Why::Waited, .. }))));

@@ -1,4 +1,4 @@
-//! The parts as layers of `tower`, for programs that are built from those. With the feature `tower`, which is on unless
+//! The policies as `tower` layers (middleware). With the feature `tower`, which is on unless
 //! switched off.
 //!
 //! | layer | file | puts around a service |
@@ -8,7 +8,7 @@
 //! | [`RateLimitLayer`] | `rate.rs` | a rate limit: for all, per key, or a share of one for many nodes |
 //! | [`ThrottleLayer`] | `throttle.rs` | a [`crate::Throttle`]: what the target would refuse is not sent |
 //! | [`RetryLayer`] | `retry.rs` | a [`crate::Retry`], within a [`crate::Budget`] if there is one |
-//! | [`BulkheadLayer`] | `bulkhead.rs` | a [`crate::Bulkhead`]: seats, a bounded queue, shedding |
+//! | [`BulkheadLayer`] | `bulkhead.rs` | a [`crate::Bulkhead`]: permits, a bounded queue, shedding |
 //! | [`BreakerLayer`] | `breaker.rs` | a [`crate::Breaker`] |
 //! | [`TimeoutLayer`] | `timeout.rs` | a timeout |
 //!

@@ -1,4 +1,4 @@
-//! A whole policy around a service.
+//! A whole resilience [`Policy`] as one `tower` layer.
 
 use super::With;
 use crate::{CallContext, GaveUp, Policy, PolicyState, Report, Stack};

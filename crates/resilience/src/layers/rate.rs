@@ -1,4 +1,4 @@
-//! Rate limits as a layer: one for all, one per key, a share of one for many nodes; whatever decides.
+//! Rate limits as a `tower` layer: global, per key, or a node's share of a distributed limit.
 
 use super::guard::{Guard, Guarded, GuardedFuture};
 use crate::Decision;

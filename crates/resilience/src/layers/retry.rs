@@ -62,11 +62,11 @@ use tower_service::Service;
 /// # })?;
 /// # Ok::<(), std::io::Error>(())
 /// ```
-pub struct RetryLayer<X, C>(Arc<Terms<X, C>>);
+pub struct RetryLayer<X, C>(Arc<RetryConfig<X, C>>);
 
 /// What holds for all calls through a layer.
 #[derive(Clone)]
-struct Terms<X, C> {
+struct RetryConfig<X, C> {
     world: Arc<dyn World>,
     retry: Retry,
     restraint: Option<Restraint>,
@@ -79,7 +79,7 @@ impl<X: Clone, C: Clone> RetryLayer<X, C> {
     /// Retries of what may be repeated, with [`Restraint::default`] and without a budget.
     pub fn new(world: Arc<dyn World>, retry: Retry, context: X, class: C) -> Self {
         let restraint = Some(Restraint::default());
-        Self(Arc::new(Terms { world, retry, restraint, budget: None, context, class }))
+        Self(Arc::new(RetryConfig { world, retry, restraint, budget: None, context, class }))
     }
 
     /// The same with another restraint; with none every failure that matches is retried, whatever the call is.
@@ -135,10 +135,10 @@ where
     #[inline]
     fn call(&mut self, request: R) -> Self::Future {
         let terms = &self.layer.0;
-        let account = Account::open(terms);
+        let account = BudgetGuard::open(terms);
         RetryFuture {
             context: (terms.context)(&request),
-            stage: Stage::Runs { call: self.inner.call(request.clone()) },
+            stage: RetryStage::Runs { call: self.inner.call(request.clone()) },
             // The one that was ready has been called; this one is asked before it is.
             service: self.inner.clone(),
             request,
@@ -149,15 +149,15 @@ where
 }
 
 /// A call's part in the budget, given back however it ends.
-struct Account<X, C> {
-    terms: Arc<Terms<X, C>>,
+struct BudgetGuard<X, C> {
+    terms: Arc<RetryConfig<X, C>>,
     /// Whether a further attempt is being made.
     extra: bool,
 }
 
-impl<X, C> Account<X, C> {
+impl<X, C> BudgetGuard<X, C> {
     #[inline]
-    fn open(terms: &Arc<Terms<X, C>>) -> Self {
+    fn open(terms: &Arc<RetryConfig<X, C>>) -> Self {
         if let Some(budget) = &terms.budget {
             budget.enter(|| terms.world.mono());
         }
@@ -180,7 +180,7 @@ impl<X, C> Account<X, C> {
     }
 }
 
-impl<X, C> Drop for Account<X, C> {
+impl<X, C> Drop for BudgetGuard<X, C> {
     #[inline]
     fn drop(&mut self) {
         if self.terms.budget.is_some() {
@@ -191,7 +191,7 @@ impl<X, C> Drop for Account<X, C> {
 }
 
 /// What a call needs to be made again.
-struct Further {
+struct RetryState {
     attempts: Attempts,
     timer: Timer,
 }
@@ -200,18 +200,18 @@ pin_project! {
     /// A call that is made again if it fails.
     pub struct RetryFuture<S, F, R, X, C> {
         #[pin]
-        stage: Stage<F>,
+        stage: RetryStage<F>,
         service: S,
         request: R,
         context: CallContext,
-        account: Account<X, C>,
-        further: Option<Box<Further>>,
+        account: BudgetGuard<X, C>,
+        further: Option<Box<RetryState>>,
     }
 }
 
 pin_project! {
     #[project = Now]
-    enum Stage<F> {
+    enum RetryStage<F> {
         Runs { #[pin] call: F },
         Rests { until: Mono },
         /// Waits for the service to be ready for the next attempt.
@@ -242,14 +242,14 @@ where
                     };
                     let Some(until) = next else { return Poll::Ready(answer) };
                     // The answer, which may hold a connection, is not kept while waiting.
-                    this.stage.set(Stage::Rests { until });
+                    this.stage.set(RetryStage::Rests { until });
                 }
                 Now::Rests { until } => {
                     let until = *until;
                     if let Some(further) = this.further {
                         ready!(further.timer.poll(&*this.account.terms.world, until, cx));
                     }
-                    this.stage.set(Stage::Asks);
+                    this.stage.set(RetryStage::Asks);
                 }
                 Now::Asks => {
                     ready!(this.service.poll_ready(cx))?;
@@ -257,7 +257,7 @@ where
                         further.attempts.begin();
                     }
                     let call = this.service.call(this.request.clone());
-                    this.stage.set(Stage::Runs { call });
+                    this.stage.set(RetryStage::Runs { call });
                 }
             }
         }
@@ -267,19 +267,19 @@ where
 /// When the call is made again after an attempt that ended so, if it is. Paid for.
 #[cold]
 fn again<X, C>(
-    account: &mut Account<X, C>,
+    account: &mut BudgetGuard<X, C>,
     context: &CallContext,
-    further: &mut Option<Box<Further>>,
+    further: &mut Option<Box<RetryState>>,
     report: &Report,
 ) -> Option<Mono> {
     account.settle();
     let terms = Arc::clone(&account.terms);
-    let Terms { world, retry, restraint, .. } = &*terms;
+    let RetryConfig { world, retry, restraint, .. } = &*terms;
     let rules = Rules { retry: Some(retry), restraint: restraint.as_ref(), usual: None };
     let further = further.get_or_insert_with(|| {
         let mut attempts = Attempts::default();
         attempts.begin();
-        Box::new(Further { attempts, timer: Timer::default() })
+        Box::new(RetryState { attempts, timer: Timer::default() })
     });
     let now = world.mono();
     match further.attempts.ended(&rules, context, report, now, || world.random()) {

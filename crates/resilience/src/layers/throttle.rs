@@ -1,4 +1,4 @@
-//! A [`Throttle`] as a layer: a caller that does not send what would be refused.
+//! A [`Throttle`] (client-side adaptive throttling) as a layer: calls that would be refused are not sent.
 
 use super::guard::{Guard, Guarded, GuardedFuture, Observer};
 use crate::{Rank, Throttle, Throttled};

@@ -74,7 +74,7 @@ impl<S: Service<R>, R> Service<R> for WithTimeout<S> {
     fn call(&mut self, request: R) -> Self::Future {
         let TimeoutLayer { world, after } = &self.layer;
         let until = world.mono().plus(*after);
-        let call = InTime::new(self.inner.call(request), until, Arc::clone(world));
+        let call = Timed::new(self.inner.call(request), until, Arc::clone(world));
         TimeoutFuture { call, after: *after }
     }
 }
@@ -83,7 +83,7 @@ pin_project! {
     /// A call with a timeout.
     pub struct TimeoutFuture<F> {
         #[pin]
-        call: InTime<F>,
+        call: Timed<F>,
         after: Duration,
     }
 }
@@ -110,7 +110,7 @@ opaque!(TimeoutFuture<F>);
 
 pin_project! {
     /// Work that is given up at an instant, with all it needs for that lying in it.
-    pub(super) struct InTime<F> {
+    pub(super) struct Timed<F> {
         #[pin]
         work: F,
         until: Mono,
@@ -119,14 +119,14 @@ pin_project! {
     }
 }
 
-impl<F> InTime<F> {
+impl<F> Timed<F> {
     #[inline]
     pub(super) fn new(work: F, until: Mono, world: Arc<dyn World>) -> Self {
         Self { work, until, world, timer: Timer::default() }
     }
 }
 
-impl<F: Future> Future for InTime<F> {
+impl<F: Future> Future for Timed<F> {
     type Output = Result<F::Output, Elapsed>;
 
     #[inline]

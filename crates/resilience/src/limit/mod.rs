@@ -1,7 +1,7 @@
-//! How many calls may be under way at once, found by looking and not by asking anybody for a number.
+//! Adaptive concurrency limit (after TCP Vegas): finds from measured latencies how many calls may be in flight at once.
 //!
-//! Little's law: what a target manages at once is its throughput times how long a call takes when nobody waits. Admit
-//! fewer and it idles; admit more and the rest waits inside, where nobody can choose who goes first. So:
+//! Little's law: what a target manages at once is its throughput times how long a call takes without queueing. Admit
+//! fewer and it idles; admit more and the rest waits inside, where calls cannot be prioritised. So:
 //!
 //! ```text
 //!   per window of ten calls' time (200 ms to 1 s; three calls' time if those are long), while the limit is being used:
@@ -11,7 +11,7 @@
 //!     a tenth of the calls dropped -> limit * 0.9
 //! ```
 //!
-//! `base`, how long a call takes when nobody waits, is what all methods of this kind stand and fall with. Taken as the
+//! `base`, how long a call takes without queueing, is what all methods of this kind stand and fall with. Taken as the
 //! least ever seen it is right until the target changes; taken as an average it creeps up together with the limit. Here it
 //! is *tried*: every 30 windows the limit is a quarter less for one window, or less than that by what this method lets
 //! stand in a queue, which empties it; and what calls take then is the new base. At the start, if the limit is used up
@@ -59,7 +59,7 @@ const ERA_WINDOWS: u32 = 30;
 /// For how long what calls took is held for what calls take.
 const SERVICE_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// Between which bounds a limit is looked for.
+/// The bounds of an adaptive limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitSettings {
     /// Where to begin.
@@ -77,7 +77,7 @@ impl Default for LimitSettings {
 }
 
 impl LimitSettings {
-    /// No looking: always this many.
+    /// A fixed limit that does not adapt.
     #[must_use]
     pub const fn fixed(limit: u32) -> Self {
         Self { initial: limit, min: limit, max: limit }
@@ -160,7 +160,7 @@ impl AdaptiveLimit {
         self.limit.load(Relaxed)
     }
 
-    /// What a call takes over there; zero when none has ended within the last second or so.
+    /// The usual latency of a call; zero when none has ended within the last second or so.
     #[must_use]
     pub fn service(&self, now: Mono) -> Duration {
         if now.0.saturating_sub(self.service_at.load(Relaxed)) > AGE_NS {
@@ -186,15 +186,19 @@ impl AdaptiveLimit {
             self.peak.fetch_max(in_flight, Relaxed);
         }
         // Full long before the upper bits run over: half of what fits closes the window early.
-        let crowded = before / CALL >= (1 << 19);
-        if now.0 >= self.ends.load(Relaxed) || crowded { self.close(now, crowded) } else { None }
+        let counter_full = before / CALL >= (1 << 19);
+        if now.0 >= self.ends.load(Relaxed) || counter_full {
+            self.close(now, counter_full)
+        } else {
+            None
+        }
     }
 
     #[cold]
-    fn close(&self, now: Mono, crowded: bool) -> Option<u32> {
+    fn close(&self, now: Mono, counter_full: bool) -> Option<u32> {
         let mut search = self.search.lock().unwrap_or_else(PoisonError::into_inner);
         let ends = self.ends.load(Relaxed);
-        if now.0 < ends && !crowded {
+        if now.0 < ends && !counter_full {
             return None;
         }
         if ends == 0 {
@@ -211,7 +215,7 @@ impl AdaptiveLimit {
         let calls = self.calls.swap(0, AcqRel);
         let (count, sum_us) = (calls / CALL, calls % CALL);
         let mean_us = sum_us.checked_div(count)?.max(1);
-        let seen = Seen {
+        let seen = WindowStats {
             rtt_us: ratio(mean_us),
             dropped: f64::from(self.dropped.swap(0, Relaxed)) / ratio(count),
             peak: self.peak.swap(0, Relaxed),
@@ -220,7 +224,7 @@ impl AdaptiveLimit {
         let smooth = if before == 0 { mean_us } else { (before * 3 + mean_us) / 4 };
         self.service_us.store(smooth, Relaxed);
         self.service_at.store(now.0, Relaxed);
-        // The first window only says how long windows should be: its calls found nobody before them.
+        // The first window only says how long windows should be: its calls found no queue.
         let first = search.rtt_us == 0.0;
         search.rtt_us = seen.rtt_us;
         self.begin(&mut search, now);
@@ -247,7 +251,7 @@ const AGE_NS: u64 = SERVICE_AGE_MAX.as_nanos() as u64 * 2;
 
 /// What was seen in one window.
 #[derive(Debug)]
-struct Seen {
+struct WindowStats {
     rtt_us: f64,
     dropped: f64,
     peak: u32,
@@ -258,9 +262,9 @@ struct Seen {
 struct Search {
     began: Mono,
     rtt_us: f64,
-    /// What a call takes when nobody waits; 0 while that is not known.
+    /// What a call takes without queueing; 0 while that is not known.
     base_us: f64,
-    doing: Doing,
+    phase: SearchPhase,
     windows: u32,
     /// Where a descent began: the limit, and what calls took there.
     from: Option<(f64, f64)>,
@@ -270,7 +274,7 @@ struct Search {
 
 /// What the limit of the present window is for.
 #[derive(Clone, Copy, Debug, Default)]
-enum Doing {
+enum SearchPhase {
     /// Halving to find a base; the limit and time before the last halving.
     #[default]
     Nothing,
@@ -295,22 +299,22 @@ impl Search {
         rtt.saturating_mul(10).clamp(WINDOW_MIN, longest)
     }
 
-    fn next(&mut self, limit: u32, seen: &Seen) -> u32 {
-        // Nobody can wait over there for a limit that is not used, so this is what a call takes.
+    fn next(&mut self, limit: u32, seen: &WindowStats) -> u32 {
+        // No call can queue at the target under a limit that is not used, so this is what a call takes.
         let used = f64::from(seen.peak) >= f64::from(limit) * 0.8;
-        if let Doing::Halving { limit: before, rtt_us } = self.doing {
+        if let SearchPhase::Halving { limit: before, rtt_us } = self.phase {
             if seen.rtt_us < rtt_us * 0.88 && limit > 2 {
-                self.doing = Doing::Halving { limit, rtt_us: seen.rtt_us };
+                self.phase = SearchPhase::Halving { limit, rtt_us: seen.rtt_us };
                 return limit / 2;
             }
-            // No faster: before the last halving nobody waited either, give or take.
+            // No faster: before the last halving no call queued either, give or take.
             self.base_us = seen.rtt_us;
-            self.doing = Doing::Starting;
+            self.phase = SearchPhase::Starting;
             return before;
         }
-        if let Doing::Trying { limit: before } = self.doing {
+        if let SearchPhase::Trying { limit: before } = self.phase {
             self.base_us = seen.rtt_us;
-            self.doing = Doing::Steady;
+            self.phase = SearchPhase::Steady;
             self.windows = 0;
             return before;
         }
@@ -321,14 +325,14 @@ impl Search {
             return limit;
         }
         if self.base_us == 0.0 {
-            // A quarter first: if nobody waits over there, that is all it costs to know.
-            self.doing = Doing::Halving { limit, rtt_us: seen.rtt_us };
+            // A quarter first: if no call queues at the target, that is all it costs to know.
+            self.phase = SearchPhase::Halving { limit, rtt_us: seen.rtt_us };
             return rounded(f64::from(limit) * 0.75);
         }
         self.balance(limit, seen)
     }
 
-    fn balance(&mut self, limit: u32, seen: &Seen) -> u32 {
+    fn balance(&mut self, limit: u32, seen: &WindowStats) -> u32 {
         let own = f64::from(limit);
         if let Some((from, rtt_us)) = self.from
             && own <= from * 0.75
@@ -336,7 +340,7 @@ impl Search {
             self.from = None;
             if seen.rtt_us > rtt_us * 0.9 && seen.dropped < 0.1 {
                 self.base_us = seen.rtt_us;
-                self.doing = Doing::Steady;
+                self.phase = SearchPhase::Steady;
                 self.windows = 0;
                 return rounded(from);
             }
@@ -344,7 +348,7 @@ impl Search {
         self.windows += 1;
         let lg = own.log10().max(0.0);
         if self.windows >= ERA_WINDOWS && limit > 2 {
-            self.doing = Doing::Trying { limit };
+            self.phase = SearchPhase::Trying { limit };
             return rounded((own * 0.75).min(own - 3.0 - 2.0 * lg)).max(1);
         }
         let waiting = own * (1.0 - self.base_us / seen.rtt_us).max(0.0);
@@ -353,19 +357,19 @@ impl Search {
         let confirmed = exceeds && self.exceeded;
         self.exceeded = exceeds;
         if seen.dropped >= 0.1 {
-            self.doing = Doing::Steady;
+            self.phase = SearchPhase::Steady;
             rounded(own * 0.9).min(limit.saturating_sub(1))
         } else if confirmed {
-            self.doing = Doing::Steady;
+            self.phase = SearchPhase::Steady;
             self.from.get_or_insert((own, seen.rtt_us));
             let fair = own * self.base_us / seen.rtt_us + 1.0 + lg;
             rounded(fair.max(own * 0.67)).min(limit)
         } else if waiting < 1.0 + lg {
             self.from = None;
-            let step = if let Doing::Starting = self.doing { own * 0.5 } else { lg };
+            let step = if let SearchPhase::Starting = self.phase { own * 0.5 } else { lg };
             rounded(own + step.max(1.0))
         } else {
-            self.doing = Doing::Steady;
+            self.phase = SearchPhase::Steady;
             limit
         }
     }

@@ -51,7 +51,7 @@ impl Server {
         (normal * 0.5 - 0.125).exp()
     }
 
-    /// Runs with more calls at the door than are let in; the share of the capacity that was used.
+    /// Runs with more calls arriving than are admitted; the share of the capacity that was used.
     fn run(&mut self, seconds: f64) -> f64 {
         let (began, before) = (self.now, self.done);
         let until = began + (seconds * 1e9) as u64;

@@ -1,12 +1,12 @@
-//! What a decision says in the headers of a response: `RateLimit` and `RateLimit-Policy` of the IETF's draft "RateLimit
-//! header fields for HTTP", and `Retry-After` in whole seconds.
+//! Rate limit response headers: `RateLimit` and `RateLimit-Policy` of the IETF's draft "RateLimit header fields for HTTP",
+//! and `Retry-After` in whole seconds.
 //!
 //! ```text
 //! RateLimit-Policy: "per-user";q=100;w=60        100 calls in 60 seconds
 //! RateLimit: "per-user";r=37;t=23                37 are left; 23 seconds until all are there again
 //! ```
 //!
-//! Seconds are rounded up: who waits as long as it says is not turned away again.
+//! Seconds are rounded up: a client that waits as long as it says is not turned away again.
 
 use super::{Decision, Quota};
 use std::{fmt, time::Duration};

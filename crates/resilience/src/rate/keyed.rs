@@ -1,15 +1,16 @@
-//! A limit for each of many keys: per app, route, caller, API key.
+//! Per-key rate limiter in fixed memory: a limit for each app, route, caller or API key.
 //!
-//! Keys come from outside, so whoever calls decides how many there are, and the memory must not grow with them. This is a
-//! table of a fixed size, made of sets of eight places, like a processor's cache. A key's hash says which set; within it
-//! all places are looked at, which is quicker than stopping at the right one: nobody could foretell which that is.
+//! Keys come from outside, so clients decide how many there are, and the memory must not grow with them. This is a
+//! table of a fixed size, made of sets of eight slots, like a processor's cache. A key's hash says which set; within it
+//! all slots are looked at, which is quicker than stopping at the right one: the processor could not predict which that is.
 //!
-//! * A key with nothing held against it equals an absent one. Its place is free without anybody freeing it.
-//! * When all eight places of a set are in use, the key with the *least* held against it is forgotten. So whoever floods
-//!   the table with keys forgets his own, each used once, long before the one that was at its limit; that one keeps its debt.
+//! * A key with nothing held against it equals an absent one. Its slot is free without being freed.
+//! * When all eight slots of a set are in use, the key with the *least* held against it is forgotten. So a client that
+//!   floods the table with keys evicts its own, each used once, long before the one that was at its limit; that one keeps
+//!   its debt.
 //! * Keys are kept as 64-bit hashes with a seed. Two keys share a limit with probability n/2^64 for n keys in use.
 //!
-//! Twice as many places are kept as keys asked for; then, with as many keys in use as asked for, about one key in a hundred
+//! Twice as many slots are kept as keys asked for; then, with as many keys in use as asked for, about one key in a hundred
 //! finds its set full. 48 bytes per key, reserved at the start, touched when used; no allocation afterwards. 16 shards, each with a short
 //! lock.
 
@@ -52,14 +53,14 @@ pub struct KeyedRateLimiter {
     forgotten: AtomicU64,
 }
 
-/// Eight places: the hashes of their keys, 0 for none, then the first words of their states, then the second ones.
+/// Eight slots: the hashes of their keys, 0 for none, then the first words of their states, then the second ones.
 type Set = [[u64; SET]; 3];
 
 /// What is held against a key.
 type Debt = [u64; 2];
 
 impl KeyedRateLimiter {
-    /// For about `keys` keys at a time (held within 128 and [`KEYS_MAX`]). The seed should be random, so that nobody outside
+    /// For about `keys` keys at a time (held within 128 and [`KEYS_MAX`]). The seed should be random, so that no client
     /// can choose keys that meet in one set.
     #[must_use]
     pub fn new(algorithm: Algorithm, quota: Quota, keys: usize, seed: u64) -> Self {
@@ -115,7 +116,7 @@ impl KeyedRateLimiter {
         self.forgotten.load(Relaxed)
     }
 
-    /// How many places the table has; it never has more.
+    /// How many slots the table has; it never has more.
     #[must_use]
     pub fn places(&self) -> usize {
         self.sets * SET * SHARDS
@@ -123,7 +124,7 @@ impl KeyedRateLimiter {
 
     fn hashed(&self, key: &[&str]) -> u64 {
         let seed = self.seed ^ key.len() as u64;
-        // The lowest bit is given up so that no key looks like an empty place.
+        // The lowest bit is given up so that no key looks like an empty slot.
         key.iter().fold(seed, |state, part| hash(state, part.as_bytes())) | 1
     }
 
@@ -145,36 +146,36 @@ impl KeyedRateLimiter {
             return work(self.algorithm, self.quota, &mut debt);
         };
         let places = set[0].iter().enumerate();
-        let known = places.fold(SET, |at, (place, known)| if *known == key { place } else { at });
-        let place = if known < SET { known } else { self.vacate(set, key, now) };
-        debt = [set[1][place], set[2][place]];
+        let known = places.fold(SET, |at, (slot, known)| if *known == key { slot } else { at });
+        let slot = if known < SET { known } else { self.vacate(set, key, now) };
+        debt = [set[1][slot], set[2][slot]];
         let result = work(self.algorithm, self.quota, &mut debt);
-        [set[1][place], set[2][place]] = debt;
+        [set[1][slot], set[2][slot]] = debt;
         result
     }
 
-    /// Gives the key a place of the set: a free one, or that of the least debt.
+    /// Gives the key a slot of the set: a free one, or that of the least debt.
     #[cold]
     fn vacate(&self, set: &mut Set, key: u64, now: Mono) -> usize {
-        let owed = |place: usize| match self.algorithm {
-            _ if set[0][place] == 0 => 0,
-            Algorithm::Gcra => set[1][place].saturating_sub(now.0),
+        let owed = |slot: usize| match self.algorithm {
+            _ if set[0][slot] == 0 => 0,
+            Algorithm::Gcra => set[1][slot].saturating_sub(now.0),
             Algorithm::SlidingWindow => {
-                Counters::from_words(set[1][place], set[2][place]).debt(self.quota, now)
+                Counters::from_words(set[1][slot], set[2][slot]).debt(self.quota, now)
             }
         };
-        let least = (0..SET).map(|place| (owed(place), place)).min();
-        let (owed, place) = least.unwrap_or_default();
+        let least = (0..SET).map(|slot| (owed(slot), slot)).min();
+        let (owed, slot) = least.unwrap_or_default();
         if owed > 0 {
             self.forgotten.fetch_add(1, Relaxed);
         }
-        set.iter_mut().zip([key, 0, 0]).for_each(|(row, word)| row[place] = word);
-        place
+        set.iter_mut().zip([key, 0, 0]).for_each(|(row, word)| row[slot] = word);
+        slot
     }
 }
 
 impl fmt::Debug for KeyedRateLimiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "KeyedRateLimiter({:?}, {} places)", self.quota, self.places())
+        write!(f, "KeyedRateLimiter({:?}, {} slots)", self.quota, self.places())
     }
 }

@@ -178,7 +178,7 @@ fn gcra(arrival_ns: u64, quota: Quota, cost: u32, now: Mono) -> (Option<u64>, De
     (allowed.then(|| now.0.saturating_add(next_ns)), decision)
 }
 
-/// One limit for everybody who asks.
+/// One rate limit for all callers.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -195,11 +195,11 @@ fn gcra(arrival_ns: u64, quota: Quota, cost: u32, now: Mono) -> (Option<u64>, De
 #[derive(Debug)]
 pub struct RateLimiter {
     quota: Quota,
-    state: State,
+    state: LimiterState,
 }
 
 #[derive(Debug)]
-enum State {
+enum LimiterState {
     Arrival(AtomicU64),
     Counters(Mutex<window::Counters>),
 }
@@ -209,8 +209,8 @@ impl RateLimiter {
     #[must_use]
     pub fn new(algorithm: Algorithm, quota: Quota) -> Self {
         let state = match algorithm {
-            Algorithm::Gcra => State::Arrival(AtomicU64::new(0)),
-            Algorithm::SlidingWindow => State::Counters(Mutex::default()),
+            Algorithm::Gcra => LimiterState::Arrival(AtomicU64::new(0)),
+            Algorithm::SlidingWindow => LimiterState::Counters(Mutex::default()),
         };
         Self { quota, state }
     }
@@ -225,7 +225,7 @@ impl RateLimiter {
     #[inline]
     pub fn decide(&self, cost: u32, now: Mono) -> Decision {
         match &self.state {
-            State::Arrival(arrival) => {
+            LimiterState::Arrival(arrival) => {
                 let mut seen = arrival.load(Relaxed);
                 loop {
                     let (next, decision) = gcra(seen, self.quota, cost, now);
@@ -236,7 +236,7 @@ impl RateLimiter {
                     }
                 }
             }
-            State::Counters(counters) => counters
+            LimiterState::Counters(counters) => counters
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .decide(self.quota, cost, now),
@@ -246,13 +246,13 @@ impl RateLimiter {
     /// Takes back what an allowed call was counted for: an inner limit refused it, so that it was never made.
     pub fn refund(&self, cost: u32, now: Mono) {
         match &self.state {
-            State::Arrival(arrival) => {
+            LimiterState::Arrival(arrival) => {
                 let back = self.quota.step_ns().saturating_mul(u64::from(cost));
                 let _before = arrival.try_update(AcqRel, Relaxed, |seen| {
                     Some(seen.saturating_sub(back).max(now.0.min(seen)))
                 });
             }
-            State::Counters(counters) => {
+            LimiterState::Counters(counters) => {
                 counters.lock().unwrap_or_else(PoisonError::into_inner).refund(cost);
             }
         }

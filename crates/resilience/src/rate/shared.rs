@@ -1,4 +1,4 @@
-//! One limit for many nodes: each holds a leased *share of the rate* and decides alone, without asking anybody per call.
+//! Distributed rate limit: each node holds a leased *share of the rate* and decides locally, without a round trip per call.
 //!
 //! ```text
 //!   node:    count what is asked for --> every half lease: renewal(demand) --+      ^ share, until when
@@ -159,8 +159,8 @@ impl ShareLedger {
         shares.fold(0, u64::saturating_add)
     }
 
-    /// What is fair for a demand among all: everybody gets what they ask for up to a level at which the limit is used up; what
-    /// nobody asks for is split evenly, for whoever grows before the next renewal.
+    /// What is fair for a demand among all: every node gets what it asks for up to a level at which the limit is used up;
+    /// what no node asks for is split evenly, for nodes that grow before the next renewal.
     fn fair(&self, demand_milli: u64, rate: u64) -> u64 {
         let mut demands: Vec<u64> = self.leases.iter().map(|held| held.demand_milli).collect();
         demands.sort_unstable();
@@ -242,10 +242,10 @@ pub struct ShareHolder {
     asked: AtomicU64,
     /// When what holds now ends, and the next renewal is due; 0 before the first.
     until: AtomicU64,
-    held: Mutex<Held>,
+    held: Mutex<HeldShare>,
 }
 
-/// A holder equals itself and nobody else: what it knows is not data, and two that know the same are still two shares.
+/// A holder equals itself and no other: what it knows is not data, and two that know the same are still two shares.
 impl PartialEq for ShareHolder {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
@@ -253,7 +253,7 @@ impl PartialEq for ShareHolder {
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct HeldShare {
     share_milli: u64,
     demand_milli: u64,
     counted_from: Option<Mono>,
@@ -293,7 +293,7 @@ impl ShareHolder {
     }
 
     /// What holds once the lease is over; `None` for what the bucket says.
-    fn after_lease(&self, held: &mut Held, now: Mono) -> Option<Decision> {
+    fn after_lease(&self, held: &mut HeldShare, now: Mono) -> Option<Decision> {
         let known = held.counted_from.is_some() && held.share_milli > 0;
         let even = match self.on_loss {
             OnLoss::Open => return Some(self.flat(true)),
@@ -393,7 +393,7 @@ impl ShareHolder {
         Quota::new(calls, per).with_burst(u32::try_from(burst).unwrap_or(u32::MAX))
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, HeldShare> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -113,7 +113,7 @@ fn a_bucket_shapes_within_its_bound_and_keeps_its_tokens_when_retuned() {
 }
 
 #[test]
-fn a_million_keys_stay_within_their_places() {
+fn a_million_keys_stay_within_their_slots() {
     for algorithm in [Algorithm::Gcra, Algorithm::SlidingWindow] {
         let quota = Quota::new(5, Duration::from_secs(60));
         let limiter = KeyedRateLimiter::new(algorithm, quota, 1_000, 1);
@@ -133,7 +133,7 @@ fn a_million_keys_stay_within_their_places() {
         }
         assert!(limiter.forgotten() > 900_000);
         let decision = limiter.decide(&["victim"], 1, at(60_011));
-        assert!(!decision.allowed, "{algorithm:?}: a flood of keys frees nobody of his debt");
+        assert!(!decision.allowed, "{algorithm:?}: a flood of keys frees no key of its debt");
     }
 }
 
@@ -151,7 +151,7 @@ fn the_keys_it_was_made_for_are_remembered() {
     assert!(wrong < 300, "{wrong} of 30000");
     limiter.refund(&["user-7"], 1, at(3));
     assert!(limiter.decide(&["user-7"], 1, at(3)).allowed);
-    // An hour later all places are free, and nothing had to be tidied up.
+    // An hour later all slots are free, and nothing had to be tidied up.
     let before = limiter.forgotten();
     for n in 0..5_000 {
         assert!(limiter.decide(&[&format!("other-{n}")], 1, at(3_600_000)).allowed);

@@ -1,4 +1,4 @@
-//! The sliding counter: two fixed windows, the earlier one weighed by how much of it is still in sight.
+//! Sliding window counter for rate limits: two fixed windows, the earlier one weighted by its overlap with the sliding one.
 
 use super::{Decision, Quota};
 use outrigger_kernel::Mono;

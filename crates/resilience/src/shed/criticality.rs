@@ -1,4 +1,4 @@
-//! How much a call matters, and to which crowd of users it belongs.
+//! Criticality and cohort of a call, by which load shedding ranks it.
 //!
 //! Four classes, as in the site reliability handbook of Google: what must always work, what users wait for, what may fail
 //! now and then, what may fail for hours. Inside a class every user belongs to one of 128 *cohorts*; a cohort is kept or
@@ -55,7 +55,7 @@ impl Criticality {
         }
     }
 
-    /// Its place in an array of [`Criticality::COUNT`].
+    /// Its index in an array of [`Criticality::COUNT`].
     #[must_use]
     pub const fn index(self) -> usize {
         self as usize
@@ -93,7 +93,7 @@ impl Rank {
     }
 
     /// The rank of a caller known by these bytes: the same caller is in the same cohort at every hop that has the same
-    /// `seed`. A seed that changes by the hour lets nobody be unlucky for long.
+    /// `seed`. A seed that changes by the hour leaves no caller unlucky for long.
     #[must_use]
     pub fn of(criticality: Criticality, seed: u64, caller: &[u8]) -> Self {
         // Seven bits.

@@ -1,16 +1,16 @@
-//! Shedding: when there is not enough for all, decide at the door who goes without, and the same ones everywhere.
+//! Priority load shedding: under overload, refuses the lowest-ranked calls on arrival, and the same ones at every hop.
 //!
-//! A queue alone serves whoever comes at the right moment. At ten times the capacity each call then has one chance in ten,
-//! the payment like the crawler, and a page that needs four calls one in ten thousand. So calls have a [`Rank`]: class, then
-//! cohort of users. The shedder counts what ranks are asked for, and while the seats do not suffice it lets in the top of
-//! them, as many as can be served and a little more, which keeps the queue from running dry:
+//! A queue alone serves any call that comes at the right moment. At ten times the capacity each call then has one chance
+//! in ten, the payment like the crawler, and a page that needs four calls one in ten thousand. So calls have a [`Rank`]:
+//! class, then cohort of users. The shedder counts what ranks are asked for, and while the permits do not suffice it lets
+//! in the top of them, as many as can be served and a little more, which keeps the queue from running dry:
 //!
 //! ```text
-//!   every 100 ms:  lost = refused behind the door / let in
+//!   every 100 ms:  lost = refused after admission / let in
 //!                  more than chance explains, twice in a row?   keep = keep * (1 - lost)
 //!                  some?                                        keep = keep * (1 + (6 % - lost) / 20)
 //!                  none?                                        keep grows by 0.3 %, then by twice as much each time, up to 10 %
-//!                  and not even all seats taken?                keep grows by 30 %
+//!                  and not even all permits taken?                keep grows by 30 %
 //!   level = the rank above which that share of recent calls lies
 //! ```
 //!
@@ -18,7 +18,7 @@
 //! time ten too many come and another time ten too few. A page that needs four servers needs the highest of their four levels, and
 //! what each level swings is lost to all.
 //!
-//! It never sheds the highest rank that is asked for, and nothing at all until somebody was refused. `Retry-After` is a
+//! It never sheds the highest rank that is asked for, and nothing at all until a call was refused. `Retry-After` is a
 //! second for each time the capacity is asked for, at most a minute: what comes back then comes back spread out.
 //!
 //! One comparison and one addition per call; every 100 ms one caller looks through 512 counters. Sources: DAGOR (Zhou et
@@ -38,25 +38,25 @@ use std::{
 
 const WINDOW: Duration = Duration::from_millis(100);
 const RETRY_AFTER_MAX: u32 = 60;
-/// Which share of those let in is to find no seat. With none there would be seats without a call.
+/// Which share of those let in is to find no permit. With none there would be permits without a call.
 const LOST_AIM: f64 = 0.06;
 /// Chance varies a count by its root; beyond three times that it was not chance.
 const DEVIATIONS: f64 = 3.0;
 /// How much of the error is made up for in a window.
 const GAIN: f64 = 0.05;
-/// By how much more is let in, first and at most, when all find a seat.
+/// By how much more is let in, first and at most, when all find a permit.
 const STEPS: (f64, f64) = (0.003, 0.1);
-/// The same when there was always a seat left.
+/// The same when there was always a permit left.
 const STEP_IDLE: f64 = 0.3;
 
-/// Decides at the door of a bulkhead.
+/// Decides which calls may enter a bulkhead.
 #[derive(Debug)]
 pub(crate) struct Shedder {
     level: AtomicU16,
     ends: AtomicU64,
     served: AtomicU32,
     refused: AtomicU32,
-    /// Whether all seats were taken at some arrival of this window.
+    /// Whether all permits were taken at some arrival of this window.
     busy: AtomicU32,
     retry_after_s: AtomicU32,
     /// Calls asked for lately, by rank; fading.
@@ -67,7 +67,7 @@ pub(crate) struct Shedder {
 #[derive(Debug)]
 struct Control {
     keep: f64,
-    /// By how much more is let in when all find a seat.
+    /// By how much more is let in when all find a permit.
     step: f64,
     /// Whether more found none in the last window than chance explains.
     flooded: bool,
@@ -88,7 +88,7 @@ impl Shedder {
         }
     }
 
-    /// Whether a call of this rank is let in; `busy` when no seat is free.
+    /// Whether a call of this rank is let in; `busy` when no permit is free.
     pub(crate) fn keeps(&self, rank: Rank, busy: bool, now: Mono) -> bool {
         if now.0 >= self.ends.load(Relaxed) {
             self.turn(now);
@@ -102,7 +102,7 @@ impl Shedder {
         rank.index() >= usize::from(self.level.load(Relaxed))
     }
 
-    /// A call found a seat.
+    /// A call found a permit.
     pub(crate) fn served(&self) {
         self.served.fetch_add(1, Relaxed);
     }
@@ -131,7 +131,7 @@ impl Shedder {
         let served = f64::from(self.served.swap(0, Relaxed));
         let refused = f64::from(self.refused.swap(0, Relaxed));
         let busy = self.busy.swap(0, Relaxed) != 0;
-        // A pause between windows says that nobody came, not that nobody was served.
+        // A pause between windows says that no call came, not that none was served.
         let idle = now.0.saturating_sub(ends) > WINDOW_NS;
         let asked: Vec<u32> = self.asked.iter().map(|asked| asked.load(Relaxed)).collect();
         let total: u64 = asked.iter().map(|asked| u64::from(*asked)).sum();
@@ -276,7 +276,7 @@ mod tests {
         (0..2).for_each(|_| control.steer(100.0, 300.0, true));
         assert!((0.12..0.13).contains(&control.keep), "a quarter: {}", control.keep);
         (0..8).for_each(|_| control.steer(10.0, 0.0, false));
-        assert_eq!(control.keep, 1.0, "less than a second with seats to spare");
+        assert_eq!(control.keep, 1.0, "less than a second with permits to spare");
     }
 
     #[test]

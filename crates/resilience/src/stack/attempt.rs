@@ -1,9 +1,10 @@
-//! One attempt: what it has to get before it begins, and who hears how it ended.
+//! One attempt in the policy stack: the permits it acquires before it begins, and the recording of its outcome.
 
-use super::{Course, Stack, Target};
+use super::{CallState, Stack, Target};
 use crate::{
-    Attempt, BreakerWatch, Class, Ended, Entrant, Entry, Extra, GaveUp, Outcome, Pass, Phase,
-    Policy, Rank, Refused, Report, Seat, SeatRef, Trip, Verdict, Waiter, Why, reason, share_of,
+    Attempt, BreakerWatch, BulkheadPermit, BulkheadPermitRef, Class, Ended, Entrant, Entry, Extra,
+    GaveUp, Outcome, Pass, Phase, Policy, Rank, Refused, Report, Trip, Verdict, Waiter, Why,
+    reason, share_of,
 };
 use outrigger_kernel::{Deadline, Mono};
 use std::time::Duration;
@@ -12,35 +13,35 @@ use std::time::Duration;
 /// recorded.
 ///
 /// It is filled where it lies: moving it would take longer than all that is decided about a call.
-pub(super) struct Held<'a, T: Target> {
+pub(super) struct RunningAttempt<'a, T: Target> {
     stack: Stack<'a>,
     rank: Rank,
-    seat: Sitting<'a>,
+    permit: HeldPermit<'a>,
     pass: Option<Pass<'a>>,
     watched: Option<BreakerWatch<'a>>,
     /// Its part of the budget, unless it is the first one.
     extra: [Option<Extra<'a>>; 2],
     /// Where it goes; `None` before it has begun, and once it is settled.
-    place: Option<T::Place>,
+    endpoint: Option<T::Place>,
     attempt: Attempt,
     started: Mono,
     /// Whether there is time left after it.
     more_time: bool,
 }
 
-/// A seat in the bulkhead, if there is one.
-pub(super) enum Sitting<'a> {
+/// A permit in the bulkhead, if there is one.
+pub(super) enum HeldPermit<'a> {
     None,
-    Seat(Seat),
-    /// What a hedge sits on; what it takes says nothing about how many the target manages.
+    Owned(BulkheadPermit),
+    /// The permit of a hedge, whose latency says nothing about how many the target manages.
     Borrowed {
-        _seat: SeatRef<'a>,
+        _permit: BulkheadPermitRef<'a>,
     },
 }
 
 /// How an attempt ended.
 #[derive(Clone, Copy)]
-pub(super) enum Way {
+pub(super) enum AttemptEnd {
     /// With an outcome.
     Report(Report),
     /// At its timeout, or the deadline.
@@ -51,18 +52,18 @@ pub(super) enum Way {
     Cancelled,
 }
 
-impl<'a, T: Target> Held<'a, T> {
+impl<'a, T: Target> RunningAttempt<'a, T> {
     /// Nothing yet.
     #[inline]
     pub(super) fn new(stack: Stack<'a>, rank: Rank) -> Self {
         Self {
             stack,
             rank,
-            seat: Sitting::None,
+            permit: HeldPermit::None,
             pass: None,
             watched: None,
             extra: [None, None],
-            place: None,
+            endpoint: None,
             attempt: Attempt::default(),
             started: Mono(0),
             more_time: false,
@@ -72,12 +73,12 @@ impl<'a, T: Target> Held<'a, T> {
     /// What it is and where it goes, while it is under way.
     #[inline]
     pub(super) fn under_way(&self) -> Option<(Attempt, &T::Place)> {
-        self.place.as_ref().map(|place| (self.attempt, place))
+        self.endpoint.as_ref().map(|endpoint| (self.attempt, endpoint))
     }
 
-    /// It has waited for a seat in the line.
-    pub(super) fn take_seat(&mut self, seat: Seat) {
-        self.seat = Sitting::Seat(seat);
+    /// Stores the permit that it has queued for.
+    pub(super) fn set_permit(&mut self, permit: BulkheadPermit) {
+        self.permit = HeldPermit::Owned(permit);
     }
 
     /// When it began.
@@ -92,13 +93,13 @@ impl<'a, T: Target> Held<'a, T> {
         self.attempt.deadline.0
     }
 
-    /// Tells everybody how it ended, once.
+    /// Reports the outcome to all parts, once.
     #[inline]
-    pub(super) fn settle(&mut self, end: Way, now: Mono) -> Attempt {
-        let Some(place) = self.place.take() else { return self.attempt };
+    pub(super) fn settle(&mut self, end: AttemptEnd, now: Mono) -> Attempt {
+        let Some(endpoint) = self.endpoint.take() else { return self.attempt };
         let Stack { policy, state, .. } = self.stack;
         let verdict = match end {
-            Way::Report(report) => verdict(policy, report.class),
+            AttemptEnd::Report(report) => verdict(policy, report.class),
             _ => None,
         };
         if let Some(pass) = self.pass.take() {
@@ -106,55 +107,59 @@ impl<'a, T: Target> Held<'a, T> {
         }
         // Which of several gave an answer that all would have given is no matter.
         let health = match end {
-            Way::Report(Report { class: class @ (Class::Http(_) | Class::Grpc(_)), .. }) => {
-                Some(!class.is_trouble())
-            }
+            AttemptEnd::Report(Report {
+                class: class @ (Class::Http(_) | Class::Grpc(_)), ..
+            }) => Some(!class.is_trouble()),
             _ => verdict,
         };
-        tell_endpoint::<T>(place, end, (health, self.attempt.hedge), now);
+        tell_endpoint::<T>(endpoint, end, (health, self.attempt.hedge), now);
         let accepted = match end {
-            Way::Report(report) => Some(!report.overloaded()),
-            Way::TimedOut => Some(true),
-            Way::Superseded | Way::Cancelled => None,
+            AttemptEnd::Report(report) => Some(!report.overloaded()),
+            AttemptEnd::TimedOut => Some(true),
+            AttemptEnd::Superseded | AttemptEnd::Cancelled => None,
         };
         if let Some((throttle, accepted)) = state.throttle().zip(accepted) {
             throttle.ended(self.rank, accepted, now);
         }
-        if let Sitting::Seat(seat) = std::mem::replace(&mut self.seat, Sitting::None) {
-            seat.finish(ended(end, verdict), now);
+        if let HeldPermit::Owned(permit) = std::mem::replace(&mut self.permit, HeldPermit::None) {
+            permit.finish(ended(end, verdict), now);
         }
         self.extra = [None, None];
         if let Some(latencies) = state.latencies() {
             match end {
-                Way::TimedOut => latencies.gave_up(now.since(self.started), now),
-                Way::Superseded => latencies.seen().record(now.since(self.started), now),
+                AttemptEnd::TimedOut => latencies.gave_up(now.since(self.started), now),
+                AttemptEnd::Superseded => latencies.seen().record(now.since(self.started), now),
                 _ if verdict == Some(true) => latencies.seen().record(now.since(self.started), now),
                 _ => {}
             }
         }
-        if matches!(end, Way::TimedOut) && self.more_time {
+        if matches!(end, AttemptEnd::TimedOut) && self.more_time {
             self.stack.activated(crate::Part::Timeout);
         }
-        if let Some(watched) = self.watched.filter(|_| !matches!(end, Way::Cancelled)) {
+        if let Some(watched) = self.watched.filter(|_| !matches!(end, AttemptEnd::Cancelled)) {
             watched.end(now);
         }
         self.attempt
     }
 }
 
-impl<T: Target> Drop for Held<'_, T> {
+impl<T: Target> Drop for RunningAttempt<'_, T> {
     fn drop(&mut self) {
-        if self.place.is_some() {
+        if self.endpoint.is_some() {
             let now = self.stack.world.mono();
-            self.settle(Way::Cancelled, now);
+            self.settle(AttemptEnd::Cancelled, now);
         }
     }
 }
 
-impl<'a, T: Target> Course<'a, T> {
-    /// Sits down for an attempt, if there is time for one. Answers with who has to wait for a seat.
+impl<'a, T: Target> CallState<'a, T> {
+    /// Asks the bulkhead for a permit, if there is time for an attempt. Returns a waiter if it has to queue.
     #[inline]
-    pub(super) fn sit(&self, held: &mut Held<'a, T>, now: Mono) -> Result<Option<Waiter>, GaveUp> {
+    pub(super) fn enter_bulkhead(
+        &self,
+        held: &mut RunningAttempt<'a, T>,
+        now: Mono,
+    ) -> Result<Option<Waiter>, GaveUp> {
         let state = self.stack.state;
         let left = self.context.deadline.remaining(now);
         let usual = state.latencies().and_then(|latencies| latencies.usual(now));
@@ -163,24 +168,24 @@ impl<'a, T: Target> Course<'a, T> {
             return Err(GaveUp::DeadlinePassed { attempts: self.attempts.made() });
         }
         let Some(bulkhead) = state.bulkhead() else { return Ok(None) };
-        // Nobody waits in line for a closed door.
+        // Do not queue for a permit while the breaker would refuse the call.
         if let Some(Err(open)) = state.breaker().map(|breaker| breaker.peek(now)) {
             self.stack.tell(reason::BREAKER_OPEN);
             return Err(open.into());
         }
         let deadline = Some(self.context.deadline);
         match bulkhead.enter(&Entrant { rank: self.rank, deadline, exempt: false }, now) {
-            Ok(Entry::Seated(seat)) => {
-                held.seat = Sitting::Seat(seat);
+            Ok(Entry::Seated(permit)) => {
+                held.permit = HeldPermit::Owned(permit);
                 Ok(None)
             }
             Ok(Entry::Queued(waiter)) => Ok(Some(waiter)),
-            Err(refused) => Err(self.no_seat(refused)),
+            Err(refused) => Err(self.bulkhead_refused(refused)),
         }
     }
 
     #[cold]
-    pub(super) fn no_seat(&self, Refused { why, retry_after }: Refused) -> GaveUp {
+    pub(super) fn bulkhead_refused(&self, Refused { why, retry_after }: Refused) -> GaveUp {
         let reason = match why {
             Why::Full => reason::BULKHEAD_FULL,
             Why::Waited => reason::BULKHEAD_WAITED,
@@ -191,23 +196,27 @@ impl<'a, T: Target> Course<'a, T> {
         GaveUp::NotAdmitted { reason, retry_after: Some(retry_after) }
     }
 
-    /// Gets what the next attempt needs beside its seat.
+    /// Gets what the next attempt needs beside its permit.
     #[inline]
-    pub(super) fn begin(&mut self, held: &mut Held<'a, T>, now: Mono) -> Result<(), GaveUp> {
+    pub(super) fn begin(
+        &mut self,
+        held: &mut RunningAttempt<'a, T>,
+        now: Mono,
+    ) -> Result<(), GaveUp> {
         let Stack { world, policy, state } = self.stack;
         held.watched = self.stack.watched(now);
         if let Some(breaker) = state.breaker() {
             let pass = breaker.enter(now);
             held.pass = Some(pass.inspect_err(|_| self.stack.tell(reason::BREAKER_OPEN))?);
         }
-        let Some(place) = self.target.pick(self.attempts.tried(), now, world) else {
+        let Some(endpoint) = self.target.pick(self.attempts.tried(), now, world) else {
             self.stack.tell(reason::NO_ENDPOINT);
             return Err(GaveUp::NotAdmitted { reason: reason::NO_ENDPOINT, retry_after: None });
         };
         let left = self.attempts.left(policy.retry.as_ref());
         let number = self.attempts.begin();
         held.extra = [self.extra.take(), None];
-        self.leave(held, place, Attempt { number, ..self.limits(left, now) }, now);
+        self.mark_running(held, endpoint, Attempt { number, ..self.limits(left, now) }, now);
         if let Some((hedge, latencies)) = policy.hedge.as_ref().zip(state.latencies()) {
             let delay = latencies.hedge_delay(hedge, now);
             self.attempts.hedge_after(delay, &self.stack.rules(now), &self.context, now);
@@ -215,8 +224,8 @@ impl<'a, T: Target> Course<'a, T> {
         Ok(())
     }
 
-    /// The breaker hears of a call that ends because nobody was there to take it.
-    pub(super) fn found_nobody(&self, now: Mono) {
+    /// Reports to the breaker a call that ends because the target was unreachable.
+    pub(super) fn record_unreachable(&self, now: Mono) {
         let watched = self.stack.watched(now);
         if let Some(Ok(pass)) = self.stack.state.breaker().map(|breaker| breaker.enter(now)) {
             pass.report(Outcome::FAILURE, now);
@@ -226,54 +235,68 @@ impl<'a, T: Target> Course<'a, T> {
         }
     }
 
-    /// The companion of an attempt, if there is a place for it at once.
-    pub(super) fn begin_hedge(&mut self, now: Mono) -> Option<Held<'a, T>> {
+    /// The hedge of an attempt, if there is capacity for it at once.
+    pub(super) fn begin_hedge(&mut self, now: Mono) -> Option<RunningAttempt<'a, T>> {
         let Stack { world, state, .. } = self.stack;
-        let no_place = |stack: &Stack<'_>| stack.tell(reason::HEDGE_NO_PLACE);
+        let no_capacity = |stack: &Stack<'_>| stack.tell(reason::HEDGE_NO_PLACE);
         let closed = |breaker: &crate::Breaker| breaker.status(now).phase == Phase::Closed;
         if !state.breaker().is_none_or(closed) {
-            no_place(&self.stack);
+            no_capacity(&self.stack);
             return None;
         }
-        let Ok(extra) = self.hedge_leave(now) else {
+        let Ok(extra) = self.pay_for_hedge(now) else {
             self.stack.tell(reason::HEDGE_BUDGET);
             return None;
         };
         let watched = self.stack.watched(now);
-        let place = self.target.pick(self.attempts.tried(), now, world);
+        let endpoint = self.target.pick(self.attempts.tried(), now, world);
         // With several endpoints, a second copy to the same one would wait behind the first.
-        let place =
-            place.filter(|place| T::id(place).is_none_or(|id| !self.attempts.tried().contains(id)));
+        let endpoint = endpoint.filter(|endpoint| {
+            T::id(endpoint).is_none_or(|id| !self.attempts.tried().contains(id))
+        });
         let pass = state.breaker().map(|breaker| breaker.enter(now)).transpose().ok();
-        let seat = match state.bulkhead() {
-            None => Some(Sitting::None),
-            Some(bulkhead) => bulkhead.try_seat().map(|_seat| Sitting::Borrowed { _seat }),
+        let permit = match state.bulkhead() {
+            None => Some(HeldPermit::None),
+            Some(bulkhead) => {
+                bulkhead.try_acquire().map(|_permit| HeldPermit::Borrowed { _permit })
+            }
         };
-        let (Some(place), Some(pass), Some(seat)) = (place, pass, seat) else {
+        let (Some(endpoint), Some(pass), Some(permit)) = (endpoint, pass, permit) else {
             self.put_back(extra);
-            no_place(&self.stack);
+            no_capacity(&self.stack);
             return None;
         };
         let number = self.attempts.begin_hedge();
         self.stack.tell(reason::HEDGE);
-        let mut held = Held::new(self.stack, self.rank);
-        (held.watched, held.pass, held.seat, held.extra) = (watched, pass, seat, extra);
-        self.leave(&mut held, place, Attempt { number, hedge: true, ..self.limits(1, now) }, now);
+        let mut held = RunningAttempt::new(self.stack, self.rank);
+        (held.watched, held.pass, held.permit, held.extra) = (watched, pass, permit, extra);
+        self.mark_running(
+            &mut held,
+            endpoint,
+            Attempt { number, hedge: true, ..self.limits(1, now) },
+            now,
+        );
         Some(held)
     }
 
     /// From now on an attempt is under way.
     #[inline]
-    fn leave(&mut self, held: &mut Held<'a, T>, place: T::Place, attempt: Attempt, now: Mono) {
-        if let Some(id) = T::id(&place) {
+    fn mark_running(
+        &mut self,
+        held: &mut RunningAttempt<'a, T>,
+        endpoint: T::Place,
+        attempt: Attempt,
+        now: Mono,
+    ) {
+        if let Some(id) = T::id(&endpoint) {
             self.attempts.went_to(id);
         }
         held.more_time = attempt.deadline < self.context.deadline;
-        (held.place, held.attempt, held.started) = (Some(place), attempt, now);
+        (held.endpoint, held.attempt, held.started) = (Some(endpoint), attempt, now);
     }
 
     /// A token of the hedges' own budget and one of the common one.
-    fn hedge_leave(&self, now: Mono) -> Result<[Option<Extra<'a>>; 2], crate::Spent> {
+    fn pay_for_hedge(&self, now: Mono) -> Result<[Option<Extra<'a>>; 2], crate::Spent> {
         let state = self.stack.state;
         let own = state.hedges().map(|hedges| hedges.withdraw(now)).transpose()?;
         match state.budget().map(|budget| budget.withdraw(now)).transpose() {
@@ -311,7 +334,7 @@ impl<'a, T: Target> Course<'a, T> {
     }
 }
 
-/// Whether the target did well; `None` for nobody knows.
+/// Whether the target did well; `None` if that is unknown.
 #[inline]
 fn verdict(policy: &Policy, class: Class) -> Option<bool> {
     match class {
@@ -327,12 +350,18 @@ fn verdict(policy: &Policy, class: Class) -> Option<bool> {
     }
 }
 
-fn tell_breaker(pass: Pass<'_>, policy: &Policy, end: Way, verdict: Option<bool>, now: Mono) {
+fn tell_breaker(
+    pass: Pass<'_>,
+    policy: &Policy,
+    end: AttemptEnd,
+    verdict: Option<bool>,
+    now: Mono,
+) {
     match (end, verdict) {
         (_, Some(true)) => pass.report(Outcome::Success, now),
-        // The end of the call tells (`Course::found_nobody`).
-        (Way::Report(report), _) if report.found_nobody() => drop(pass),
-        (Way::Report(report), Some(false)) => {
+        // The end of the call tells (`CallState::record_unreachable`).
+        (AttemptEnd::Report(report), _) if report.was_unreachable() => drop(pass),
+        (AttemptEnd::Report(report), Some(false)) => {
             let retry_after = report.retry_after();
             let refused = report.overloaded() && policy.restraint.is_some();
             pass.report(
@@ -345,40 +374,44 @@ fn tell_breaker(pass: Pass<'_>, policy: &Policy, end: Way, verdict: Option<bool>
             );
         }
         // Given back.
-        (Way::Report(_), None) => drop(pass),
-        (Way::TimedOut, _) => pass.report(Outcome::FAILURE, now),
+        (AttemptEnd::Report(_), None) => drop(pass),
+        (AttemptEnd::TimedOut, _) => pass.report(Outcome::FAILURE, now),
         // Without a deadline of its own a policy learns of a target that hangs only by its callers leaving.
-        (Way::Cancelled, _) if policy.restraint.is_none() => pass.report(Outcome::FAILURE, now),
-        (Way::Superseded | Way::Cancelled, _) => pass.cancel(now),
+        (AttemptEnd::Cancelled, _) if policy.restraint.is_none() => {
+            pass.report(Outcome::FAILURE, now)
+        }
+        (AttemptEnd::Superseded | AttemptEnd::Cancelled, _) => pass.cancel(now),
     }
 }
 
-/// What the number of seats is found by.
-fn ended(end: Way, verdict: Option<bool>) -> Ended {
+/// What the number of permits is found by.
+fn ended(end: AttemptEnd, verdict: Option<bool>) -> Ended {
     match (end, verdict) {
         (_, Some(true)) => Ended::Answered,
-        (Way::Report(report), Some(false)) if report.overloaded() => Ended::Dropped,
-        (Way::TimedOut, _) => Ended::Dropped,
+        (AttemptEnd::Report(report), Some(false)) if report.overloaded() => Ended::Dropped,
+        (AttemptEnd::TimedOut, _) => Ended::Dropped,
         _ => Ended::Unknown,
     }
 }
 
 #[inline]
 fn tell_endpoint<T: Target>(
-    place: T::Place,
-    end: Way,
+    endpoint: T::Place,
+    end: AttemptEnd,
     (verdict, is_copy): (Option<bool>, bool),
     now: Mono,
 ) {
     match (end, verdict) {
-        (_, Some(true)) => T::ended(place, Verdict::Success, now),
-        (Way::Report(report), Some(false)) if report.overloaded() => {
-            T::ended(place, Verdict::PushedBack(report.retry_after()), now);
+        (_, Some(true)) => T::ended(endpoint, Verdict::Success, now),
+        (AttemptEnd::Report(report), Some(false)) if report.overloaded() => {
+            T::ended(endpoint, Verdict::PushedBack(report.retry_after()), now);
         }
-        (Way::Report(_), Some(false)) | (Way::TimedOut, _) => {
-            T::ended(place, Verdict::Failure, now);
+        (AttemptEnd::Report(_), Some(false)) | (AttemptEnd::TimedOut, _) => {
+            T::ended(endpoint, Verdict::Failure, now);
         }
-        (Way::Superseded, _) if !is_copy => T::overtaken(place, now),
-        (Way::Report(_), None) | (Way::Superseded | Way::Cancelled, _) => T::cancelled(place, now),
+        (AttemptEnd::Superseded, _) if !is_copy => T::overtaken(endpoint, now),
+        (AttemptEnd::Report(_), None) | (AttemptEnd::Superseded | AttemptEnd::Cancelled, _) => {
+            T::cancelled(endpoint, now)
+        }
     }
 }

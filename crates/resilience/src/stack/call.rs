@@ -1,7 +1,7 @@
-//! One call as a machine: attempts, and the waits between them.
+//! The state machine of one call in the policy stack: attempts, and the waits between them.
 //!
 //! ```text
-//!   set out --> a seat is free? --no--> QUEUES --seated--+
+//!   set out --> a permit is free? --no--> QUEUES --admitted--+
 //!      ^              | yes                              |
 //!      |              v                                  |
 //!      |            RUNS  <------------------------------+
@@ -11,12 +11,13 @@
 //!      +------------ RESTS until the next attempt
 //! ```
 //!
-//! It lies on the stack of whoever polls the call for the first time, where an attempt that is answered at once ends it. Only a
-//! call that has to wait takes it along, on the heap; its future is as small as the future of its first attempt allows.
+//! It lies on the stack of the task that polls the call for the first time, where an attempt that is answered at once ends
+//! it. Only a call that has to wait takes it along, on the heap; its future is as small as the future of its first attempt
+//! allows.
 
 use super::{
-    Called, Course, Stack, Target,
-    attempt::{Held, Way},
+    CallState, Called, Stack, Target,
+    attempt::{AttemptEnd, RunningAttempt},
     event::{Event, Which},
 };
 use crate::{After, Attempt, CallContext, Class, GaveUp, Matching, Part, Report, Waiter, reason};
@@ -29,19 +30,19 @@ use std::{
 
 /// A call under way. The future of its first attempt, which must not move, lies elsewhere.
 pub(super) struct Call<'a, T: Target, O, Fut> {
-    pub(super) course: Course<'a, T>,
+    pub(super) call_state: CallState<'a, T>,
     stage: Stage,
     /// What the first or repeated attempt holds.
-    pub(super) held: Held<'a, T>,
+    pub(super) held: RunningAttempt<'a, T>,
     /// A hedge.
-    pub(super) second: Option<Box<Companion<'a, T, Fut>>>,
+    pub(super) second: Option<Box<Hedged<'a, T, Fut>>>,
     /// What the last attempt that ended with an outcome left behind.
     pub(super) outcome: Option<O>,
 }
 
-pub(super) struct Companion<'a, T: Target, Fut> {
+pub(super) struct Hedged<'a, T: Target, Fut> {
     pub(super) future: Pin<Box<Fut>>,
-    pub(super) held: Held<'a, T>,
+    pub(super) held: RunningAttempt<'a, T>,
 }
 
 /// What a call waits for.
@@ -67,9 +68,9 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
     pub(super) fn new(stack: Stack<'a>, context: CallContext, target: &'a T) -> Self {
         let rank = context.rank();
         Self {
-            course: Course::new(stack, context, rank, target),
+            call_state: CallState::new(stack, context, rank, target),
             stage: Stage::Runs,
-            held: Held::new(stack, rank),
+            held: RunningAttempt::new(stack, rank),
             second: None,
             outcome: None,
         }
@@ -77,25 +78,25 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
 
     /// Asks whether the call may be made, and begins its first attempt.
     #[inline]
-    pub(super) fn set_out(
+    pub(super) fn start(
         &mut self,
         first: Pin<&mut Option<Fut>>,
         op: &mut impl FnMut(Attempt, &T::Place) -> Fut,
     ) -> Result<(), GaveUp> {
-        let now = self.course.stack.world.mono();
-        self.course.admit(now)?;
-        self.sit(first, op, now)
+        let now = self.call_state.stack.world.mono();
+        self.call_state.admit(now)?;
+        self.enter_bulkhead(first, op, now)
     }
 
-    /// Takes a seat for the next attempt, or a place in the line for one.
+    /// Takes a permit for the next attempt, or queues for one.
     #[inline]
-    fn sit(
+    fn enter_bulkhead(
         &mut self,
         first: Pin<&mut Option<Fut>>,
         op: &mut impl FnMut(Attempt, &T::Place) -> Fut,
         now: Mono,
     ) -> Result<(), GaveUp> {
-        if let Some(waiter) = self.course.sit(&mut self.held, now)? {
+        if let Some(waiter) = self.call_state.enter_bulkhead(&mut self.held, now)? {
             self.stage = Stage::Queues(waiter);
             return Ok(());
         }
@@ -109,8 +110,8 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         op: &mut impl FnMut(Attempt, &T::Place) -> Fut,
         now: Mono,
     ) -> Result<(), GaveUp> {
-        self.course.begin(&mut self.held, now)?;
-        first.set(self.held.under_way().map(|(attempt, place)| op(attempt, place)));
+        self.call_state.begin(&mut self.held, now)?;
+        first.set(self.held.under_way().map(|(attempt, endpoint)| op(attempt, endpoint)));
         self.stage = Stage::Runs;
         Ok(())
     }
@@ -124,7 +125,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         op: &mut impl FnMut(Attempt, &T::Place) -> Fut,
         cx: &mut Context<'_>,
     ) -> Poll<Called<O>> {
-        let world = self.course.stack.world;
+        let world = self.call_state.stack.world;
         loop {
             let goes_on = match &mut self.stage {
                 Stage::Runs => {
@@ -138,28 +139,28 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
                         }
                         Some(Next::Done { failed, why, last }) => {
                             let outcome = self.outcome.take();
-                            let result = outcome.ok_or_else(|| self.course.out_of_time(last));
-                            return Poll::Ready(self.course.done(result, why, failed));
+                            let result = outcome.ok_or_else(|| self.call_state.out_of_time(last));
+                            return Poll::Ready(self.call_state.done(result, why, failed));
                         }
                     }
                     Ok(())
                 }
                 Stage::Queues(waiter) => {
-                    match ready!(waiter.poll_in_time(&mut self.course.timer, world, cx)) {
-                        Ok(seat) => {
-                            self.held.take_seat(seat);
+                    match ready!(waiter.poll_in_time(&mut self.call_state.timer, world, cx)) {
+                        Ok(permit) => {
+                            self.held.set_permit(permit);
                             self.begin(first.as_mut(), op, world.mono())
                         }
-                        Err(refused) => Err(self.course.no_seat(refused)),
+                        Err(refused) => Err(self.call_state.bulkhead_refused(refused)),
                     }
                 }
                 Stage::Rests(at) => {
-                    ready!(self.course.timer.poll(world, *at, cx));
-                    self.sit(first.as_mut(), op, world.mono())
+                    ready!(self.call_state.timer.poll(world, *at, cx));
+                    self.enter_bulkhead(first.as_mut(), op, world.mono())
                 }
             };
             if let Err(gave_up) = goes_on {
-                return Poll::Ready(self.course.refused(gave_up));
+                return Poll::Ready(self.call_state.refused(gave_up));
             }
         }
     }
@@ -175,29 +176,29 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
     ) -> Option<Next> {
         match event {
             Event::Hedge(now) => {
-                let held = self.course.begin_hedge(now)?;
-                let (attempt, place) = held.under_way()?;
-                let future = Box::pin(op(attempt, place));
-                self.second = Some(Box::new(Companion { future, held }));
+                let held = self.call_state.begin_hedge(now)?;
+                let (attempt, endpoint) = held.under_way()?;
+                let future = Box::pin(op(attempt, endpoint));
+                self.second = Some(Box::new(Hedged { future, held }));
                 None
             }
             Event::TimedOut(which, now) => {
-                let last = self.settle(which, first.as_mut(), Way::TimedOut, now);
-                if last.deadline < self.course.context.deadline {
-                    self.course.stack.tell(reason::ATTEMPT_TIMEOUT);
+                let last = self.settle(which, first.as_mut(), AttemptEnd::TimedOut, now);
+                if last.deadline < self.call_state.context.deadline {
+                    self.call_state.stack.tell(reason::ATTEMPT_TIMEOUT);
                 }
                 self.ended(which, first, &Class::Failure.into(), last, now)
             }
             Event::Ended(which) => {
                 let report = class(self.outcome.as_ref()?).into();
-                let now = self.course.ended_at(&report, self.held.began());
-                let last = self.settle(which, first.as_mut(), Way::Report(report), now);
+                let now = self.call_state.ended_at(&report, self.held.began());
+                let last = self.settle(which, first.as_mut(), AttemptEnd::Report(report), now);
                 self.ended(which, first, &report, last, now)
             }
         }
     }
 
-    /// An attempt has ended, and everybody knows.
+    /// An attempt has ended, and all parts have recorded it.
     #[inline]
     fn ended(
         &mut self,
@@ -210,16 +211,20 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         let after = match report.class {
             // There is nothing to decide, which most calls need not pay for.
             Class::Success => After::HandBack(None),
-            _ => self.course.after(report, now),
+            _ => self.call_state.after(report, now),
         };
         let why = match after {
             After::Other => return None,
             After::Retry { at, pushed_back, .. } => {
-                match self.course.pay_for_retry(report, at, now) {
+                match self.call_state.pay_for_retry(report, at, now) {
                     Ok(()) => {
-                        self.course.stack.activated(Part::Retry);
+                        self.call_state.stack.activated(Part::Retry);
                         let pushed = reason::RETRY_PUSHED_BACK;
-                        self.course.stack.tell(if pushed_back { pushed } else { reason::RETRY });
+                        self.call_state.stack.tell(if pushed_back {
+                            pushed
+                        } else {
+                            reason::RETRY
+                        });
                         return Some(Next::Again(at));
                     }
                     Err(why) => Some(why),
@@ -228,7 +233,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
             After::HandBack(why) => {
                 self.supersede(which, first, now);
                 if which == Which::Second && why.is_none() {
-                    self.course.stack.tell(reason::HEDGE_WON);
+                    self.call_state.stack.tell(reason::HEDGE_WON);
                 }
                 why
             }
@@ -236,10 +241,10 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         let failed = Matching::default().has(report.class) && why != Some(reason::RETRY_UNMATCHED)
             || report.class == Class::Permanent;
         if let Some(why) = why.filter(|_| failed) {
-            self.course.stack.tell(why);
+            self.call_state.stack.tell(why);
         }
-        if report.found_nobody() {
-            self.course.found_nobody(now);
+        if report.was_unreachable() {
+            self.call_state.record_unreachable(now);
         }
         Some(Next::Done { failed, why, last })
     }
@@ -250,7 +255,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         &mut self,
         which: Which,
         mut first: Pin<&mut Option<Fut>>,
-        end: Way,
+        end: AttemptEnd,
         now: Mono,
     ) -> Attempt {
         if which == Which::First {
@@ -258,7 +263,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
             return self.held.settle(end, now);
         }
         let Some(second) = self.second.take() else { return Attempt::default() };
-        let Companion { future, mut held } = *second;
+        let Hedged { future, mut held } = *second;
         drop(future);
         held.settle(end, now)
     }
@@ -271,7 +276,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
             Which::Second => (Which::First, first.is_some()),
         };
         if under_way {
-            self.settle(loser, first, Way::Superseded, now);
+            self.settle(loser, first, AttemptEnd::Superseded, now);
         }
     }
 }

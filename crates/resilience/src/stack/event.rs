@@ -1,6 +1,6 @@
-//! What a call waits for: the end of an attempt, or an instant.
+//! The events that a call in the policy stack waits for: the end of an attempt, or a timer.
 
-use super::{Course, Target, call::Call};
+use super::{CallState, Target, call::Call};
 use outrigger_kernel::Mono;
 use std::{
     future::Future,
@@ -13,7 +13,7 @@ use std::{
 pub(super) enum Which {
     /// The first or repeated one.
     First,
-    /// Its companion.
+    /// Its hedge.
     Second,
 }
 
@@ -24,7 +24,7 @@ pub(super) enum Event {
     Ended(Which),
     /// An attempt is out of time.
     TimedOut(Which, Mono),
-    /// It is time for a companion.
+    /// It is time for a hedge.
     Hedge(Mono),
 }
 
@@ -50,11 +50,11 @@ impl<T: Target, O, Fut: Future<Output = O>> Call<'_, T, O, Fut> {
         }
         let first = first.is_some().then(|| self.held.deadline());
         let second = self.second.as_ref().map(|second| second.held.deadline());
-        self.course.next(first, second, cx)
+        self.call_state.next(first, second, cx)
     }
 }
 
-impl<T: Target> Course<'_, T> {
+impl<T: Target> CallState<'_, T> {
     /// What happens next if no attempt ends: these are the instants at which they are given up.
     fn next(
         &mut self,
@@ -68,7 +68,7 @@ impl<T: Target> Course<'_, T> {
             let at = [first, second, hedge].into_iter().flatten().min();
             let Some(at) = at else { return Poll::Pending };
             ready!(self.timer.poll(world, at, cx));
-            // A timer that rings a little early has rung all the same.
+            // A timer that fires a little early has fired all the same.
             let now = world.mono().max(at);
             if first.is_some_and(|first| now >= first) {
                 return Poll::Ready(Event::TimedOut(Which::First, now));

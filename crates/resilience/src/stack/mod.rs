@@ -1,4 +1,4 @@
-//! The parts around a call, in order.
+//! The policy stack: applies the parts of a policy around a call, in order.
 //!
 //! | | part | counts | why it is here |
 //! |---|---|---|---|
@@ -7,27 +7,28 @@
 //! | 3 | rate limit | calls | users pay for what they ask, not for our retries |
 //! | 4 | client throttle, by criticality | calls | the cheapest refusal comes before any queue |
 //! | 5 | [`Attempts`]: retries and hedges, one budget | attempts | one count, so nothing multiplies |
-//! | 6 | breaker of the target | attempts | as a gate, so an open one ends the retrying |
-//! | 7 | bulkhead: a seat, after a bounded wait | attempts | held on the wire only, never while waiting for a retry |
+//! | 6 | breaker of the target | attempts | before each attempt, so an open one ends the retrying |
+//! | 7 | bulkhead: a permit, after a bounded wait | attempts | held on the wire only, never while waiting for a retry |
 //! | 8 | pick of an endpoint | attempts | anew each time: a retry and a hedge go elsewhere |
 //! | 9 | attempt timeout | attempts | inside of 6 to 8, so that they hear of it |
-//! | 10 | faults on purpose | attempts | in what the attempt does itself: they must look like the network to all above |
+//! | 10 | injected faults | attempts | in what the attempt does itself: they must look like the network to all above |
 //!
 //! Parts 1 and 10 are machines of their own (`fallback.rs`, `cache/`, `flight.rs`, `fault.rs`), since they have to know what
 //! an answer is. The rest is [`Stack::call`]. The breaker of part 6 is the target's; a single bad endpoint of several is the
-//! balancer's business, which ejects it, or one of ten could close the door to the other nine. A part that the [`Policy`] leaves out costs a look at an `Option`.
+//! balancer's business, which ejects it, or one of ten could cut off the other nine. A part that the [`Policy`] leaves out
+//! costs a look at an `Option`.
 //!
-//! **Who is told what.** However an attempt ends, breaker, seat, endpoint and latencies hear of it once:
+//! **What each part records.** However an attempt ends, breaker, permit, endpoint and latencies hear of it once:
 //!
-//! | | answered | failed | overload | timed out | lost to its companion | caller gone |
+//! | | answered | failed | overload | timed out | lost to its hedge | caller gone |
 //! |---|---|---|---|---|---|---|
 //! | breaker | success | failure | refusal | failure | slow, if it was | slow, if it was; failure without [`crate::Restraint`] |
 //! | endpoint | latency | failure | pushed back | failure | latency, if long | latency, if long |
 //! | latencies | yes | no | no | yes | yes | no |
 //! | budget | paid in by each call, taken from by each further attempt | | | | | |
 //!
-//! An attempt that found nobody there ([`crate::Reach::NotSent`]) and is made again is none of the breaker's business: only
-//! the end of the call is. So a retry gets a call past a restart, beside a breaker too.
+//! An attempt that did not reach the target ([`crate::Reach::NotSent`]) and is made again is none of the breaker's
+//! business: only the end of the call is. So a retry gets a call past a restart, beside a breaker too.
 //!
 //! **Time.** The clock is read when a call begins and when an attempt ends. There is one timer for the call, made when
 //! something has to be waited for.
@@ -82,7 +83,7 @@ pub struct Called<O> {
 }
 
 /// What a call goes through on its way to an end.
-struct Course<'a, T: Target> {
+struct CallState<'a, T: Target> {
     stack: Stack<'a>,
     context: CallContext,
     rank: Rank,
@@ -152,9 +153,9 @@ impl<'a> Stack<'a> {
                     polled = call.poll(first.as_mut(), &class, &mut op, cx);
                 } else {
                     let mut call = Call::new(stack, context, target);
-                    polled = match call.set_out(first.as_mut(), &mut op) {
+                    polled = match call.start(first.as_mut(), &mut op) {
                         Ok(()) => call.poll(first.as_mut(), &class, &mut op, cx),
-                        Err(gave_up) => Poll::Ready(call.course.refused(gave_up)),
+                        Err(gave_up) => Poll::Ready(call.call_state.refused(gave_up)),
                     };
                     if polled.is_pending() {
                         waiting = Some(Box::new(call));
@@ -203,7 +204,7 @@ impl std::fmt::Debug for Stack<'_> {
     }
 }
 
-impl<'a, T: Target> Course<'a, T> {
+impl<'a, T: Target> CallState<'a, T> {
     #[inline]
     fn new(stack: Stack<'a>, context: CallContext, rank: Rank, target: &'a T) -> Self {
         Self {
@@ -248,7 +249,7 @@ impl<'a, T: Target> Course<'a, T> {
         Ok(())
     }
 
-    /// When an attempt ended. Reading the clock costs as much as all the rest of a call, so where nobody wants to know, it
+    /// When an attempt ended. Reading the clock costs as much as all the rest of a call, so where no part needs the time, it
     /// ended when it began.
     #[inline]
     fn ended_at(&self, report: &Report, began: Mono) -> Mono {
@@ -272,8 +273,8 @@ impl<'a, T: Target> Course<'a, T> {
     fn pay_for_retry(&mut self, report: &Report, at: Mono, now: Mono) -> Result<(), &'static str> {
         let Stack { policy, state, .. } = self.stack;
         // Sent elsewhere, where there is no elsewhere.
-        let one_place = self.attempts.tried().ids().is_empty();
-        if policy.restraint.is_some() && report.pushback == Pushback::Elsewhere && one_place {
+        let one_endpoint = self.attempts.tried().ids().is_empty();
+        if policy.restraint.is_some() && report.pushback == Pushback::Elsewhere && one_endpoint {
             return Err(reason::RETRY_REFUSED);
         }
         if state.breaker().is_some_and(|breaker| breaker.peek(at).is_err()) {

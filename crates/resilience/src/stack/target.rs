@@ -1,32 +1,32 @@
-//! Where attempts go: one place, or one of several.
+//! The target of a call's attempts: a single endpoint, or those of a load balancer.
 
 use crate::{Ask, Balancer, Pick, Tried, Verdict};
 use outrigger_kernel::{Mono, World};
 
 /// Where the attempts of a call go. Each picks anew, so that a retry and a hedge go elsewhere.
 pub trait Target: Sync {
-    /// A place for one attempt, held while it is under way.
+    /// An endpoint for one attempt, held while it is under way.
     type Place: Send;
 
-    /// A place, if possible none of those tried; `None` if there is none at all.
+    /// An endpoint, if possible none of those tried; `None` if there is none at all.
     fn pick(&self, tried: &Tried, now: Mono, world: &dyn World) -> Option<Self::Place>;
 
-    /// By what [`Tried`] knows the place. Of a place without a name nobody is told how long an attempt took.
-    fn id(place: &Self::Place) -> Option<u64>;
+    /// By what [`Tried`] knows the endpoint. For an endpoint without an id, the latency of an attempt is not reported.
+    fn id(endpoint: &Self::Place) -> Option<u64>;
 
     /// The attempt ended so.
-    fn ended(place: Self::Place, verdict: Verdict, now: Mono);
+    fn ended(endpoint: Self::Place, verdict: Verdict, now: Mono);
 
     /// The attempt was dropped before it ended.
-    fn cancelled(place: Self::Place, now: Mono);
+    fn cancelled(endpoint: Self::Place, now: Mono);
 
     /// The attempt was dropped because a copy that was sent later was answered first.
-    fn overtaken(place: Self::Place, now: Mono) {
-        Self::cancelled(place, now);
+    fn overtaken(endpoint: Self::Place, now: Mono) {
+        Self::cancelled(endpoint, now);
     }
 }
 
-/// One place.
+/// One endpoint.
 impl Target for () {
     type Place = ();
 
@@ -59,19 +59,19 @@ impl<T: Send + Sync> Target for Balanced<'_, T> {
         self.balancer.pick(Ask { tried: tried.ids(), key: self.key }, now, world.random()).ok()
     }
 
-    fn id(place: &Pick<T>) -> Option<u64> {
-        Some(place.id())
+    fn id(endpoint: &Pick<T>) -> Option<u64> {
+        Some(endpoint.id())
     }
 
-    fn ended(place: Pick<T>, verdict: Verdict, now: Mono) {
-        let _ = place.record(verdict, now);
+    fn ended(endpoint: Pick<T>, verdict: Verdict, now: Mono) {
+        let _ = endpoint.record(verdict, now);
     }
 
-    fn cancelled(place: Pick<T>, now: Mono) {
-        place.cancelled(now);
+    fn cancelled(endpoint: Pick<T>, now: Mono) {
+        endpoint.cancelled(now);
     }
 
-    fn overtaken(place: Pick<T>, now: Mono) {
-        place.overtaken(now);
+    fn overtaken(endpoint: Pick<T>, now: Mono) {
+        endpoint.overtaken(now);
     }
 }

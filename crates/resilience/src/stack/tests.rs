@@ -3,9 +3,9 @@
 use super::Stack;
 use crate::{
     AdaptiveTimeout, Attempt, Backoff, BalanceSettings, Balanced, Balancer, BreakerSettings,
-    BudgetSettings, BulkheadSettings, CallContext, Called, Class, Endpoint, GaveUp, HedgeSettings,
-    Idempotency, Matching, Phase, Policy, PolicyState, Pushback, Rates, Reach, Report, Restraint,
-    Retry, Seats, Trip, reason,
+    BudgetSettings, BulkheadSettings, CallContext, Called, Class, Concurrency, Endpoint, GaveUp,
+    HedgeSettings, Idempotency, Matching, Phase, Policy, PolicyState, Pushback, Rates, Reach,
+    Report, Restraint, Retry, Trip, reason,
 };
 use outrigger_kernel::{Deadline, Mono, World, within};
 use outrigger_sim::SimWorld;
@@ -90,7 +90,7 @@ async fn the_companion_of_a_slow_attempt_wins() {
     assert_eq!(world.mono().since(begun), 25 * MS);
     assert!(!made[0].hedge && made[1].hedge);
     let counts = state.breaker().unwrap().status(world.mono()).counts;
-    // The loser's place is given back: it says nothing about the target.
+    // The loser's permit is given back: it says nothing about the target.
     assert_eq!((counts.total_successes, counts.total_failures), (1, 0));
     assert_eq!(state.latencies().unwrap().seen().count(world.mono()), 2, "the loser's time counts");
 }
@@ -133,7 +133,7 @@ async fn a_copy_that_hangs_does_not_hide_the_answer_of_the_other() {
     let policy = Policy { timeout: Some(100 * MS), ..hedging(20 * MS) };
     let state = filled(&*world, &policy);
     world.sleep(SECOND).await;
-    // The first fails, its companion never answers.
+    // The first fails, its hedge never answers.
     let script = [(30 * MS, 503), (SECOND, 200)];
     let (called, _) = scripted(&world, (&policy, &state), get(&*world), &script).await;
     assert_eq!(called.result, Ok(503));
@@ -161,9 +161,9 @@ async fn without_a_token_the_first_attempt_goes_on_undisturbed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_hedge_for_a_breaker_that_is_not_closed_nor_without_a_seat() {
+async fn no_hedge_for_a_breaker_that_is_not_closed_nor_without_a_permit() {
     let world = SimWorld::new(1);
-    let one = BulkheadSettings { seats: Seats::Fixed(1), ..BulkheadSettings::default() };
+    let one = BulkheadSettings { seats: Concurrency::Fixed(1), ..BulkheadSettings::default() };
     let policy = Policy { bulkhead: Some(one), ..hedging(20 * MS) };
     let state = filled(&*world, &policy);
     world.sleep(SECOND).await;
@@ -186,8 +186,8 @@ async fn a_hedge_and_a_retry_go_elsewhere() {
         let went = RefCell::new(Vec::new());
         let stack = Stack::new(&*world, &policy, &state);
         let balanced = Balanced { balancer: &balancer, key: None };
-        let called = stack.call(get(&*world), &balanced, http, |attempt, place| {
-            went.borrow_mut().push(*place.value());
+        let called = stack.call(get(&*world), &balanced, http, |attempt, endpoint| {
+            went.borrow_mut().push(*endpoint.value());
             let sleep = world.sleep(if attempt.hedge { 5 * MS } else { 30 * MS });
             async move {
                 sleep.await;
@@ -381,10 +381,13 @@ async fn a_caller_that_leaves_is_a_failure_only_without_restraint() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_seat_is_held_on_the_wire_and_not_while_waiting() {
+async fn a_permit_is_held_on_the_wire_and_not_while_waiting() {
     let world = SimWorld::new(1);
-    let one =
-        BulkheadSettings { seats: Seats::Fixed(1), queue_max: 0, ..BulkheadSettings::default() };
+    let one = BulkheadSettings {
+        seats: Concurrency::Fixed(1),
+        queue_max: 0,
+        ..BulkheadSettings::default()
+    };
     let policy = Policy { bulkhead: Some(one), retry: retry(1, 100 * MS), ..Policy::default() };
     let state = PolicyState::new(&policy);
     let done = Arc::new(Mutex::new(Vec::new()));
@@ -414,13 +417,13 @@ async fn a_seat_is_held_on_the_wire_and_not_while_waiting() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_that_finds_no_seat_is_not_paid_for() {
+async fn a_retry_that_finds_no_permit_is_not_paid_for() {
     let world = SimWorld::new(1);
     let policy = Policy {
         retry: retry(1, 100 * MS),
         budget: Some(BudgetSettings::default()),
         bulkhead: Some(BulkheadSettings {
-            seats: Seats::Fixed(1),
+            seats: Concurrency::Fixed(1),
             queue_max: 0,
             ..BulkheadSettings::default()
         }),
@@ -431,11 +434,11 @@ async fn a_retry_that_finds_no_seat_is_not_paid_for() {
     let taken = Cell::new(None);
     let before = state.budget().unwrap().tokens(world.mono());
     let call = stack.call(get(&*world), &(), http, |_, ()| async { 503 });
-    let somebody_else = async {
+    let other_caller = async {
         world.sleep(50 * MS).await;
-        taken.set(state.bulkhead().unwrap().try_seat());
+        taken.set(state.bulkhead().unwrap().try_acquire());
     };
-    let (called, ()) = tokio::join!(call, somebody_else);
+    let (called, ()) = tokio::join!(call, other_caller);
     let full = GaveUp::NotAdmitted { reason: reason::BULKHEAD_FULL, retry_after: Some(SECOND) };
     assert_eq!((called.result, called.attempts), (Err(full), 1));
     assert_eq!(state.budget().unwrap().tokens(world.mono()), before);
@@ -472,7 +475,7 @@ proptest! {
         runtime.block_on(async {
             let world = SimWorld::new(seed);
             let hedge = hedge_ms.map(|ms| hedging(ms * MS).hedge.unwrap());
-            let bulkhead = BulkheadSettings { seats: Seats::Fixed(2), ..BulkheadSettings::default() };
+            let bulkhead = BulkheadSettings { seats: Concurrency::Fixed(2), ..BulkheadSettings::default() };
             let policy = Policy {
                 timeout: timeout_ms.map(|ms| ms * MS),
                 overall: Some(overall_ms * MS),
@@ -506,8 +509,8 @@ proptest! {
             prop_assert!(most.get() <= 2);
             prop_assert_eq!(Arc::strong_count(&running), 1, "nothing runs on");
             let bulkhead = state.bulkhead().unwrap();
-            let seats = (bulkhead.try_seat(), bulkhead.try_seat());
-            prop_assert!(seats.0.is_some() && seats.1.is_some(), "all seats are free");
+            let seats = (bulkhead.try_acquire(), bulkhead.try_acquire());
+            prop_assert!(seats.0.is_some() && seats.1.is_some(), "all permits are free");
             drop(seats);
             if let Some(budget) = state.budget() {
                 let under_way = format!("{budget:?}");

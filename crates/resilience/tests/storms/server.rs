@@ -44,7 +44,7 @@ impl Server {
         self.service_us.store(u64::try_from(service.as_micros()).unwrap(), Relaxed);
     }
 
-    /// Asks, and waits for the answer. Whoever stops waiting leaves the request in the line.
+    /// Asks, and waits for the answer. A caller that stops waiting leaves the request in the queue.
     pub(crate) fn ask(self: &Arc<Self>) -> impl Future<Output = u16> + use<> {
         self.asked.fetch_add(1, Relaxed);
         let (answer, answered) = oneshot::channel();

@@ -1,4 +1,4 @@
-//! A kept response: how it stands, whom it fits, and what it is as an answer.
+//! A cached HTTP response: its freshness, the requests it matches (`Vary`), and the response that is served from it.
 
 use super::RequestHead;
 use crate::cache::{Directives, Early, Lifetime, Standing, rules};
@@ -27,7 +27,7 @@ pub struct Stored<B> {
 /// A response from the cache.
 #[derive(Debug)]
 pub struct Hit<B> {
-    /// It.
+    /// The cached response.
     pub stored: Arc<Stored<B>>,
     /// How old it is: the `Age` header of the answer.
     pub age: Duration,
@@ -82,8 +82,8 @@ impl<B> Stored<B> {
         now.since(self.lifetime.stored).saturating_sub(self.lifetime.fresh_for)
     }
 
-    /// Whether it is the answer to a request with these headers, as far as it varies with them. Whoever waited for the call
-    /// of somebody else has to ask: what the answer varies with was not known when they joined.
+    /// Whether it is the answer to a request with these headers, as far as it varies with them. A caller that waited for
+    /// another caller's request has to ask: what the answer varies with was not known when they joined.
     #[must_use]
     pub fn fits(&self, request: &HeaderMap) -> bool {
         self.varied.iter().all(|(name, values)| request.get_all(name).iter().eq(values))

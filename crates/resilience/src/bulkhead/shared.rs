@@ -1,4 +1,4 @@
-//! What all who hold a bulkhead share: who sits, who waits, and how a seat passes from one to the next.
+//! The state that the clones of a bulkhead share: permits in use, waiters, and the hand-over of a released permit.
 
 use super::{BulkheadSettings, Entrant, queue::Queue};
 use crate::{AdaptiveLimit, Ended, shed::Shedder};
@@ -14,12 +14,12 @@ use std::{
     time::Duration,
 };
 
-pub(super) struct Core {
-    /// Waiting (upper half) and seated (lower half). Only the holder of the queue's lock changes the upper half.
+pub(super) struct BulkheadCore {
+    /// Waiting (upper half) and admitted (lower half). Only the holder of the queue's lock changes the upper half.
     pub(super) taken: AtomicU64,
     pub(super) limit: AdaptiveLimit,
     pub(super) shedder: Option<Shedder>,
-    /// The latest time anybody has told of, for seats that are dropped without one.
+    /// The latest time that any caller has passed in, for permits that are dropped without one.
     pub(super) heard: AtomicU64,
     pub(super) queue: Mutex<Queue>,
     pub(super) settings: BulkheadSettings,
@@ -27,7 +27,7 @@ pub(super) struct Core {
 
 pub(super) const WAITING: u64 = 1 << 32;
 
-pub(super) const fn seated(taken: u64) -> u64 {
+pub(super) const fn in_use(taken: u64) -> u64 {
     taken & (WAITING - 1)
 }
 
@@ -36,13 +36,13 @@ pub(super) const fn low(word: u64) -> u32 {
     word as u32
 }
 
-impl Core {
-    /// Takes a free seat if nobody waits.
+impl BulkheadCore {
+    /// Takes a free permit if no call waits.
     #[inline]
-    pub(super) fn sit(&self) -> bool {
-        let seats = u64::from(self.seats());
+    pub(super) fn try_take(&self) -> bool {
+        let seats = u64::from(self.capacity());
         let mut taken = self.taken.load(Relaxed);
-        // Anybody waiting makes the number larger than any number of seats.
+        // Any waiter makes the number larger than any number of permits.
         while taken < seats {
             match self.taken.compare_exchange_weak(taken, taken + 1, AcqRel, Relaxed) {
                 Ok(_) => return true,
@@ -53,22 +53,22 @@ impl Core {
     }
 
     #[inline]
-    pub(super) fn stand_up(&self) -> u64 {
+    pub(super) fn release(&self) -> u64 {
         let before = self.taken.fetch_sub(1, AcqRel);
         if before >= WAITING {
-            self.next_please(Mono(self.heard.load(Relaxed)));
+            self.grant_next(Mono(self.heard.load(Relaxed)));
         }
         before
     }
 
     /// How many there are now.
     #[inline]
-    pub(super) fn seats(&self) -> u32 {
+    pub(super) fn capacity(&self) -> u32 {
         self.limit.limit()
     }
 
     pub(super) fn full(&self) -> bool {
-        self.taken.load(Relaxed) >= u64::from(self.seats())
+        self.taken.load(Relaxed) >= u64::from(self.capacity())
     }
 
     pub(super) fn too_late(&self, entrant: &Entrant, now: Mono) -> bool {
@@ -87,19 +87,19 @@ impl Core {
     }
 
     #[cold]
-    pub(super) fn next_please(&self, now: Mono) {
-        self.hand_on(&mut self.queue(now), now);
+    pub(super) fn grant_next(&self, now: Mono) {
+        self.grant_waiting(&mut self.queue(now), now);
     }
 
-    /// Gives free seats to those who wait. While anybody waits only this raises the number of the seated.
-    pub(super) fn hand_on(&self, queue: &mut Queue, now: Mono) {
+    /// Gives free permits to those who wait. While any call waits only this raises the number of the permits in use.
+    pub(super) fn grant_waiting(&self, queue: &mut Queue, now: Mono) {
         let shedding = self.shedder.as_ref().is_some_and(|shedder| shedder.level() > 0);
         let service = self.limit.service(now);
-        while queue.waiting() > 0 && seated(self.taken.load(Acquire)) < u64::from(self.seats()) {
+        while queue.waiting() > 0 && in_use(self.taken.load(Acquire)) < u64::from(self.capacity()) {
             let (granted, refused) = queue.grant(now, shedding, service);
             self.gone(refused);
             if granted {
-                // One that waits less and one that sits more, in one step.
+                // One waiter less and one permit more in use, in one step.
                 self.taken.fetch_sub(WAITING - 1, AcqRel);
                 if let Some(shedder) = &self.shedder {
                     shedder.served();
@@ -126,12 +126,12 @@ impl Core {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Learns from an ended call how many seats there should be.
+    /// Learns from an ended call how many permits there should be.
     pub(super) fn learn(&self, took: Duration, ended: Ended, taken: u64, now: Mono) {
         let in_flight = low(taken);
         let changed = self.limit.observe(took, ended, in_flight, now).is_some();
         if changed && self.taken.load(Relaxed) >= WAITING {
-            self.next_please(now);
+            self.grant_next(now);
         }
     }
 }

@@ -1,9 +1,9 @@
-//! What is handed out: seats, and places in the line for one.
+//! Bulkhead permits, and the waiter that is queued for one.
 
 use super::{
     Bulkhead, Refused, Why,
     queue::Answer,
-    seating::{Core, WAITING},
+    shared::{BulkheadCore, WAITING},
 };
 use crate::{Ended, timer::Timer};
 use futures_channel::oneshot::Receiver;
@@ -16,16 +16,16 @@ use std::{
     task::{Context, Poll, Waker, ready},
 };
 
-/// A seat. Given back when it is dropped.
-#[must_use = "a seat that is dropped at once is free again"]
-pub struct Seat {
+/// Permission for one call to be in flight. Given back when it is dropped.
+#[must_use = "a permit that is dropped at once is free again"]
+pub struct BulkheadPermit {
     pub(super) bulkhead: Option<Bulkhead>,
     pub(super) since: Mono,
-    /// An exempt call's seat is none.
+    /// An exempt call's permit is none.
     pub(super) counted: bool,
 }
 
-impl Seat {
+impl BulkheadPermit {
     /// Gives it back and says how the call ended, which is what an adaptive bulkhead learns from.
     pub fn finish(mut self, ended: Ended, now: Mono) {
         let Some(bulkhead) = self.bulkhead.take().filter(|_| self.counted) else { return };
@@ -33,45 +33,45 @@ impl Seat {
         let before = core.taken.fetch_sub(1, AcqRel);
         core.learn(now.since(self.since), ended, before, now);
         if before >= WAITING {
-            core.next_please(now);
+            core.grant_next(now);
         }
     }
 }
 
-impl Drop for Seat {
+impl Drop for BulkheadPermit {
     fn drop(&mut self) {
         if let Some(bulkhead) = self.bulkhead.take().filter(|_| self.counted) {
-            bulkhead.0.stand_up();
+            bulkhead.0.release();
         }
     }
 }
 
-impl fmt::Debug for Seat {
+impl fmt::Debug for BulkheadPermit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Seat(since {:?})", self.since)
+        write!(f, "BulkheadPermit(since {:?})", self.since)
     }
 }
 
-/// A seat that borrows its bulkhead and measures nothing.
-#[must_use = "a seat that is dropped at once is free again"]
-pub struct SeatRef<'a> {
-    pub(super) core: &'a Core,
+/// A permit that borrows its bulkhead and measures nothing.
+#[must_use = "a permit that is dropped at once is free again"]
+pub struct BulkheadPermitRef<'a> {
+    pub(super) core: &'a BulkheadCore,
 }
 
-impl Drop for SeatRef<'_> {
+impl Drop for BulkheadPermitRef<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.core.stand_up();
+        self.core.release();
     }
 }
 
-impl fmt::Debug for SeatRef<'_> {
+impl fmt::Debug for BulkheadPermitRef<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SeatRef")
+        f.write_str("BulkheadPermitRef")
     }
 }
 
-/// A call that waits for a seat. Dropping it gives up the place, and the seat if one had just been granted.
+/// A call that waits for a permit. Dropping it leaves the queue, and releases the permit if one had just been granted.
 #[must_use = "a waiter that is dropped waits no more"]
 pub struct Waiter {
     pub(super) bulkhead: Bulkhead,
@@ -86,8 +86,12 @@ impl Waiter {
         self.until
     }
 
-    /// Whether there is a seat at `now`. `waker` is woken when that may have changed; only the last one given is.
-    pub fn poll_seat(&mut self, now: Mono, waker: &Waker) -> Poll<Result<Seat, Refused>> {
+    /// Whether there is a permit at `now`. `waker` is woken when that may have changed; only the last one given is.
+    pub fn poll_acquire(
+        &mut self,
+        now: Mono,
+        waker: &Waker,
+    ) -> Poll<Result<BulkheadPermit, Refused>> {
         let Some(mut answer) = self.answer.take() else {
             return Poll::Ready(Err(self.bulkhead.refused(Why::Waited)));
         };
@@ -108,14 +112,20 @@ impl Waiter {
         drop(answer);
         drop(queue);
         Poll::Ready(match answered {
-            // The seat came, but too late to be of use: it goes on to the next.
+            // The permit came, but too late to be of use: it goes on to the next.
             Ok(()) if now > self.until => {
-                core.stand_up();
+                core.release();
                 Err(self.bulkhead.refused(Why::Waited))
             }
-            Ok(()) => Ok(self.bulkhead.seat_of(now, true)),
+            Ok(()) => Ok(self.bulkhead.new_permit(now, true)),
             Err(why) => Err(self.bulkhead.refused(why)),
         })
+    }
+
+    /// The old name of [`Self::poll_acquire`].
+    #[deprecated(note = "it is called poll_acquire")]
+    pub fn poll_seat(&mut self, now: Mono, waker: &Waker) -> Poll<Result<BulkheadPermit, Refused>> {
+        self.poll_acquire(now, waker)
     }
 
     /// The same for a driver, which comes back when the time is up.
@@ -124,10 +134,10 @@ impl Waiter {
         timer: &mut Timer,
         world: &dyn World,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Seat, Refused>> {
+    ) -> Poll<Result<BulkheadPermit, Refused>> {
         loop {
-            if let Poll::Ready(seated) = self.poll_seat(world.mono(), cx.waker()) {
-                return Poll::Ready(seated);
+            if let Poll::Ready(acquired) = self.poll_acquire(world.mono(), cx.waker()) {
+                return Poll::Ready(acquired);
             }
             ready!(timer.poll(world, self.until, cx));
         }
@@ -147,7 +157,7 @@ impl Drop for Waiter {
         drop(answer);
         drop(queue);
         if answered == Some(Ok(())) {
-            core.stand_up();
+            core.release();
         }
     }
 }
