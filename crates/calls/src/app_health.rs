@@ -1,7 +1,7 @@
-//! Health checks: whether an app can be called, asked in intervals, believed after it was said often enough.
+//! App health checks: periodic probes, with a threshold of consecutive failures.
 //!
-//! With health checks on, an app is unhealthy until its first good answer. One good answer makes it healthy, so many bad
-//! ones in a row make it unhealthy.
+//! With health checks on, an app is unhealthy until its first successful probe. One success makes it healthy, a set number
+//! of failures in a row make it unhealthy.
 
 use crate::{AppChannel, body};
 use http::Request;
@@ -32,9 +32,9 @@ impl Verdict {
     }
 
     /// Takes an answer in; `Some` when it changes the verdict.
-    fn observe(&mut self, good: bool) -> Option<Health> {
-        self.failures = if good { 0 } else { self.failures.saturating_add(1) };
-        let health = match (good, self.health) {
+    fn observe(&mut self, succeeded: bool) -> Option<Health> {
+        self.failures = if succeeded { 0 } else { self.failures.saturating_add(1) };
+        let health = match (succeeded, self.health) {
             (true, _) => Health::Healthy,
             (false, _) if self.failures >= self.threshold => Health::Unhealthy,
             (false, before) => before,
@@ -43,7 +43,7 @@ impl Verdict {
     }
 }
 
-/// Asks an app once, until a deadline; the error says why the answer is not good.
+/// Probes an app once, until a deadline; the error says why the probe failed.
 pub type Probe = Box<dyn Fn(Deadline) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Asks with `GET path`, which begins with a slash; a 2xx answer is good.
@@ -61,18 +61,18 @@ pub fn http_probe(channel: &Arc<AppChannel>, path: String) -> Probe {
     })
 }
 
-/// When an app is asked.
+/// When an app is probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeSettings {
-    /// From one question to the next.
+    /// The time between two probes.
     pub interval: Duration,
     /// How long an answer may take.
     pub timeout: Duration,
-    /// How many bad answers in a row make a healthy app unhealthy.
+    /// How many failed probes in a row make a healthy app unhealthy.
     pub threshold: u32,
 }
 
-/// Asks an app for as long as it lives.
+/// Probes an app for as long as this value lives.
 pub struct AppHealth {
     verdict: watch::Receiver<Health>,
     task: Option<TaskHandle>,
@@ -158,7 +158,7 @@ mod tests {
         let mut verdict = Verdict::new(3);
         assert_eq!(verdict.health, Health::Unhealthy);
         let answers = [false, true, true, false, false, true, false, false, false, false, true];
-        let verdicts = answers.map(|good| verdict.observe(good));
+        let verdicts = answers.map(|succeeded| verdict.observe(succeeded));
         let mut expected = [None; 11];
         expected[1] = Some(Health::Healthy);
         expected[8] = Some(Health::Unhealthy);

@@ -1,7 +1,7 @@
-//! Bodies: what flows through a call, both ways, without ever being held whole.
+//! Streaming request and response bodies, which are never buffered whole.
 //!
-//! One erased type for all of them, so that a body can come from a socket, from memory or from a test and nobody on the
-//! way has to care. Data and trailers pass; back-pressure is the pull of whoever polls.
+//! One erased type for all of them, so that a body can come from a socket, from memory or from a test and no code on the
+//! way has to care. Data and trailers pass; back-pressure is the pull of the task that polls.
 
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;

@@ -1,5 +1,5 @@
-//! Limits for each caller, route or header value: a rate limit and a bulkhead, so that one caller who asks for too much
-//! leaves the others theirs.
+//! Limits for each caller, route or header value: a rate limit and a bulkhead, so that one noisy caller cannot starve the
+//! others.
 //!
 //! ```text
 //!   call --> key: app, method + path, header --> its own rate limit --> its own few cells of the bulkhead --> target
@@ -144,7 +144,7 @@ fn kept<S: PartialEq, T>(
     if same { old.clone() } else { new.clone() }
 }
 
-/// What is left to the caller, to be told with the answer.
+/// The caller's remaining quota, for the response headers.
 #[derive(Debug)]
 pub(crate) struct Counted([Option<HeaderValue>; 2]);
 
@@ -172,8 +172,8 @@ impl CallPolicy {
         let key = by.key(request);
         let decision = limiter.decide(&key.each_ref().map(|part| &**part), 1, now);
         if decision.allowed {
-            let told = [quota.field(target).to_string(), decision.field(target).to_string()];
-            return Ok(Some(Counted(told.map(|text| HeaderValue::try_from(text).ok()))));
+            let values = [quota.field(target).to_string(), decision.field(target).to_string()];
+            return Ok(Some(Counted(values.map(|text| HeaderValue::try_from(text).ok()))));
         }
         self.tell(reason::RATE_LIMITED);
         Err(CallError::NotAdmitted {

@@ -1,6 +1,6 @@
-//! What can go wrong with a call before an answer is there.
+//! Errors of a call that got no response.
 //!
-//! Two questions decide what the caller does next, so every variant answers them: whose move is it
+//! Two questions decide what the caller does next, so every variant answers them: who has to act
 //! ([`CallError::kind`]), and can the callee have seen anything ([`CallError::nothing_sent`]).
 
 use crate::{
@@ -37,12 +37,12 @@ pub enum CallError {
         app: String,
     },
     /// The app is on another host, and it cannot be called there.
-    #[error("the app {app:?} is at {place}, and there is no way to call it there: {reason}")]
-    NoPeerWay {
+    #[error("the app {app:?} is at {endpoint}, and there is no way to call it there: {reason}")]
+    NoRouteToPeer {
         /// The app id asked for.
         app: String,
         /// Where it is.
-        place: String,
+        endpoint: String,
         /// What is missing, and what to do about it.
         reason: String,
     },
@@ -189,7 +189,7 @@ pub enum CallError {
 /// What a call that ran out of time was waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Its turn.
+    /// Admission under the concurrency limit.
     Turn,
     /// A connection.
     Connection,
@@ -216,7 +216,7 @@ impl CallError {
     pub fn kind(&self) -> Kind {
         match self {
             Self::NotFound { .. } => Kind::NotFound,
-            Self::NoEndpoint { .. } | Self::NoPeerWay { .. } => Kind::NotConfigured,
+            Self::NoEndpoint { .. } | Self::NoRouteToPeer { .. } => Kind::NotConfigured,
             Self::BadTarget { .. } | Self::BadPath(_) | Self::RequestBody(_) => Kind::Invalid,
             Self::Forbidden(_) => Kind::Forbidden,
             Self::Timeout { .. } => Kind::Timeout,

@@ -1,4 +1,4 @@
-//! What a call is answered with when it has failed for good: the last good answer, another target, a constant.
+//! Fallback for calls that have failed after all attempts: the last good answer, another target, or a constant.
 //!
 //! ```text
 //!   call --- good ----------------------------------------------> its answer (kept, if there is that step)
@@ -28,7 +28,7 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
-use last_good::Asked;
+use last_good::LastGoodKey;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resilience::{
     Class, Degraded, Fallback, FallbackPosition, LastGood, Step, cache::StoreBounds, reason,
@@ -99,7 +99,7 @@ type FlagIsOn = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 /// Another target, and how it is called.
 #[derive(Debug)]
 pub struct Alternate<'a> {
-    /// It.
+    /// The target.
     pub target: Target,
     /// Its own policy.
     pub policy: Option<Arc<CallPolicy>>,
@@ -151,7 +151,7 @@ impl StaticAnswer {
     /// One of gRPC that went well and has this message, encoded as its service says.
     #[must_use]
     pub fn grpc_message(message: &[u8]) -> Self {
-        let (headers, trailers) = grpc::good_answer();
+        let (headers, trailers) = grpc::ok_response();
         let body = grpc::framed(message);
         Self { headers, body, trailers, ..Self::new(StatusCode::OK) }
     }
@@ -253,7 +253,7 @@ impl CallFallback {
 struct Failed<'a> {
     ended: Result<Response<Body>, CallError>,
     deadline: Deadline,
-    asked: Option<Asked>,
+    asked: Option<LastGoodKey>,
     /// The call without its body, and that: for another target.
     again: Option<(Invocation<'a>, ReplayableBody)>,
 }
@@ -290,16 +290,17 @@ impl Invoker {
             CallKind::Grpc => fallback.settings.grpc.is_safe(call.path),
         };
         let steps = fallback.steps(kind).steps();
-        let keeps_good = is_safe && steps.iter().any(|step| matches!(step, Step::LastGood { .. }));
+        let keeps_last_good =
+            is_safe && steps.iter().any(|step| matches!(step, Step::LastGood { .. }));
         let goes_elsewhere = steps.iter().any(|step| matches!(step, Step::Alternate { .. }));
-        let body = if goes_elsewhere || (keeps_good && !is_http) {
+        let body = if goes_elsewhere || (keeps_last_good && !is_http) {
             ReplayableBody::of(&mut call.body)
         } else {
             None
         };
         let message = body.clone().filter(|_| !is_http);
-        let asked =
-            (keeps_good && (is_http || message.is_some())).then(|| Asked::of(&call, message));
+        let asked = (keeps_last_good && (is_http || message.is_some()))
+            .then(|| LastGoodKey::of(&call, message));
         let again = body
             .filter(|_| goes_elsewhere && call.alternates.is_some())
             .map(|body| (copied(&call, body::empty()), body));
@@ -337,20 +338,20 @@ impl Invoker {
     ) -> Result<Response<Body>, CallError> {
         let Failed { ended, deadline, asked, again } = failed;
         let world = self.world();
-        let good = match asked {
+        let last_answer = match asked {
             Some(asked) => asked.last_good(fallback, deadline, world).await,
             None => None,
         };
         let mut at = FallbackPosition::default();
         loop {
-            let given_at = good.as_ref().map(|(at, _)| *at);
+            let given_at = last_answer.as_ref().map(|(at, _)| *at);
             match fallback.steps(kind).next(&mut at, world.mono(), deadline, given_at) {
                 None => {
                     policy.tell(reason::FALLBACK_EXHAUSTED);
                     return ended;
                 }
                 Some(Degraded::LastGood(age)) => {
-                    let Some((_, answer)) = &good else { continue };
+                    let Some((_, answer)) = &last_answer else { continue };
                     policy.tell(reason::FALLBACK_LAST_GOOD);
                     return Ok(aged(answer, age));
                 }

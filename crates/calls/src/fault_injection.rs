@@ -1,4 +1,4 @@
-//! Faults on purpose, done to attempts: next to the wire, so that everything above takes them for the network.
+//! Fault injection into attempts: next to the wire, so that all policies above take the faults for network failures.
 //!
 //! Which calls are hit, and until when, is `outrigger_resilience::Faults`' business; here is what a fault looks like.
 
@@ -84,11 +84,11 @@ impl FaultInjection {
 
 /// Marks an answer that is not what the callee said: it is for the one who asked, and is kept nowhere.
 #[derive(Clone, Copy, Debug)]
-struct Spoiled;
+struct FaultInjected;
 
-/// Whether a fault on purpose, here or on another hop, has made or damaged this answer.
-pub(crate) fn is_spoiled(answer: &Response<Body>) -> bool {
-    answer.extensions().get::<Spoiled>().is_some() || answer.headers().contains_key(FAULT)
+/// Whether an injected fault, here or on another hop, has made or damaged this answer.
+pub(crate) fn is_fault_injected(answer: &Response<Body>) -> bool {
+    answer.extensions().get::<FaultInjected>().is_some() || answer.headers().contains_key(FAULT)
 }
 
 /// What a plan does, in the words of metrics.
@@ -148,7 +148,7 @@ pub(crate) fn after(
         return answer;
     }
     if plan.corrupt.is_some() {
-        answer.extensions_mut().insert(Spoiled);
+        answer.extensions_mut().insert(FaultInjected);
     }
     answer.map(|rest| {
         let world = Arc::clone(world);

@@ -1,4 +1,4 @@
-//! # Calls: from one app to another, and to services outside
+//! # Calls: service invocation from one app to another, and to external services
 //!
 //! ```text
 //!   address --Directory--> Target --Invoker--> policy --> AppChannel --> connection to the app
@@ -15,14 +15,14 @@
 //! | `invoke/` | one call: access list, headers, path, policy, attempts, both bodies; HTTP and gRPC |
 //! | `directory/` | which apps and endpoints exist, and the channel to each instance |
 //! | `peers/` | apps that another process or another host runs |
-//! | `discovery/` | [`discovery`]: the places behind a name, from lists, DNS and the directory |
+//! | `discovery/` | [`discovery`]: the endpoints behind a name, from lists, DNS and the directory |
 //! | `http_client/` | connections |
 //! | `polling.rs` | [`DeferredWaker`], [`LazyTimer`]: what drives a connection without needless wake-ups and timers |
-//! | `outbound.rs`, `outside.rs` | services outside, and the instances they have |
+//! | `outbound.rs`, `outside.rs` | external services, and the instances they have |
 //! | `service_url.rs` | [`ServiceUrl`]: what the runtime itself asks outside |
 //! | `response_cache.rs` | HTTP response cache (RFC 9111) with single flight |
 //! | `fallback.rs` | what a call is answered with when all its attempts have failed |
-//! | `fault_injection.rs` | faults on purpose |
+//! | `fault_injection.rs` | injected faults |
 //! | `caller_limits.rs` | rate limits and bulkheads for each caller, route or header value |
 //! | `app_health.rs` | health checks |
 //!
@@ -69,13 +69,15 @@ pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::BodyError;
 pub use invoke::{
     AccessList, BadPath, CallOptions, CallPolicy, Caller, CanonicalPath, FAILURES, Forwarding,
-    Gate, HeaderEdits, IDLE_DEFAULT, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX,
-    REPLAY_BYTES_MAX, RETRY, Refusal, ResponseHook, STREAM_IDLE_DEFAULT, StickyBy, Timeouts,
-    access, grpc, strip_hop_by_hop,
+    HeaderEdits, IDLE_DEFAULT, Inbound, Invocation, Invoker, Over, PATH_BYTES_MAX,
+    REPLAY_BYTES_MAX, RETRY, Refusal, RequestFilter, ResponseHook, STREAM_IDLE_DEFAULT, StickyBy,
+    Timeouts, access, grpc, strip_hop_by_hop,
 };
 pub use opaque::Opaque;
-pub use outbound::{BadTls, ClientTls, ConnectionLimits, OutboundClient, OutboundSettings, Reach};
-pub use outside::{Outside, Whereabouts};
+pub use outbound::{
+    AddressScope, BadTls, ClientTls, ConnectionLimits, OutboundClient, OutboundSettings,
+};
+pub use outside::{Outside, ServiceLocation};
 pub use peers::{
     AppDescription, PeerAddress, PeerApp, PeerConnector, PeerCredentials, PeerIdentity, Relay,
 };

@@ -1,4 +1,4 @@
-//! A value into whose type the compiler need not look.
+//! A type-erasing wrapper that cuts the compile time of `Send` and `Sync` checks.
 //!
 //! The connections of hyper and h2, and policies, which know channels that have policies, are large types that contain
 //! themselves. Proving that such a type can be sent to another thread takes the compiler seconds, in every `async fn` of every

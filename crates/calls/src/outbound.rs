@@ -1,10 +1,10 @@
-//! Calls to services outside: plain or with TLS, HTTP/1.1 or HTTP/2 as the other side likes.
+//! The outbound HTTP client for external services: plain or TLS, HTTP/1.1 or HTTP/2 as negotiated.
 
 use crate::{
     Base, Body, CallError, HttpEndpoint, Instances, Outside, Target, Timeouts,
     discovery::DnsClient,
     invoke::{Outgoing, any_instance, strip_hop_by_hop},
-    outside::Whereabouts,
+    outside::ServiceLocation,
 };
 use http::{Request, Response};
 use outrigger_kernel::World;
@@ -17,10 +17,10 @@ use std::{
 
 pub use crate::http_client::{BadTls, ClientTls};
 
-/// How many different services outside are remembered with their connections.
+/// How many different external services are remembered with their connections.
 const ORIGINS_MAX: usize = 256;
 
-/// How services outside are reached.
+/// How external services are reached.
 #[derive(Clone, Debug)]
 pub struct OutboundSettings {
     /// How long making a connection may take.
@@ -28,7 +28,7 @@ pub struct OutboundSettings {
     /// How long a connection may be unused before it is closed.
     pub idle_for: Duration,
     /// Which addresses a name may lead to.
-    pub reach: Reach,
+    pub scope: AddressScope,
 }
 
 impl Default for OutboundSettings {
@@ -36,7 +36,7 @@ impl Default for OutboundSettings {
         Self {
             connect_timeout: Duration::from_secs(10),
             idle_for: Duration::from_secs(60),
-            reach: Reach::Anywhere,
+            scope: AddressScope::Anywhere,
         }
     }
 }
@@ -54,10 +54,10 @@ pub struct ConnectionLimits {
     pub idle_for: Option<Duration>,
 }
 
-/// Which addresses calls to services outside may go to. Looked at after names are resolved, on the address that is then
+/// Which addresses calls to external services may go to. Looked at after names are resolved, on the address that is then
 /// connected to, so a name cannot be pointed elsewhere in between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Reach {
+pub enum AddressScope {
     /// All of them.
     #[default]
     Anywhere,
@@ -65,12 +65,12 @@ pub enum Reach {
     Public,
 }
 
-/// Calls services outside, keeping connections to each.
+/// Calls external services, keeping connections to each.
 pub struct OutboundClient {
     settings: OutboundSettings,
     world: Arc<dyn World>,
     dns: DnsClient,
-    origins: Mutex<HashMap<Origin, Known>>,
+    origins: Mutex<HashMap<Origin, KnownOrigin>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -81,7 +81,7 @@ struct Origin {
     tls: usize,
 }
 
-struct Known {
+struct KnownOrigin {
     /// Holds the identity as well, so that its number is not given to another one.
     outside: Arc<Outside>,
     used: u64,
@@ -120,11 +120,11 @@ impl OutboundClient {
         name: &str,
         base: &Base,
         tls: Option<&Arc<ClientTls>>,
-        whereabouts: Whereabouts<'_>,
+        location: ServiceLocation<'_>,
         limits: ConnectionLimits,
     ) -> Arc<Outside> {
         let means = (&self.settings, &self.dns, &self.world);
-        Outside::new(name, base, tls, whereabouts, limits, means)
+        Outside::new(name, base, tls, location, limits, means)
     }
 
     /// The instances of an endpoint as of now.
@@ -152,8 +152,8 @@ impl OutboundClient {
             oldest.and_then(|origin| origins.remove(&origin));
         }
         let outside =
-            self.outside(base.root(), base, tls, Whereabouts::Url, ConnectionLimits::default());
-        origins.insert(origin, Known { outside: Arc::clone(&outside), used: now });
+            self.outside(base.root(), base, tls, ServiceLocation::Url, ConnectionLimits::default());
+        origins.insert(origin, KnownOrigin { outside: Arc::clone(&outside), used: now });
         outside
     }
 }

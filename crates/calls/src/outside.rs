@@ -1,21 +1,22 @@
-//! A service outside, and the instances that it has by now.
+//! An external service and its current instances, one for each resolved address.
 //!
 //! ```text
 //!   host of its URL ---.
-//!   places in settings --+--> Host --DNS--> a channel for each address --> Instances, as those of an app
+//!   endpoints in settings --+--> Host --DNS--> a channel for each address --> Instances, as those of an app
 //!   SRV records ---------'
 //! ```
 //!
-//! So calls take turns among the addresses of a name, a balancer chooses and ejects among them, and one that cannot be reached
-//! is passed over. Until a first connection has shown which family of addresses leads anywhere, a host has a single channel,
-//! which goes to whatever answers first and stays with that address.
+//! So calls go round-robin over the addresses of a name, a balancer chooses and ejects among them, and one that cannot be
+//! reached is passed over. Until a first connection has shown which family of addresses leads anywhere, a host has a
+//! single channel, which goes to whatever answers first and stays with that address.
 
 use crate::{
-    AppChannel, Base, CallError, ClientTls, ConnectionLimits, Instances, OutboundSettings, Reach,
-    Timeouts,
+    AddressScope, AppChannel, Base, CallError, ClientTls, ConnectionLimits, Instances,
+    OutboundSettings, Timeouts,
     directory::Member,
     discovery::{
-        At, Discovery, DiscoverySettings, DnsClient, DnsSource, PLACES_MAX, Place, Source,
+        Discovery, DiscoverySettings, DnsClient, DnsSource, ENDPOINTS_MAX, Endpoint,
+        EndpointAddress, Source,
     },
     http_client::{Address, Host, Pool, PoolSettings, Protocol, Security},
 };
@@ -27,48 +28,48 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
-/// A service outside with connections of its own.
+/// An external service with connections of its own.
 pub struct Outside {
     name: String,
     base: Base,
     tls: Option<Arc<ClientTls>>,
     connections: PoolSettings,
     world: Arc<dyn World>,
-    reach: Reach,
+    scope: AddressScope,
     dns: DnsClient,
-    /// Who says at which places it is, where that is asked for.
-    records: Option<Records>,
-    made: Mutex<Made>,
+    /// The discovery of its endpoints, if SRV records are used.
+    records: Option<SrvDiscovery>,
+    resolved: Mutex<Resolved>,
 }
 
 /// SRV records, which are looked for from the first call on.
-struct Records {
+struct SrvDiscovery {
     source: Arc<dyn Source>,
     known: OnceLock<Discovery>,
 }
 
 /// Where it is, by its name or address.
-struct Spot {
-    place: Place,
+struct EndpointHost {
+    endpoint: Endpoint,
     host: Arc<Host>,
 }
 
-struct Made {
+struct Resolved {
     /// Which set of records the spots are made of.
     found: u64,
-    spots: Vec<Spot>,
+    hosts: Vec<EndpointHost>,
     /// What the spots knew then.
     version: u64,
     instances: Arc<Instances>,
 }
 
-/// Where a service outside is.
+/// Where an external service is.
 #[derive(Clone, Copy, Debug)]
-pub enum Whereabouts<'a> {
+pub enum ServiceLocation<'a> {
     /// Where the name in its URL leads.
     Url,
-    /// At these places.
-    Places(&'a [Place]),
+    /// At these endpoints.
+    Endpoints(&'a [Endpoint]),
     /// Where the SRV records of this name say.
     Records(&'a str),
 }
@@ -79,7 +80,7 @@ impl Outside {
         name: &str,
         base: &Base,
         tls: Option<&Arc<ClientTls>>,
-        whereabouts: Whereabouts<'_>,
+        location: ServiceLocation<'_>,
         limits: ConnectionLimits,
         (settings, dns, world): (&OutboundSettings, &DnsClient, &Arc<dyn World>),
     ) -> Arc<Self> {
@@ -91,12 +92,12 @@ impl Outside {
             age_max: limits.age_max.or(usual.age_max),
             ..usual
         };
-        let records = match whereabouts {
-            Whereabouts::Records(name) => {
+        let records = match location {
+            ServiceLocation::Records(name) => {
                 let source = Arc::new(DnsSource::services(dns.clone(), name).by_host());
-                Some(Records { source, known: OnceLock::new() })
+                Some(SrvDiscovery { source, known: OnceLock::new() })
             }
-            Whereabouts::Url | Whereabouts::Places(_) => None,
+            ServiceLocation::Url | ServiceLocation::Endpoints(_) => None,
         };
         let nothing = Arc::new(Instances::new(name, "", Vec::new(), None, None));
         let outside = Self {
@@ -105,33 +106,38 @@ impl Outside {
             tls: tls.cloned(),
             connections,
             world: Arc::clone(world),
-            reach: settings.reach,
+            scope: settings.scope,
             dns: dns.clone(),
             records,
-            made: Mutex::new(Made { found: 0, spots: Vec::new(), version: 0, instances: nothing }),
+            resolved: Mutex::new(Resolved {
+                found: 0,
+                hosts: Vec::new(),
+                version: 0,
+                instances: nothing,
+            }),
         };
-        match whereabouts {
-            Whereabouts::Url => outside.settle(&[Place::host(base.host(), base.port())], 0),
-            Whereabouts::Places(places) => outside.settle(places, 0),
-            Whereabouts::Records(_) => {}
+        match location {
+            ServiceLocation::Url => outside.settle(&[Endpoint::host(base.host(), base.port())], 0),
+            ServiceLocation::Endpoints(endpoints) => outside.settle(endpoints, 0),
+            ServiceLocation::Records(_) => {}
         }
         Arc::new(outside)
     }
 
-    /// Its instances as of now: the same ones until places or addresses change.
+    /// Its instances as of now: the same ones until endpoints or addresses change.
     pub(crate) fn instances(&self) -> Arc<Instances> {
         let found = self.records.as_ref().map(|records| self.known(records).present());
-        let before = self.made().found;
+        let before = self.resolved().found;
         if let Some(found) = found.filter(|found| found.version != before) {
-            self.settle(&found.places, found.version);
+            self.settle(&found.endpoints, found.version);
         }
-        let mut made = self.made();
-        let version = version(&made.spots);
-        if made.version != version {
-            made.instances = self.make(&made);
-            made.version = version;
+        let mut resolved = self.resolved();
+        let version = version(&resolved.hosts);
+        if resolved.version != version {
+            resolved.instances = self.make(&resolved);
+            resolved.version = version;
         }
-        Arc::clone(&made.instances)
+        Arc::clone(&resolved.instances)
     }
 
     /// The same; where nothing is known yet of its records, after the first look.
@@ -159,7 +165,7 @@ impl Outside {
     }
 
     /// Says that it was not reached: perhaps it has moved.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn refresh_soon(&self) {
         let known = self.records.as_ref().and_then(|records| records.known.get());
         known.into_iter().for_each(Discovery::refresh);
     }
@@ -171,36 +177,41 @@ impl Outside {
         })
     }
 
-    /// It is at these places from now on, as the set `found` of the records says. What is known of one that it was at before
-    /// stays known.
-    fn settle(&self, places: &[Place], found: u64) {
-        let mut made = self.made();
-        let spot = |place: &Place| {
-            let known = made.spots.iter().find(|spot| spot.place.at == place.at);
-            let new = |name: &str, port| Host::new(name, port, self.reach, Some(self.dns.clone()));
-            let host = match (known, &place.at) {
+    /// It is at these endpoints from now on, as the set `found` of the records says. What is known of one that it was at
+    /// before stays known.
+    fn settle(&self, endpoints: &[Endpoint], found: u64) {
+        let mut resolved = self.resolved();
+        let endpoint_host = |endpoint: &Endpoint| {
+            let known = resolved
+                .hosts
+                .iter()
+                .find(|endpoint_host| endpoint_host.endpoint.at == endpoint.at);
+            let new = |name: &str, port| Host::new(name, port, self.scope, Some(self.dns.clone()));
+            let host = match (known, &endpoint.at) {
                 (Some(known), _) => Arc::clone(&known.host),
-                (None, At::Address(address)) => new(&address.ip().to_string(), address.port()),
-                (None, At::Host(host, port)) => new(host, *port),
-                (None, At::Channel(_)) => return None,
+                (None, EndpointAddress::Address(address)) => {
+                    new(&address.ip().to_string(), address.port())
+                }
+                (None, EndpointAddress::Host(host, port)) => new(host, *port),
+                (None, EndpointAddress::Channel(_)) => return None,
             };
-            Some(Spot { place: place.clone(), host })
+            Some(EndpointHost { endpoint: endpoint.clone(), host })
         };
-        let spots = places.iter().take(PLACES_MAX).filter_map(spot).collect();
-        (made.found, made.spots) = (found, spots);
-        made.version = version(&made.spots);
-        made.instances = self.make(&made);
+        let hosts = endpoints.iter().take(ENDPOINTS_MAX).filter_map(endpoint_host).collect();
+        (resolved.found, resolved.hosts) = (found, hosts);
+        resolved.version = version(&resolved.hosts);
+        resolved.instances = self.make(&resolved);
     }
 
     /// An address that had a channel keeps it.
-    fn make(&self, made: &Made) -> Arc<Instances> {
-        let members = made.spots.iter().flat_map(|spot| {
-            let known = made.instances.channels().iter().filter_map(|channel| {
+    fn make(&self, resolved: &Resolved) -> Arc<Instances> {
+        let members = resolved.hosts.iter().flat_map(|endpoint_host| {
+            let known = resolved.instances.channels().iter().filter_map(|channel| {
                 let (host, home) = channel.home()?;
-                Arc::ptr_eq(&host, &spot.host).then_some((home, channel))
+                Arc::ptr_eq(&host, &endpoint_host.host).then_some((home, channel))
             });
             let known: Vec<_> = known.collect();
-            let mut homes: Vec<_> = spot.host.spread().into_iter().map(Some).collect();
+            let mut homes: Vec<_> = endpoint_host.host.spread().into_iter().map(Some).collect();
             if homes.is_empty() {
                 homes = known.iter().map(|(home, _)| *home).collect();
             }
@@ -209,25 +220,27 @@ impl Outside {
             }
             let member = |home: Option<SocketAddr>| {
                 let same = known.iter().find(|(known, _)| *known == home);
-                let channel =
-                    same.map_or_else(|| self.channel(spot, home), |(_, same)| Arc::clone(same));
-                let Place { weight, priority, zone, .. } = spot.place.clone();
+                let channel = same.map_or_else(
+                    || self.channel(endpoint_host, home),
+                    |(_, same)| Arc::clone(same),
+                );
+                let Endpoint { weight, priority, zone, .. } = endpoint_host.endpoint.clone();
                 Member { channel, weight: weight.min(WEIGHT_MAX), priority, zone, here: true }
             };
             homes.into_iter().map(member).collect::<Vec<_>>()
         });
-        let members = members.take(PLACES_MAX).collect();
+        let members = members.take(ENDPOINTS_MAX).collect();
         Arc::new(Instances::new(&self.name, "", members, None, None))
     }
 
-    fn channel(&self, spot: &Spot, home: Option<SocketAddr>) -> Arc<AppChannel> {
+    fn channel(&self, endpoint_host: &EndpointHost, home: Option<SocketAddr>) -> Arc<AppChannel> {
         let (protocol, security) = if self.base.https() {
             (Protocol::Negotiated, Security::Checked(self.tls.clone()))
         } else {
             (Protocol::Http1, Security::Plain)
         };
         let address = Address::Outside {
-            host: Arc::clone(&spot.host),
+            host: Arc::clone(&endpoint_host.host),
             home,
             proves: self.base.host().to_owned(),
             authority: self.base.authority().clone(),
@@ -237,14 +250,14 @@ impl Outside {
         AppChannel::outside(pool, Arc::clone(&self.world))
     }
 
-    fn made(&self) -> MutexGuard<'_, Made> {
-        self.made.lock().unwrap_or_else(PoisonError::into_inner)
+    fn resolved(&self) -> MutexGuard<'_, Resolved> {
+        self.resolved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A number that changes when the addresses of one of them do.
-fn version(spots: &[Spot]) -> u64 {
-    spots.iter().map(|spot| spot.host.version()).sum()
+fn version(hosts: &[EndpointHost]) -> u64 {
+    hosts.iter().map(|endpoint_host| endpoint_host.host.version()).sum()
 }
 
 impl fmt::Debug for Outside {

@@ -1,4 +1,4 @@
-//! Polling a connection no more often than needed, and noticing when nothing happens on it.
+//! Poll scheduling for connections: a deferred waker that saves needless wake-ups, and a lazy timer for idle timeouts.
 
 use futures_util::task::AtomicWaker;
 use outrigger_kernel::{BoxFuture, Mono, World};

@@ -14,11 +14,11 @@
 //! others who wait have more time, one of them begins it anew.
 //!
 //! The access list was asked before anything here happens, for every caller. An address whose answers turned out to be for
-//! one caller each is remembered for [`UNSHARED_FOR`]: its callers would only wait in line for nothing.
+//! one caller each is remembered for [`UNSHARED_FOR`]: its callers would only queue for nothing.
 
 use crate::{
     Body, BoxError, CallError, CallPolicy, Invoker, Phase, Target, Timeouts, body,
-    fault_injection::is_spoiled,
+    fault_injection::is_fault_injected,
     invoke::{Outgoing, Question, Terms, Upload},
 };
 use bytes::{Bytes, BytesMut};
@@ -54,7 +54,7 @@ const UNSHARED_FOR: Duration = Duration::from_secs(5);
 const UNSHARED_MAX: usize = 4_096;
 /// How often a caller joins a call that runs out of time, before it makes one for itself alone.
 const ROUNDS_MAX: u32 = 4;
-/// Places that writes are counted in. Those of two addresses that share one make both be asked for again.
+/// Slots that writes are counted in. Those of two addresses that share one make both be asked for again.
 const WRITES: usize = 1 << 16;
 /// How many may wait for one call.
 const WAITERS_MAX: usize = 20_000;
@@ -81,11 +81,11 @@ pub struct HttpCache {
     name: String,
     settings: HttpCacheSettings,
     /// Made when it is first used, so that a reload can put what there was in its place.
-    state: OnceLock<Arc<State>>,
+    state: OnceLock<Arc<CacheState>>,
 }
 
 #[derive(Debug)]
-struct State {
+struct CacheState {
     cache: ResponseCache<Bytes>,
     settings: HttpCacheSettings,
     flights: SingleFlight<String, Fetched>,
@@ -139,14 +139,16 @@ impl HttpCache {
         }
     }
 
-    fn state(&self) -> &Arc<State> {
+    fn state(&self) -> &Arc<CacheState> {
         self.state.get_or_init(|| {
             let flights =
                 SingleFlightSettings { waiters_max: WAITERS_MAX, forget_after: LOAD_WITHIN };
             let bounds = StoreBounds { entries_max: UNSHARED_MAX, bytes_max: usize::MAX / 2 };
-            let apart = !self.settings.key_headers.is_empty();
-            Arc::new(State {
-                writes: (0..if apart { WRITES } else { 0 }).map(|_| AtomicU64::new(0)).collect(),
+            let has_key_headers = !self.settings.key_headers.is_empty();
+            Arc::new(CacheState {
+                writes: (0..if has_key_headers { WRITES } else { 0 })
+                    .map(|_| AtomicU64::new(0))
+                    .collect(),
                 cache: ResponseCache::new(self.settings.cache.clone()),
                 settings: self.settings.clone(),
                 flights: SingleFlight::new(flights),
@@ -157,7 +159,7 @@ impl HttpCache {
     }
 }
 
-impl State {
+impl CacheState {
     /// What is part of the key, besides what the rules say.
     fn scope(&self, target: &Target, request: &Outgoing) -> String {
         let (mut scope, headers) = (target.scope(), &request.head.headers);
@@ -186,20 +188,20 @@ impl State {
         self.writes.get(usize::try_from(hash).unwrap_or_default() % WRITES)
     }
 
-    fn hash(&self, asked: &Asked) -> u64 {
+    fn hash(&self, asked: &CacheRequest) -> u64 {
         self.hasher.hash_one((&asked.scope, &asked.uri))
     }
 }
 
 /// What was asked for, of a `GET` without a body.
 #[derive(Clone, Debug)]
-struct Asked {
+struct CacheRequest {
     scope: String,
     uri: String,
     headers: HeaderMap,
 }
 
-impl Asked {
+impl CacheRequest {
     fn head(&self) -> RequestHead<'_> {
         const GET: &Method = &Method::GET;
         RequestHead { scope: &self.scope, method: GET, uri: &self.uri, headers: &self.headers }
@@ -268,7 +270,7 @@ impl Invoker {
     ) -> Result<Response<Body>, CallError> {
         let (world, state) = (self.world(), cache.state());
         let method = request.head.method.clone();
-        let asked = Asked {
+        let asked = CacheRequest {
             scope: state.scope(terms.target, &request),
             uri: request.head.uri.to_string(),
             headers: request.head.headers.clone(),
@@ -318,10 +320,10 @@ impl Invoker {
     /// Waits for the one call, or makes it.
     async fn fetch(
         &self,
-        state: &Arc<State>,
+        state: &Arc<CacheState>,
         policy: &CallPolicy,
         request: Outgoing,
-        asked: Asked,
+        asked: CacheRequest,
         terms: Terms<'_>,
     ) -> Result<Response<Body>, CallError> {
         let world = self.world();
@@ -392,10 +394,10 @@ impl Invoker {
     /// Asks for what is about to expire, or has, unless that is done already.
     fn refresh(
         &self,
-        state: &Arc<State>,
+        state: &Arc<CacheState>,
         policy: &CallPolicy,
         request: Outgoing,
-        asked: Asked,
+        asked: CacheRequest,
         terms: &Terms<'_>,
     ) {
         let key = state.cache.flight_key(&asked.head());
@@ -412,9 +414,9 @@ impl Invoker {
     /// The one call that several may wait for, over by `due`. Any of them may come to drive it, so it owns all it needs.
     fn load(
         &self,
-        state: &Arc<State>,
+        state: &Arc<CacheState>,
         request: Option<Outgoing>,
-        asked: Asked,
+        asked: CacheRequest,
         terms: &Terms<'_>,
         due: Deadline,
         own: Option<Own>,
@@ -446,7 +448,7 @@ impl Invoker {
     }
 }
 
-impl State {
+impl CacheState {
     /// Calls, and keeps the answer if it may be kept; what is for one caller only goes to `own`.
     ///
     /// `request` is `None` when it cannot be sent, which one without a body always can.
@@ -454,7 +456,7 @@ impl State {
         &self,
         invoker: &Invoker,
         request: Option<Outgoing>,
-        asked: &Asked,
+        asked: &CacheRequest,
         terms: Terms<'_>,
         own: Option<Own>,
     ) -> Fetched {
@@ -516,7 +518,7 @@ impl State {
         &self,
         held: Option<&Stored<Bytes>>,
         answer: Response<Body>,
-        asked: &Asked,
+        asked: &CacheRequest,
         times: Times,
         terms: &Terms<'_>,
         world: &dyn World,
@@ -526,8 +528,8 @@ impl State {
             whole: Arc::new(whole),
             asked: Arc::new(asked.headers.clone()),
         };
-        // What a fault on purpose made of it is for no other caller, and must not outlive the fault.
-        if is_spoiled(&answer) {
+        // What an injected fault made of it is for no other caller, and must not outlive the fault.
+        if is_fault_injected(&answer) {
             return Err(answer);
         }
         if let Some(stored) = held.filter(|_| answer.status() == StatusCode::NOT_MODIFIED) {

@@ -1,5 +1,5 @@
-//! A service of the runtime itself, such as an identity provider or a collector of traces: asked at one URL, and its answer is
-//! read whole.
+//! A client for a service that the runtime itself uses, such as an identity provider or a trace collector: one URL, and a
+//! response that is read whole.
 
 use crate::{Base, Body, BoxError, OutboundClient, Timeouts, body};
 use bytes::Bytes;
@@ -39,7 +39,7 @@ impl ServiceUrl {
         Base::parse(self.text.strip_suffix(rest).unwrap_or(&self.text))
     }
 
-    /// Sends `request`, whose URI does not count, and reads the answer, all of it within `patience`.
+    /// Sends `request`, whose URI does not count, and reads the answer, all of it within `timeout`.
     ///
     /// # Errors
     /// When there is no answer, or none that can be read. Any status is an answer.
@@ -48,9 +48,9 @@ impl ServiceUrl {
         client: &OutboundClient,
         world: &dyn World,
         mut request: Request<Body>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Response<Bytes>, BoxError> {
-        let (base, deadline) = (self.base()?, Deadline::after(world, patience));
+        let (base, deadline) = (self.base()?, Deadline::after(world, timeout));
         *request.uri_mut() = Uri::from(self.path.clone());
         let asked = async {
             let answer = client.send(&base, None, request, Timeouts::until(deadline)).await?;

@@ -1,9 +1,9 @@
-//! The channel to one app instance: connections kept warm, a bounded number of calls at a time.
+//! The channel to one app instance: a connection pool with a concurrency limit.
 
 use super::Requirements;
 use crate::{
-    AccessList, Body, CallError, Caller, ClientTls, Gate, Inbound, Phase, ResponseHook, Timeouts,
-    body,
+    AccessList, Body, CallError, Caller, ClientTls, Inbound, Phase, RequestFilter, ResponseHook,
+    Timeouts, body,
     http_client::{Address, Host, Pool, PoolSettings, Protocol, Security},
     invoke::{Admission, NoRetryTraces, Outgoing, strip_hop_by_hop},
     opaque::Opaque,
@@ -155,7 +155,7 @@ pub struct AppChannel {
     unready: ArcSwapOption<BTreeSet<String>>,
     access: ArcSwapOption<AccessList>,
     /// What invocations pass first.
-    pub(crate) gate: ArcSwapOption<Arc<dyn Gate>>,
+    pub(crate) request_filter: ArcSwapOption<Arc<dyn RequestFilter>>,
     /// The app's own limits.
     pub(crate) inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     pub(crate) response_hook: OnceLock<ResponseHook>,
@@ -244,7 +244,7 @@ impl AppChannel {
         Self::leading_to(target, Some(tls), ChannelSettings::default(), (None, None), world)
     }
 
-    /// A channel to one place of a service outside, whose connections bound the calls.
+    /// A channel to one endpoint of an external service, whose connections bound the calls.
     pub(crate) fn outside(pool: Arc<Pool>, world: Arc<dyn World>) -> Arc<Self> {
         // Where it leads is the pool's business, and stays so: an outside service is never given another port.
         let (protocol, host) = (AppProtocol::Http, String::new());
@@ -276,7 +276,7 @@ impl AppChannel {
             willing: AtomicBool::new(true),
             unready: ArcSwapOption::empty(),
             access: ArcSwapOption::empty(),
-            gate: ArcSwapOption::empty(),
+            request_filter: ArcSwapOption::empty(),
             inbound: ArcSwapOption::empty(),
             response_hook: OnceLock::new(),
             no_retry: NoRetryTraces::default(),
@@ -286,7 +286,7 @@ impl AppChannel {
         })
     }
 
-    /// Where it leads.
+    /// The address of the app.
     #[must_use]
     pub fn target(&self) -> AppTarget {
         self.route.load().target.clone()
@@ -310,7 +310,7 @@ impl AppChannel {
         }
     }
 
-    /// The host outside that it leads to, and which of its addresses, once that is known.
+    /// The external host that it leads to, and which of its addresses, once that is known.
     pub(crate) fn home(&self) -> Option<(Arc<Host>, Option<SocketAddr>)> {
         let route = self.route.load();
         route.pool.home().map(|(host, address)| (Arc::clone(host), address))
@@ -354,7 +354,7 @@ impl AppChannel {
         self.exchange(&mut Outgoing::new(request).await, timeouts).await
     }
 
-    /// Like [`AppChannel::send_with`] to the app beside us, unless `withdrawn` ends before there is a place for the call: then the
+    /// Like [`AppChannel::send_with`] to the app beside us, unless `withdrawn` ends before the call is admitted: then the
     /// app sees nothing of it, and the error is that of a call whose turn did not come.
     ///
     /// # Errors
@@ -366,18 +366,18 @@ impl AppChannel {
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
         let pool = self.pool();
-        let place = tokio::select! {
+        let permit = tokio::select! {
             biased;
             () = withdrawn => {
                 let target = pool.name().to_owned();
                 return Err(CallError::Timeout { target, waiting_for: Phase::Turn });
             }
-            place = self.admission.enter(&*self.world, timeouts, pool.name()) => place?,
+            permit = self.admission.enter(&*self.world, timeouts, pool.name()) => permit?,
         };
         strip_hop_by_hop(request.headers_mut());
         let mut request = Outgoing::new(request).await;
         self.add_headers(&mut request);
-        pool.exchange(&mut request, timeouts, Some(place)).await
+        pool.exchange(&mut request, timeouts, Some(permit)).await
     }
 
     /// Sends a request past the concurrency limit: for health probes, which must not fail because the app is busy.
@@ -420,7 +420,7 @@ impl AppChannel {
                 Err(refused) => refused,
             },
             Err(mut error) => {
-                // Another host that does not answer may do so in a moment, and discovery knows of its places.
+                // Another host that does not answer may do so in a moment, and discovery knows of its endpoints.
                 if self.remote.is_none() && peer.is_gone(&error) {
                     self.set_healthy(false);
                     error = CallError::Away { app: peer.app_id().to_owned() };
@@ -506,8 +506,8 @@ impl AppChannel {
         self.healthy.load(Ordering::Acquire) && self.willing.load(Ordering::Acquire)
     }
 
-    /// Says whether the app takes calls, by its own account. How well it is, is another matter: [`AppChannel::set_healthy`].
-    pub fn set_willing(&self, willing: bool) {
+    /// Sets whether the app reports itself as ready for calls. Its health is separate: [`AppChannel::set_healthy`].
+    pub fn set_ready(&self, willing: bool) {
         self.willing.store(willing, Ordering::Release);
     }
 

@@ -1,13 +1,13 @@
-//! Apps that this machine does not have: looked for where the settings say, and kept.
+//! Name resolution for apps on other hosts: looks them up in the configured sources and caches the result.
 //!
 //! ```text
-//!   Directory::find --not here--> Lookup --first call--> ResolvedApp: Discovery( source of the app, a channel to each place )
+//!   Directory::find --not here--> Lookup --first call--> ResolvedApp: Discovery( source of the app, a channel to each endpoint )
 //!                                    ^ later calls           |
 //!                                    +--- the directory <----+ instances elsewhere, whenever the set changes
 //! ```
 //!
-//! The first call to an app waits until the first look is over, a later one takes what is kept. A name that is not called for
-//! [`LookupSettings::idle_for`] is forgotten, and so is the one called longest ago when there are too many.
+//! The first call to an app waits until the first lookup is over, a later one takes what is kept. A name that is not
+//! called for [`LookupSettings::idle_for`] is forgotten, and so is the one called longest ago when there are too many.
 //!
 //! The invariant: an instance that was found stays callable until its source says that it is gone. A source that is down,
 //! or a connection that cannot be made again, takes nothing away.
@@ -15,7 +15,8 @@
 use crate::{
     AppChannel, CallError, Directory, PeerConnector,
     discovery::{
-        AppSources, At, Discovery, DiscoverySettings, FindError, Found, Place, PlaceSet, Source,
+        AppSources, Discovery, DiscoverySettings, Endpoint, EndpointAddress, EndpointSet,
+        FindError, Found, Source,
     },
 };
 use futures_util::{StreamExt, stream};
@@ -30,16 +31,16 @@ use std::{
     time::Duration,
 };
 
-/// How long connecting may take within one look and for one place, how long it goes on once there is one channel, and how
-/// many places are connected to at once. What is not done by then is for the next look.
+/// How long connecting may take within one look and for one endpoint, how long it goes on once there is one channel, and how
+/// many endpoints are connected to at once. What is not done by then is for the next look.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 const CONNECT_ONE_WITHIN: Duration = Duration::from_secs(1);
 const CONNECT_MORE_WITHIN: Duration = Duration::from_millis(500);
 const CONNECTS_AT_ONCE: usize = 16;
-/// When a place that could not be connected to is tried again.
+/// When an endpoint that could not be connected to is tried again.
 const CONNECT_RETRY: Duration = Duration::from_secs(5);
 
-/// How apps elsewhere are looked for.
+/// How apps of other hosts are resolved.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LookupSettings {
     /// How many names are kept.
@@ -64,7 +65,7 @@ impl Default for LookupSettings {
     }
 }
 
-/// Looks for apps elsewhere.
+/// Resolves apps of other hosts.
 pub struct Lookup {
     world: Arc<dyn World>,
     sources: Arc<dyn AppSources>,
@@ -97,13 +98,13 @@ impl Lookup {
         self.settings.zone.as_ref()
     }
 
-    /// Looks once, without calling. Channels are not made.
+    /// Resolves once, without calling. Channels are not made.
     ///
     /// # Errors
     /// [`FindError`] when it cannot be found out.
     pub async fn look(&self, app_id: &str, namespace: &str) -> Result<Found, FindError> {
         let Some(source) = self.sources.source(app_id, namespace) else {
-            return Ok(Found { places: Vec::new(), valid_for: None });
+            return Ok(Found { endpoints: Vec::new(), valid_for: None });
         };
         let deadline = Deadline::after(&*self.world, self.settings.discovery.look_within);
         let looked = within(&*self.world, deadline, source.find()).await;
@@ -111,9 +112,9 @@ impl Lookup {
     }
 
     /// Says that a call waits for an app that is not found at the moment.
-    pub(crate) fn hurry(&self, key: &str) {
+    pub(crate) fn refresh_soon(&self, key: &str) {
         if let Some(app) = lock(&self.known).get(key) {
-            app.hurry();
+            app.refresh_soon();
         }
     }
 
@@ -133,8 +134,9 @@ impl Lookup {
         let source = self.sources.source(app_id, namespace)?;
         let over = (known.len() >= self.settings.names_max.max(1)).then(|| {
             // Names that lead nowhere first: made-up ones should not push out those that are in use.
-            let worth =
-                |app: &ResolvedApp| (app.discovery.has_places(), app.used.load(Ordering::Relaxed));
+            let worth = |app: &ResolvedApp| {
+                (app.discovery.has_endpoints(), app.used.load(Ordering::Relaxed))
+            };
             known.iter().min_by_key(|(_, app)| worth(app)).map(|(key, _)| key.clone())
         });
         let over = over.flatten().and_then(|key| known.remove_entry(&key));
@@ -150,9 +152,9 @@ impl Lookup {
         });
         let (to, own_key, own) =
             (Arc::downgrade(directory), key.to_owned(), Arc::downgrade(&source));
-        let changed = move |set: &PlaceSet| {
+        let changed = move |set: &EndpointSet| {
             if let Some(directory) = to.upgrade() {
-                directory.set_elsewhere(&own_key, &own, &set.places);
+                directory.set_elsewhere(&own_key, &own, &set.endpoints);
             }
         };
         // Made while the directory waits, so that what is found first is not found too early.
@@ -219,7 +221,7 @@ impl ResolvedApp {
         &self.source.namespace
     }
 
-    /// Whether `source` is what finds its places.
+    /// Whether `source` is what finds its endpoints.
     pub(crate) fn is_found_by(&self, source: &Weak<ConnectedSource>) -> bool {
         std::ptr::eq(Arc::as_ptr(&self.source), source.as_ptr())
     }
@@ -231,11 +233,11 @@ impl ResolvedApp {
     }
 
     /// Says that an instance was not reached: perhaps there are others by now.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn refresh_soon(&self) {
         self.discovery.refresh();
     }
 
-    /// Waits for the end of the first look. Answers why nothing is known, if nothing is.
+    /// Waits for the end of the first lookup. Answers why nothing is known, if nothing is.
     pub(crate) async fn settled(&self, deadline: Deadline) -> Result<(), CallError> {
         let set = self.discovery.settled(deadline).await;
         if set.found_at.is_some() {
@@ -252,16 +254,16 @@ impl ResolvedApp {
         let (app, namespace) = (self.app_id().to_owned(), self.namespace().to_owned());
         let unconnected = lock(&self.source.unconnected).clone();
         Err(match unconnected {
-            Some(place) => CallError::NoPeerWay { app, place, reason },
+            Some(endpoint) => CallError::NoRouteToPeer { app, endpoint, reason },
             None => CallError::Unresolved { app, namespace, reason },
         })
     }
 }
 
-/// The channel to each place, by the place's name.
-type Channels = HashMap<Arc<str>, (At, Arc<AppChannel>)>;
+/// The channel to each endpoint, by the endpoint's name.
+type Channels = HashMap<Arc<str>, (EndpointAddress, Arc<AppChannel>)>;
 
-/// The places of a source, with a channel to each.
+/// The endpoints of a source, with a channel to each.
 pub(crate) struct ConnectedSource {
     app_id: String,
     namespace: String,
@@ -269,13 +271,13 @@ pub(crate) struct ConnectedSource {
     directory: Weak<Directory>,
     world: Arc<dyn World>,
     channels: Mutex<Channels>,
-    /// Places that could not be connected to the last time; they come last the next time.
+    /// Endpoints that could not be connected to the last time; they come last the next time.
     failed: Mutex<HashSet<Arc<str>>>,
-    /// A place to which there is no channel because this runtime has no connector.
+    /// An endpoint to which there is no channel because this runtime has no connector.
     unconnected: Mutex<Option<String>>,
 }
 
-/// Said of places when there is no connector.
+/// Said of endpoints when there is no connector.
 const NO_CONNECTOR: &str = "this runtime has no identity that runtimes of other hosts would know it by; give it one, and them \
                             (see \"several hosts\" in the documentation)";
 
@@ -287,50 +289,55 @@ impl ConnectedSource {
         };
         let connector = directory.peer_connector();
         drop(directory);
-        let unconnected = found.places.first().filter(|_| connector.is_none());
-        *lock(&self.unconnected) = unconnected.map(|place| place.name.to_string());
+        let unconnected = found.endpoints.first().filter(|_| connector.is_none());
+        *lock(&self.unconnected) = unconnected.map(|endpoint| endpoint.name.to_string());
         let Some(connector) = connector else {
             return match unconnected {
                 Some(_) => Err(FindError(NO_CONNECTOR.to_owned())),
                 None => Ok(found),
             };
         };
-        let failure = self.connect(&found.places, &**connector).await;
+        let failure = self.connect(&found.endpoints, &**connector).await;
         let mut channels = lock(&self.channels);
-        let at = |name: &Arc<str>| found.places.iter().find(|place| place.name == *name);
-        channels.retain(|name, (known, _)| at(name).is_some_and(|place| place.at == *known));
-        let connected = |place: &Place| {
-            let (_, channel) = channels.get(&place.name)?;
-            Some(Place { at: At::Channel(Arc::clone(channel)), ..place.clone() })
+        let at = |name: &Arc<str>| found.endpoints.iter().find(|endpoint| endpoint.name == *name);
+        channels.retain(|name, (known, _)| at(name).is_some_and(|endpoint| endpoint.at == *known));
+        let connected = |endpoint: &Endpoint| {
+            let (_, channel) = channels.get(&endpoint.name)?;
+            Some(Endpoint { at: EndpointAddress::Channel(Arc::clone(channel)), ..endpoint.clone() })
         };
-        let places: Vec<Place> = found.places.iter().filter_map(connected).collect();
+        let endpoints: Vec<Endpoint> = found.endpoints.iter().filter_map(connected).collect();
         let valid_for = match failure {
-            Some(failure) if places.is_empty() => return Err(FindError(failure)),
+            Some(failure) if endpoints.is_empty() => return Err(FindError(failure)),
             Some(_) => Some(found.valid_for.unwrap_or(CONNECT_RETRY).min(CONNECT_RETRY)),
             None => found.valid_for,
         };
-        Ok(Found { places, valid_for })
+        Ok(Found { endpoints, valid_for })
     }
 
-    /// Makes channels to places that have none yet, and keeps each as soon as it is there. Answers why one is missing, if one
-    /// is.
-    async fn connect(&self, places: &[Place], connector: &dyn PeerConnector) -> Option<String> {
+    /// Makes channels to endpoints that have none yet, and keeps each as soon as it is there. Answers why one is missing,
+    /// if one is.
+    async fn connect(
+        &self,
+        endpoints: &[Endpoint],
+        connector: &dyn PeerConnector,
+    ) -> Option<String> {
         let known = lock(&self.channels).clone();
-        let has_channel =
-            |place: &&Place| known.get(&place.name).is_some_and(|(at, _)| *at == place.at);
-        let (connected, mut rest): (Vec<&Place>, Vec<&Place>) =
-            places.iter().partition(has_channel);
+        let has_channel = |endpoint: &&Endpoint| {
+            known.get(&endpoint.name).is_some_and(|(at, _)| *at == endpoint.at)
+        };
+        let (connected, mut rest): (Vec<&Endpoint>, Vec<&Endpoint>) =
+            endpoints.iter().partition(has_channel);
         self.put_in_order(&mut rest);
         let (mut missing, world) = (rest.len(), &*self.world);
-        let connect = |place: &Place| {
-            let place = place.clone();
+        let connect = |endpoint: &Endpoint| {
+            let endpoint = endpoint.clone();
             // Until it is there.
-            lock(&self.failed).insert(Arc::clone(&place.name));
+            lock(&self.failed).insert(Arc::clone(&endpoint.name));
             async move {
-                let connecting = connector.connect(&self.app_id, &self.namespace, &place);
+                let connecting = connector.connect(&self.app_id, &self.namespace, &endpoint);
                 let deadline = Deadline::after(world, CONNECT_ONE_WITHIN);
                 let made = within(world, deadline, connecting).await;
-                (place, made)
+                (endpoint, made)
             }
         };
         let mut connecting = stream::iter(rest).map(connect).buffer_unordered(CONNECTS_AT_ONCE);
@@ -340,30 +347,30 @@ impl ConnectedSource {
             until = until.earliest(soon());
         }
         let mut failure = None;
-        while let Ok(Some((place, made))) = within(world, until, connecting.next()).await {
+        while let Ok(Some((endpoint, made))) = within(world, until, connecting.next()).await {
             match made {
                 Ok(Ok(channel)) => {
                     missing -= 1;
-                    lock(&self.failed).remove(&place.name);
-                    lock(&self.channels).insert(place.name, (place.at, channel));
+                    lock(&self.failed).remove(&endpoint.name);
+                    lock(&self.channels).insert(endpoint.name, (endpoint.at, channel));
                     until = until.earliest(soon());
                 }
                 Ok(Err(error)) => {
-                    tracing::debug!(app = self.app_id, place = %place.name, %error, "no channel");
+                    tracing::debug!(app = self.app_id, endpoint = %endpoint.name, %error, "no channel");
                     failure = Some(error.to_string());
                 }
-                Err(_) => failure = Some(format!("{} does not answer", place.name)),
+                Err(_) => failure = Some(format!("{} does not answer", endpoint.name)),
             }
         }
-        failure.or_else(|| (missing > 0).then(|| "its places do not answer".to_owned()))
+        failure.or_else(|| (missing > 0).then(|| "its endpoints do not answer".to_owned()))
     }
 
     /// Those that did not fail come first. When all have, every one gets another chance.
-    fn put_in_order(&self, places: &mut [&Place]) {
+    fn put_in_order(&self, endpoints: &mut [&Endpoint]) {
         let mut failed = lock(&self.failed);
-        failed.retain(|name| places.iter().any(|place| place.name == *name));
-        places.sort_by_key(|place| failed.contains(&place.name));
-        if failed.len() == places.len() {
+        failed.retain(|name| endpoints.iter().any(|endpoint| endpoint.name == *name));
+        endpoints.sort_by_key(|endpoint| failed.contains(&endpoint.name));
+        if failed.len() == endpoints.len() {
             failed.clear();
         }
     }

@@ -1,8 +1,8 @@
-//! Which apps can be called, by id and namespace, and which services outside, by name.
+//! The service directory: the apps that can be called, by id and namespace, and external services, by name.
 //!
 //! An app is known because this process hosts it ([`Directory::register`]), because another one of this machine does
 //! ([`Directory::set_peer_instances`]), or because name resolution has found it on other hosts ([`Directory::find`]). Instances
-//! of this machine take turns; those of other hosts get what these cannot take.
+//! of this machine are called round-robin; those of other hosts get what these cannot take.
 //!
 //! Read on every call and written when something starts or stops, so readers take a snapshot without a lock and writers
 //! replace it whole.
@@ -19,7 +19,7 @@ pub(crate) use target::REQUIREMENTS;
 pub use target::{Base, HttpEndpoint, Instances, Target, split_invocation};
 pub(crate) use target::{Member, Requirements};
 
-use crate::{CallError, PeerConnector, discovery::Place};
+use crate::{CallError, PeerConnector, discovery::Endpoint};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lookup::{ConnectedSource, ResolvedApp};
 use outrigger_kernel::Deadline;
@@ -29,12 +29,12 @@ use std::{
     sync::{Arc, Mutex, PoisonError, Weak},
 };
 use table::Table;
-use target::Address;
+use target::ParsedAddress;
 
 /// The namespace of apps that name none.
 const DEFAULT: &str = "default";
 
-/// What can be called.
+/// The apps and external services that can be called.
 #[derive(Default)]
 pub struct Directory {
     /// For what asks again later.
@@ -63,7 +63,7 @@ struct Registered {
 /// What name resolution has found of an app.
 struct Elsewhere {
     app: Arc<ResolvedApp>,
-    places: Arc<[Place]>,
+    discovered: Arc<[Endpoint]>,
 }
 
 struct Entry {
@@ -87,7 +87,7 @@ pub struct PeerInstance {
     pub channel: Option<Arc<AppChannel>>,
     /// Its share of the calls in relation to other instances.
     pub weight: u32,
-    /// Where it stands, if it says so.
+    /// Its zone, if it has one.
     pub zone: Option<Arc<str>>,
 }
 
@@ -214,18 +214,23 @@ impl Directory {
     ) -> Arc<ResolvedApp> {
         self.change(|registered| {
             let app = make();
-            let found = Elsewhere { app: Arc::clone(&app), places: Arc::default() };
+            let found = Elsewhere { app: Arc::clone(&app), discovered: Arc::default() };
             registered.elsewhere.insert(key.to_owned(), found);
             app
         })
     }
 
     /// What `source` has found of a name that is looked for.
-    fn set_elsewhere(&self, key: &str, source: &Weak<ConnectedSource>, places: &Arc<[Place]>) {
+    fn set_elsewhere(
+        &self,
+        key: &str,
+        source: &Weak<ConnectedSource>,
+        discovered: &Arc<[Endpoint]>,
+    ) {
         self.change(|registered| {
             let found = registered.elsewhere.get_mut(key);
             if let Some(found) = found.filter(|found| found.app.is_found_by(source)) {
-                found.places = Arc::clone(places);
+                found.discovered = Arc::clone(discovered);
             }
         });
     }
@@ -256,7 +261,7 @@ impl Directory {
         }
     }
 
-    /// Replaces the outside services that have names. Of two with the same name the later one holds.
+    /// Replaces the external services that have names. Of two with the same name the later one holds.
     pub fn set_endpoints(&self, endpoints: Vec<HttpEndpoint>) {
         self.change(|registered| {
             registered.endpoints = endpoints.into_iter().map(Arc::new).collect();
@@ -269,9 +274,9 @@ impl Directory {
     /// # Errors
     /// [`CallError::NotFound`] and [`CallError::BadTarget`].
     pub fn resolve(&self, address: &str, namespace: &str) -> Result<Target, CallError> {
-        let name = match Address::parse(address)? {
-            Address::Url(base) => return Ok(Target::Url(base)),
-            Address::Name(name) => name,
+        let name = match ParsedAddress::parse(address)? {
+            ParsedAddress::Url(base) => return Ok(Target::Url(base)),
+            ParsedAddress::Name(name) => name,
         };
         let table = self.table.load();
         if let Some(endpoint) = table.endpoints.get(&*name) {
@@ -293,7 +298,7 @@ impl Directory {
         if now.channels().is_empty()
             && let Some(lookup) = &*self.lookup.load()
         {
-            lookup.hurry(&key);
+            lookup.refresh_soon(&key);
         }
         now
     }
@@ -303,7 +308,7 @@ impl Directory {
     /// not wait. Last, an id without a namespace finds an app of this machine in another one.
     ///
     /// # Errors
-    /// The same, and [`CallError::Unresolved`] or [`CallError::NoPeerWay`] when nothing could be found out.
+    /// The same, and [`CallError::Unresolved`] or [`CallError::NoRouteToPeer`] when nothing could be found out.
     pub async fn find(
         self: &Arc<Self>,
         address: &str,
@@ -315,7 +320,7 @@ impl Directory {
             found,
             Err(CallError::NotFound { .. }
                 | CallError::Unresolved { .. }
-                | CallError::NoPeerWay { .. })
+                | CallError::NoRouteToPeer { .. })
         );
         // What has a dot names its namespace, and no app id has one.
         let elsewhere = is_unknown.then(|| self.table.load().of_any_namespace(address).cloned());

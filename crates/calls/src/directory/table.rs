@@ -1,9 +1,9 @@
-//! What the directory knows at a moment, for readers: which instances each app has, and which apps had some a moment ago.
+//! An immutable snapshot of the directory: the instances of each app, and the apps that lost their last one recently.
 
 use super::{
     DEFAULT, Directory, Elsewhere, Entry, HttpEndpoint, Instances, Member, Registered, key,
 };
-use crate::discovery::{At, Place};
+use crate::discovery::{Endpoint, EndpointAddress};
 use outrigger_resilience::WEIGHT_MAX;
 use std::{
     collections::{HashMap, HashSet},
@@ -96,15 +96,15 @@ impl Registered {
             let member = |channel| Member { channel, weight: *weight, priority: 0, zone, here };
             members.extend(channel.clone().map(member));
         }
-        for (key, Elsewhere { app: found, places }) in elsewhere {
+        for (key, Elsewhere { app: found, discovered }) in elsewhere {
             // One that is looked for and not found is not known.
-            if !apps.contains_key(key) && places.is_empty() {
+            if !apps.contains_key(key) && discovered.is_empty() {
                 continue;
             }
             let app = apps.entry(key.clone());
             let (.., members) =
                 app.or_insert_with(|| (found.app_id(), found.namespace(), Vec::new()));
-            members.extend(places.iter().filter_map(Member::elsewhere));
+            members.extend(discovered.iter().filter_map(Member::elsewhere));
         }
         let made = |(key, (app_id, namespace, members)): (String, (&str, &str, _))| {
             let lookup = elsewhere.get(&key).map(|found| Arc::clone(&found.app));
@@ -117,10 +117,10 @@ impl Registered {
 }
 
 impl Member {
-    fn elsewhere(place: &Place) -> Option<Self> {
-        let At::Channel(channel) = &place.at else { return None };
-        let (channel, weight) = (Arc::clone(channel), place.weight.min(WEIGHT_MAX));
-        let (priority, zone) = (place.priority, place.zone.clone());
+    fn elsewhere(remote: &Endpoint) -> Option<Self> {
+        let EndpointAddress::Channel(channel) = &remote.at else { return None };
+        let (channel, weight) = (Arc::clone(channel), remote.weight.min(WEIGHT_MAX));
+        let (priority, zone) = (remote.priority, remote.zone.clone());
         Some(Self { channel, weight, priority, zone, here: false })
     }
 }

@@ -1,4 +1,4 @@
-//! What an address in an invocation means: an app with its instances, a named endpoint, or a URL.
+//! Invocation targets: parses an address into an app with its instances, a named HTTP endpoint, or a URL.
 
 use super::{Directory, lookup::ResolvedApp};
 use crate::{
@@ -27,9 +27,9 @@ const AWAY_FOR: Duration = Duration::from_secs(600);
 pub enum Target {
     /// An app, by its id.
     App(Arc<Instances>),
-    /// An HTTP service outside, by the name of a resource.
+    /// An external HTTP service, by the name of a resource.
     Endpoint(Arc<HttpEndpoint>),
-    /// An HTTP service outside, by its address.
+    /// An external HTTP service, by its address.
     Url(Base),
 }
 
@@ -68,8 +68,8 @@ impl Target {
         }
     }
 
-    /// Makes a request one to a service outside, if it is one: its own headers, and its path in front. Hands back the service
-    /// where it has connections of its own.
+    /// Makes a request one to an external service, if it is one: its own headers, and its path in front. Hands back the
+    /// service where it has connections of its own.
     pub(crate) fn address(
         &self,
         request: &mut Outgoing,
@@ -284,8 +284,8 @@ impl Instances {
             || own.is_some_and(|inbound| inbound.policy().options().limits.need_call_info())
     }
 
-    /// The next one in turn, near ones first, passing over unhealthy ones and, while there is another, over those in
-    /// `tried` and those to which no connection came up lately.
+    /// The next one in round-robin order, near ones first, passing over unhealthy ones and, while there is another, over
+    /// those in `tried` and those to which no connection came up lately.
     ///
     /// # Errors
     /// [`CallError::Away`] when the last one has just gone, [`CallError::NoEndpoint`] when there is no instance with a port,
@@ -352,7 +352,7 @@ fn first_of(group: &[Member], turn: usize) -> usize {
     0
 }
 
-/// An HTTP service outside that has a name here.
+/// An external HTTP service that has a name here.
 #[derive(Clone, Debug)]
 pub struct HttpEndpoint {
     /// Its name.
@@ -468,13 +468,13 @@ impl Base {
 
 /// What an address says, whether or not there is such a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Address<'a> {
+pub(crate) enum ParsedAddress<'a> {
     Url(Base),
     /// The name of an endpoint or the id of an app.
     Name(Cow<'a, str>),
 }
 
-impl<'a> Address<'a> {
+impl<'a> ParsedAddress<'a> {
     /// Reads an address as it stands in a path or header: perhaps percent-encoded, perhaps with the slashes of a URL
     /// run together where the path was cleaned on the way.
     pub(crate) fn parse(text: &'a str) -> Result<Self, CallError> {
@@ -516,7 +516,7 @@ pub fn split_invocation(rest: &str) -> Option<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Address, Base, split_invocation};
+    use super::{Base, ParsedAddress, split_invocation};
 
     #[test]
     fn addresses() {
@@ -529,9 +529,9 @@ mod tests {
             ("HTTPS:/Api.Example.com:444", "url https://api.example.com:444"),
             ("http://[::1]:80", "url http://[::1]:80"),
         ] {
-            let read = match Address::parse(text) {
-                Ok(Address::Url(base)) => format!("url {}", base.as_str()),
-                Ok(Address::Name(name)) => format!("name {name}"),
+            let read = match ParsedAddress::parse(text) {
+                Ok(ParsedAddress::Url(base)) => format!("url {}", base.as_str()),
+                Ok(ParsedAddress::Name(name)) => format!("name {name}"),
                 Err(error) => panic!("{text}: {error}"),
             };
             assert_eq!(read, expected, "{text}");
@@ -550,7 +550,7 @@ mod tests {
             "ftp://h/",
             "..%2f",
         ] {
-            assert!(Address::parse(bad).is_err(), "{bad}");
+            assert!(ParsedAddress::parse(bad).is_err(), "{bad}");
         }
     }
 

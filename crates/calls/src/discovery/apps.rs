@@ -1,37 +1,38 @@
-//! Where the places of apps are found: written down, or by a name made of the app's id.
+//! Discovery sources for apps: a static list, or a DNS name made from the app's id.
 
-use super::{At, DnsClient, DnsSource, FixedList, Place, Several, Source};
+use super::{DnsClient, DnsSource, Endpoint, EndpointAddress, FixedList, MergedSources, Source};
 use std::{collections::HashMap, fmt, sync::Arc};
 
-/// Knows where the places of an app are found.
+/// Knows where the endpoints of an app are found.
 pub trait AppSources: fmt::Debug + Send + Sync {
     /// The source for the app `app_id` of `namespace`; `None` when there certainly is none.
     fn source(&self, app_id: &str, namespace: &str) -> Option<Arc<dyn Source>>;
 }
 
-/// Apps whose places are written down.
+/// Apps whose endpoints are written down.
 #[derive(Debug)]
 pub struct ListedApps(HashMap<String, Arc<dyn Source>>);
 
 impl ListedApps {
-    /// These apps, whatever the namespace. A place that has a host instead of an address stands for all addresses that
+    /// These apps, whatever the namespace. An endpoint that has a host instead of an address stands for all addresses that
     /// DNS has of it.
     #[must_use]
-    pub fn new(apps: impl IntoIterator<Item = (String, Vec<Place>)>, dns: &DnsClient) -> Self {
-        Self(apps.into_iter().map(|(app, places)| (app, listed(places, dns))).collect())
+    pub fn new(apps: impl IntoIterator<Item = (String, Vec<Endpoint>)>, dns: &DnsClient) -> Self {
+        Self(apps.into_iter().map(|(app, endpoints)| (app, listed(endpoints, dns))).collect())
     }
 }
 
 /// What a list stands for: addresses as they are, hosts by DNS.
 #[must_use]
-pub fn listed(places: Vec<Place>, dns: &DnsClient) -> Arc<dyn Source> {
-    let (hosts, fixed): (Vec<_>, Vec<_>) =
-        places.into_iter().partition(|place| matches!(place.at, At::Host(..)));
+pub fn listed(endpoints: Vec<Endpoint>, dns: &DnsClient) -> Arc<dyn Source> {
+    let (hosts, fixed): (Vec<_>, Vec<_>) = endpoints
+        .into_iter()
+        .partition(|endpoint| matches!(endpoint.at, EndpointAddress::Host(..)));
     let fixed = Arc::new(FixedList::new(fixed));
-    let hosts = hosts.into_iter().take(HOSTS_MAX).filter_map(|place| match &place.at {
-        At::Host(host, port) => {
+    let hosts = hosts.into_iter().take(HOSTS_MAX).filter_map(|endpoint| match &endpoint.at {
+        EndpointAddress::Host(host, port) => {
             let source = DnsSource::hosts(dns.clone(), host, *port);
-            Some(Arc::new(source.like(place.weight, place.zone.clone())) as Arc<dyn Source>)
+            Some(Arc::new(source.like(endpoint.weight, endpoint.zone.clone())) as Arc<dyn Source>)
         }
         _ => None,
     });
@@ -40,7 +41,7 @@ pub fn listed(places: Vec<Place>, dns: &DnsClient) -> Arc<dyn Source> {
         return fixed;
     }
     sources.insert(0, fixed);
-    Arc::new(Several::new(sources))
+    Arc::new(MergedSources::new(sources))
 }
 
 /// How many hosts one list can have; each is asked for by itself.
@@ -52,7 +53,7 @@ impl AppSources for ListedApps {
     }
 }
 
-/// Apps whose places DNS knows, by a name made of their id.
+/// Apps whose endpoints DNS knows, by a name made of their id.
 #[derive(Debug)]
 pub struct DnsApps {
     dns: DnsClient,
@@ -66,13 +67,13 @@ impl DnsApps {
     /// What stands for its namespace.
     pub const NAMESPACE: &str = "{namespace}";
 
-    /// Apps whose places are at `port` of the host that `template` gives a name.
+    /// Apps whose endpoints are at `port` of the host that `template` gives a name.
     #[must_use]
     pub fn hosts(dns: DnsClient, template: &str, port: u16) -> Self {
         Self { dns, template: template.to_owned(), port: Some(port) }
     }
 
-    /// Apps whose places are those of the service (SRV records) that `template` gives a name.
+    /// Apps whose endpoints are those of the service (SRV records) that `template` gives a name.
     #[must_use]
     pub fn services(dns: DnsClient, template: &str) -> Self {
         Self { dns, template: template.to_owned(), port: None }

@@ -1,4 +1,4 @@
-//! Places by DNS: addresses of a host, or the hosts and ports of a service (SRV), for as long as their TTLs say.
+//! DNS service discovery: addresses of a host (A, AAAA), or the hosts and ports of a service (SRV), valid for their TTLs.
 //!
 //! hickory-resolver asks the servers. What is ours around it: servers are asked in their order, since the first may know names
 //! that the others do not, and the next one when one fails or is silent; the names that a short one may stand for are tried one by one, so
@@ -6,7 +6,7 @@
 //! what DNS does not know is asked of the system's own resolver, which may know it by multicast. Nothing is cached here but
 //! by [`super::Discovery`].
 
-use super::{FindError, Found, PLACES_MAX, Place, Source};
+use super::{ENDPOINTS_MAX, Endpoint, FindError, Found, Source};
 use crate::invoke::NEVER;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hickory_resolver::{
@@ -30,7 +30,7 @@ use tokio::sync::Semaphore;
 /// How many servers are asked at most, as everywhere.
 const SERVERS_MAX: usize = 3;
 /// How long a server may be silent before the next one is asked beside it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const NEXT_SERVER_AFTER: Duration = Duration::from_secs(1);
 /// How long an entry of the hosts file holds.
 const HOSTS_FOR: Duration = Duration::from_secs(60);
 /// How old what was read of the system's files may be.
@@ -157,10 +157,10 @@ impl Resolver {
         let mut names: Vec<Name> = longer.collect();
         let dots = usize::from(name.num_labels()).saturating_sub(1);
         // What is no name with a domain behind it may be one without.
-        let place = if dots >= self.ndots { 0 } else { names.len() };
+        let position = if dots >= self.ndots { 0 } else { names.len() };
         let mut whole = name;
         whole.set_fqdn(true);
-        names.insert(place, whole);
+        names.insert(position, whole);
         names
     }
 
@@ -247,8 +247,9 @@ async fn ask_in_turn(
     loop {
         asked.extend(servers.next().map(|server| ask_for(server, name, kind)));
         let is_last = servers.len() == 0;
-        let patience = if is_last { NEVER } else { Deadline::after(world, PATIENCE) };
-        match within(world, patience, asked.next()).await {
+        let next_server_at =
+            if is_last { NEVER } else { Deadline::after(world, NEXT_SERVER_AFTER) };
+        match within(world, next_server_at, asked.next()).await {
             Ok(Some(Ok(found))) => return Ok(found),
             Ok(Some(Err(error))) => failure = error,
             Ok(None) => return Err(failure),
@@ -347,17 +348,17 @@ impl DnsClient {
     }
 
     async fn ask_system(&self, host: &str) -> Vec<IpAddr> {
-        let Ok(place) = SYSTEM_LOOKUPS.try_acquire() else { return Vec::new() };
-        let (tell, told) = tokio::sync::oneshot::channel();
+        let Ok(permit) = SYSTEM_LOOKUPS.try_acquire() else { return Vec::new() };
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         let host = host.to_owned();
         let ask = async move {
-            // The caller may have gone; the thread has not, and keeps its place.
+            // The caller may have gone; the thread has not, and keeps its permit.
             let known = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
-            drop(place);
-            drop(tell.send(known.map(|address| address.ip()).collect()));
+            drop(permit);
+            drop(sender.send(known.map(|address| address.ip()).collect()));
         };
         drop(self.world.spawn("system resolver", Box::pin(ask)));
-        told.await.unwrap_or_default()
+        receiver.await.unwrap_or_default()
     }
 
     /// The hosts of a service, by its full name: `_grpc._tcp.shop.example.org`.
@@ -391,12 +392,12 @@ impl fmt::Debug for DnsClient {
     }
 }
 
-/// Places by DNS.
+/// Endpoints by DNS.
 ///
 /// | asked for | gives |
 /// |---|---|
-/// | [`DnsSource::hosts`] | one place per address of the host; a Kubernetes headless service is one host with many |
-/// | [`DnsSource::services`] | one place per SRV record and address of its host, with the record's priority |
+/// | [`DnsSource::hosts`] | one endpoint per address of the host; a Kubernetes headless service is one host with many |
+/// | [`DnsSource::services`] | one endpoint per SRV record and address of its host, with the record's priority |
 #[derive(Clone, Debug)]
 pub struct DnsSource {
     client: DnsClient,
@@ -416,7 +417,7 @@ impl DnsSource {
         Self { client, name: host.to_owned(), port: Some(port), like: (1, None), by_host: false }
     }
 
-    /// The places of the service `name`, in full: `_http._tcp.shop.example.org`.
+    /// The endpoints of the service `name`, in full: `_http._tcp.shop.example.org`.
     #[must_use]
     pub fn services(client: DnsClient, name: &str) -> Self {
         Self { client, name: name.to_owned(), port: None, like: (1, None), by_host: false }
@@ -429,7 +430,7 @@ impl DnsSource {
         self
     }
 
-    /// The same, with one place per host of a service, for callers that look its addresses up themselves.
+    /// The same, with one endpoint per host of a service, for callers that look its addresses up themselves.
     #[must_use]
     pub fn by_host(mut self) -> Self {
         self.by_host = true;
@@ -439,54 +440,56 @@ impl DnsSource {
     async fn look(&self) -> Result<Found, FindError> {
         let Some(port) = self.port else { return self.look_for_services().await };
         let found = self.client.addresses(&self.name).await?;
-        let addresses = found.records.into_iter().take(PLACES_MAX);
+        let addresses = found.records.into_iter().take(ENDPOINTS_MAX);
         let (weight, zone) = &self.like;
-        let place = |ip| Place {
+        let endpoint = |ip| Endpoint {
             weight: *weight,
             zone: zone.clone(),
-            ..Place::at(SocketAddr::new(ip, port))
+            ..Endpoint::at(SocketAddr::new(ip, port))
         };
-        let places = addresses.map(place).collect();
-        Ok(Found { places, valid_for: Some(found.valid_for) })
+        let endpoints = addresses.map(endpoint).collect();
+        Ok(Found { endpoints, valid_for: Some(found.valid_for) })
     }
 
     async fn look_for_services(&self) -> Result<Found, FindError> {
         let found = self.client.services(&self.name).await?;
         let mut services = found.records;
         services.sort_by_key(|service| service.priority);
-        services.truncate(PLACES_MAX);
-        let (mut places, mut valid_for, mut failure) = (Vec::new(), found.valid_for, None);
+        services.truncate(ENDPOINTS_MAX);
+        let (mut endpoints, mut valid_for, mut failure) = (Vec::new(), found.valid_for, None);
         for some in services.chunks(HOSTS_AT_ONCE) {
-            let looks = some.iter().map(|service| self.places(service));
+            let looks = some.iter().map(|service| self.endpoints(service));
             for look in futures_util::future::join_all(looks).await {
                 match look {
                     Ok((some, some_for)) => {
                         valid_for = valid_for.min(some_for);
-                        places.extend(some);
+                        endpoints.extend(some);
                     }
                     Err(error) => failure = Some(error),
                 }
             }
         }
-        places.truncate(PLACES_MAX);
+        endpoints.truncate(ENDPOINTS_MAX);
         match failure {
             // Hosts that are not known do not take those with them that are.
-            Some(failure) if places.is_empty() => Err(failure),
-            _ => Ok(Found { places, valid_for: Some(valid_for) }),
+            Some(failure) if endpoints.is_empty() => Err(failure),
+            _ => Ok(Found { endpoints, valid_for: Some(valid_for) }),
         }
     }
 
-    async fn places(&self, service: &Service) -> Result<(Vec<Place>, Duration), FindError> {
+    async fn endpoints(&self, service: &Service) -> Result<(Vec<Endpoint>, Duration), FindError> {
         let found = self.client.addresses(&service.host).await?;
         // Weight 0 means a very small share, not none.
         let weight = u32::from(service.weight).max(1);
         let priority = service.priority;
-        let at = |ip| Place { weight, priority, ..Place::at(SocketAddr::new(ip, service.port)) };
-        let mut places: Vec<Place> = found.records.into_iter().map(at).collect();
-        if self.by_host && !places.is_empty() {
-            places = vec![Place { weight, priority, ..Place::host(&service.host, service.port) }];
+        let at =
+            |ip| Endpoint { weight, priority, ..Endpoint::at(SocketAddr::new(ip, service.port)) };
+        let mut endpoints: Vec<Endpoint> = found.records.into_iter().map(at).collect();
+        if self.by_host && !endpoints.is_empty() {
+            endpoints =
+                vec![Endpoint { weight, priority, ..Endpoint::host(&service.host, service.port) }];
         }
-        Ok((places, found.valid_for))
+        Ok((endpoints, found.valid_for))
     }
 }
 

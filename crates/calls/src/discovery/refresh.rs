@@ -1,25 +1,25 @@
-//! Keeps the set of one source up to date.
+//! Background refresh of the endpoint set of one discovery source.
 //!
 //! ```text
 //!            found                   valid_for is over, and it was read since
 //!   FRESH <-----------+ LOOKING <------------------------------------- FRESH
 //!                     |    | not known                                   ^
 //!                     |    v                                             |
-//!                     +- STALE: the last set goes on; another look after 1 s, 2 s, 4 s, ... 30 s
+//!                     +- STALE: the last set goes on; another lookup after 1 s, 2 s, 4 s, ... 30 s
 //! ```
 //!
-//! One look at a time, in a task of its own; readers take the present set and never wait. A set that was not read
-//! since it was found is not refreshed: the next reader gets it as it is and sets off the look. So what is not called
-//! costs nothing, and the first call after a long silence may meet an old set, which the balancing survives.
+//! One lookup at a time, in a task of its own; readers take the present set and never wait. A set that was not read
+//! since it was found is not refreshed: the next reader gets it as it is and triggers the lookup. So what is not called
+//! costs nothing, and the first call after a long idle time may meet an old set, which the balancing survives.
 //!
 //! **Empty sets.** That there is nothing is believed when it was said twice in a row, with a second in between; a single
 //! such answer is more often a source that has just started. And it is believed for 5 s at most: what was not there may have
 //! come.
 //!
-//! **Bounds.** A look ends after `look_within` (5 s). What a source says of validity is held within `valid_min` (1 s) and
+//! **Bounds.** A lookup ends after `look_within` (5 s). What a source says of validity is held within `valid_min` (1 s) and
 //! `valid_max` (5 min), less up to a tenth by chance, so that many nodes do not ask in step.
 
-use super::{FindError, Found, Place, Source};
+use super::{Endpoint, FindError, Found, Source};
 use arc_swap::ArcSwap;
 use outrigger_kernel::{Deadline, Mono, TaskHandle, World, within};
 use std::{
@@ -44,7 +44,7 @@ const WAIT_MIN: Duration = Duration::from_millis(10);
 /// How a source is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiscoverySettings {
-    /// How long one look may take.
+    /// How long one lookup may take.
     pub look_within: Duration,
     /// How long a set holds at least.
     pub valid_min: Duration,
@@ -70,9 +70,9 @@ impl Default for DiscoverySettings {
 
 /// The set of a source at some time.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct PlaceSet {
-    /// The places.
-    pub places: Arc<[Place]>,
+pub struct EndpointSet {
+    /// The endpoints.
+    pub endpoints: Arc<[Endpoint]>,
     /// When it was found; `None` before the first one.
     pub found_at: Option<Mono>,
     /// Why the source does not know better, if that is so.
@@ -91,7 +91,7 @@ struct Inner {
     world: Arc<dyn World>,
     source: Arc<dyn Source>,
     settings: DiscoverySettings,
-    set: ArcSwap<PlaceSet>,
+    set: ArcSwap<EndpointSet>,
     /// How many looks have come to an end, whatever they found.
     looked: watch::Sender<u64>,
     /// When the present set ceases to hold.
@@ -102,12 +102,12 @@ struct Inner {
 }
 
 impl Discovery {
-    /// Begins to look. `changed` is told every set that differs from the one before, in order.
+    /// Starts the lookups. `changed` is told every set that differs from the one before, in order.
     pub fn start(
         world: Arc<dyn World>,
         source: Arc<dyn Source>,
         mut settings: DiscoverySettings,
-        changed: impl Fn(&PlaceSet) + Send + Sync + 'static,
+        changed: impl Fn(&EndpointSet) + Send + Sync + 'static,
     ) -> Self {
         // Settings of zero must not make a busy loop.
         settings.valid_min = settings.valid_min.max(WAIT_MIN);
@@ -130,15 +130,15 @@ impl Discovery {
 
     /// The present set, at once.
     #[must_use]
-    pub fn present(&self) -> Arc<PlaceSet> {
+    pub fn present(&self) -> Arc<EndpointSet> {
         self.used();
         self.inner.set.load_full()
     }
 
-    /// Whether the present set has any places; asking does not keep it up.
+    /// Whether the present set has any endpoints; asking does not keep it up.
     #[must_use]
-    pub fn has_places(&self) -> bool {
-        self.inner.has_places()
+    pub fn has_endpoints(&self) -> bool {
+        self.inner.has_endpoints()
     }
 
     /// Says that the set is in use, where it is held elsewhere: what is not used is not refreshed.
@@ -149,8 +149,8 @@ impl Discovery {
         }
     }
 
-    /// The present set; before the first look has ended, what there is when it has, or by `deadline`.
-    pub async fn settled(&self, deadline: Deadline) -> Arc<PlaceSet> {
+    /// The present set; before the first lookup has ended, what there is when it has, or by `deadline`.
+    pub async fn settled(&self, deadline: Deadline) -> Arc<EndpointSet> {
         let mut looked = self.inner.looked.subscribe();
         let ended = looked.wait_for(|looked| *looked > 0);
         let _in_time = within(&*self.inner.world, deadline, ended).await.is_ok();
@@ -159,7 +159,7 @@ impl Discovery {
 
     /// The present set if it still holds. One that does not is looked for anew, which is waited for until `deadline` and
     /// for no longer than [`REFRESH_WITHIN`]: then the old one has to do.
-    pub async fn current(&self, deadline: Deadline) -> Arc<PlaceSet> {
+    pub async fn current(&self, deadline: Deadline) -> Arc<EndpointSet> {
         let mut looked = self.inner.looked.subscribe();
         let before = *looked.borrow_and_update();
         let world = &*self.inner.world;
@@ -186,7 +186,7 @@ impl Discovery {
 }
 
 impl Inner {
-    async fn keep(&self, changed: impl Fn(&PlaceSet)) {
+    async fn keep(&self, changed: impl Fn(&EndpointSet)) {
         let (mut failures, mut empties) = (0_u32, 0_u32);
         loop {
             self.asked.store(false, SeqCst);
@@ -197,14 +197,14 @@ impl Inner {
                 Err(FindError(format!("no answer within {:?}", self.settings.look_within)))
             });
             match found {
-                Ok(found) if found.places.is_empty() && empties == 0 && self.has_places() => {
+                Ok(found) if found.endpoints.is_empty() && empties == 0 && self.has_endpoints() => {
                     empties = 1;
-                    self.went_stale(FindError("the source has no places any more".to_owned()));
+                    self.went_stale(FindError("the source has no endpoints any more".to_owned()));
                     self.world.sleep(self.settings.retry_min).await;
                 }
                 Ok(found) => {
                     failures = 0;
-                    empties = u32::from(found.places.is_empty());
+                    empties = u32::from(found.endpoints.is_empty());
                     let valid_for = self.valid_for(&found);
                     let over_at = valid_for.map_or(u64::MAX, |time| self.world.mono().plus(time).0);
                     self.over_at.store(over_at, SeqCst);
@@ -213,7 +213,7 @@ impl Inner {
                 }
                 Err(error) => {
                     empties = 0;
-                    tracing::debug!(source = ?self.source, %error, "places are not known");
+                    tracing::debug!(source = ?self.source, %error, "endpoints are not known");
                     self.went_stale(error);
                     let doubled = self.settings.retry_min.saturating_mul(1 << failures.min(16));
                     failures = failures.saturating_add(1);
@@ -234,15 +234,15 @@ impl Inner {
         }
     }
 
-    fn has_places(&self) -> bool {
-        !self.set.load().places.is_empty()
+    fn has_endpoints(&self) -> bool {
+        !self.set.load().endpoints.is_empty()
     }
 
     /// `None` for ever.
     fn valid_for(&self, found: &Found) -> Option<Duration> {
         let said = found.valid_for?;
         // What is not there yet may be about to come, however long a zone says that it is not.
-        let most = if found.places.is_empty() { EMPTY_FOR } else { Duration::MAX };
+        let most = if found.endpoints.is_empty() { EMPTY_FOR } else { Duration::MAX };
         let most = most.min(self.settings.valid_max);
         let least = self.settings.valid_min.min(most);
         Some(self.spread(said.clamp(least, most)).max(least))
@@ -271,25 +271,25 @@ impl Inner {
                     self.wanted.notified().await;
                 }
                 Some(over) => {
-                    let _rung = within(&*self.world, over, self.wanted.notified()).await;
+                    let _notified = within(&*self.world, over, self.wanted.notified()).await;
                 }
                 None => self.wanted.notified().await,
             }
         }
     }
 
-    fn took(&self, found: Found, changed: &impl Fn(&PlaceSet)) {
+    fn took(&self, found: Found, changed: &impl Fn(&EndpointSet)) {
         let before = self.set.load_full();
-        let mut places = found.places;
+        let mut endpoints = found.endpoints;
         // In order, so that a source that shuffles its answers does not look like one that changes.
-        places.sort_by(|a, b| a.name.cmp(&b.name));
-        places.dedup_by(|a, b| a.name == b.name);
-        places.truncate(super::PLACES_MAX);
-        let is_new = before.found_at.is_none() || *before.places != *places;
-        let places = if is_new { places.into() } else { Arc::clone(&before.places) };
+        endpoints.sort_by(|a, b| a.name.cmp(&b.name));
+        endpoints.dedup_by(|a, b| a.name == b.name);
+        endpoints.truncate(super::ENDPOINTS_MAX);
+        let is_new = before.found_at.is_none() || *before.endpoints != *endpoints;
+        let endpoints = if is_new { endpoints.into() } else { Arc::clone(&before.endpoints) };
         let version = before.version + u64::from(is_new);
         let found_at = Some(self.world.mono());
-        let set = Arc::new(PlaceSet { places, found_at, stale: None, version });
+        let set = Arc::new(EndpointSet { endpoints, found_at, stale: None, version });
         self.set.store(Arc::clone(&set));
         if is_new {
             changed(&set);
@@ -299,7 +299,7 @@ impl Inner {
 
     fn went_stale(&self, error: FindError) {
         let before = self.set.load_full();
-        self.set.store(Arc::new(PlaceSet { stale: Some(error), ..(*before).clone() }));
+        self.set.store(Arc::new(EndpointSet { stale: Some(error), ..(*before).clone() }));
         self.looked.send_modify(|looked| *looked += 1);
     }
 }

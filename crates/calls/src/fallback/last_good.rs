@@ -1,4 +1,4 @@
-//! The last good answers: under what they are kept, and how they are copied as they flow by.
+//! The fallback's store of last good answers: their keys, and how they are copied while they stream.
 //!
 //! They are kept under all that was asked, headers included but for those that say nothing of what is wanted ([`ASIDE`]): a
 //! caller that asked as another user gets nothing that was said to the first. The copy delays no caller.
@@ -46,13 +46,13 @@ const ASIDE: [&str; 19] = [
 const END_WITHIN: Duration = Duration::from_millis(100);
 
 /// What was asked, under which the answer is kept.
-pub(super) struct Asked {
+pub(super) struct LastGoodKey {
     head: String,
     /// The request's message, where that is part of it.
     message: Option<ReplayableBody>,
 }
 
-impl Asked {
+impl LastGoodKey {
     /// What `call` asks; `message` is its body, where that counts.
     pub(super) fn of(call: &Invocation<'_>, message: Option<ReplayableBody>) -> Self {
         Self { head: key(call), message }
@@ -120,7 +120,7 @@ fn key(call: &Invocation<'_>) -> String {
 /// Copies a good answer as it flows by, if it may be kept.
 pub(super) fn keep(
     fallback: &CallFallback,
-    asked: Option<Asked>,
+    asked: Option<LastGoodKey>,
     answer: Response<Body>,
     world: &dyn World,
 ) -> Response<Body> {
@@ -128,7 +128,8 @@ pub(super) fn keep(
     let is_whole = status.is_success() && status != StatusCode::PARTIAL_CONTENT;
     let fits = answer.body().size_hint().lower() <= limit as u64;
     // One that was not the target's own a moment ago does not become younger by being given again.
-    let is_own = !answer.headers().contains_key(DEGRADED) && !fault_injection::is_spoiled(&answer);
+    let is_own =
+        !answer.headers().contains_key(DEGRADED) && !fault_injection::is_fault_injected(&answer);
     let varies = answer.headers().get_all(header::VARY).iter().any(|value| value == "*");
     let may_keep = is_whole && fits && is_own && !varies && !is_no_store(answer.headers());
     let Some(asked) = asked.filter(|_| may_keep) else { return answer };
@@ -143,7 +144,7 @@ pub(super) fn keep(
 
 /// An answer that is copied as it flows by, and kept when it has come to its end.
 struct Copied {
-    asked: Asked,
+    asked: LastGoodKey,
     copy: StaticAnswer,
     seen: BytesMut,
     limit: usize,

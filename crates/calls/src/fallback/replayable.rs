@@ -1,4 +1,4 @@
-//! A request body that can be read once more from its beginning, as long as it is small.
+//! Replayable request body: can be read again from its beginning, as long as it is small.
 //!
 //! ```text
 //!   caller's body --> ReplayableBody --> first target
@@ -22,9 +22,9 @@ use std::{
 
 /// A request body that is copied as it is read. Clones are the same one.
 #[derive(Clone)]
-pub(super) struct ReplayableBody(Arc<Mutex<Source>>);
+pub(super) struct ReplayableBody(Arc<Mutex<Recording>>);
 
-struct Source {
+struct Recording {
     seen: BytesMut,
     rest: Body,
     has_ended: bool,
@@ -42,7 +42,7 @@ impl ReplayableBody {
         }
         let (seen, has_ended) = (BytesMut::new(), body.is_end_stream());
         let rest = std::mem::replace(body, body::empty());
-        let source = Source { seen, rest, has_ended, is_incomplete: false, reader: 0 };
+        let source = Recording { seen, rest, has_ended, is_incomplete: false, reader: 0 };
         let replayable = Self(Arc::new(Mutex::new(source)));
         *body = replayable.replay()?;
         Some(replayable)
@@ -79,12 +79,12 @@ impl ReplayableBody {
         within(world, deadline, body::collect(rest, REPLAY_BYTES_MAX)).await.ok()?.ok()
     }
 
-    fn source(&self) -> MutexGuard<'_, Source> {
+    fn source(&self) -> MutexGuard<'_, Recording> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Source {
+impl Recording {
     fn copy(&mut self, frame: Option<&Result<Frame<Bytes>, BoxError>>) {
         let Some(frame) = frame else {
             self.has_ended = true;

@@ -1,5 +1,5 @@
-//! Which of a host's addresses a connection begins with: its own if it has one, else each in permit, and last those that did
-//! not come up a moment ago.
+//! The order in which a connection tries a host's addresses: its own first if it has one, else round-robin, and last those
+//! that failed recently.
 //!
 //! An address that was begun with before the one that answered costs one connection a quarter of a second, or nothing where
 //! it refuses; for [`LAST_FOR`] the others go first. So a family that leads nowhere does not cost every connection.

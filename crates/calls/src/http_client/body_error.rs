@@ -1,4 +1,4 @@
-//! What can go wrong with a response body once its headers are there.
+//! Errors of a response body after its headers have arrived.
 
 use super::idle_timeout::TimedOut;
 use crate::{BoxError, grpc::Code};
@@ -8,12 +8,12 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
     /// Nothing moved for too long.
-    #[error("nothing came from {target} for {silence:?}")]
+    #[error("nothing came from {target} for {idle:?}")]
     Stalled {
         /// Who was called.
         target: String,
         /// For how long.
-        silence: Duration,
+        idle: Duration,
     },
     /// The call took longer than it may.
     #[error("the call to {target} took longer than it may")]
@@ -43,7 +43,7 @@ impl BodyError {
     pub(super) fn waited(target: &str, over: TimedOut) -> Self {
         let target = target.to_owned();
         match over {
-            TimedOut::Idle(silence) => Self::Stalled { target, silence },
+            TimedOut::Idle(idle) => Self::Stalled { target, idle },
             TimedOut::Deadline => Self::OutOfTime { target },
         }
     }

@@ -1,4 +1,4 @@
-//! Making a connection: names to addresses, addresses to sockets, sockets to TLS.
+//! Connection establishment: name resolution, TCP or Unix socket, and TLS handshake.
 
 use super::{
     host::Host,
@@ -43,7 +43,7 @@ pub(crate) enum Address {
 pub(crate) enum Protocol {
     Http1,
     Http2,
-    /// HTTP/2 if the other side can, else HTTP/1.1; agreed on by TLS.
+    /// HTTP/2 if the peer can, else HTTP/1.1; agreed on by TLS.
     Negotiated,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Connector {
     security: Security,
     tls: OnceLock<Option<Arc<ClientConfig>>>,
     timeout: Duration,
-    /// Which of the addresses of a host outside its connections should lead to.
+    /// Which of the addresses of a external host its connections should lead to.
     home: OnceLock<SocketAddr>,
 }
 
@@ -91,7 +91,7 @@ impl Connector {
         Self { address, name, protocol, security, tls: OnceLock::new(), timeout, home }
     }
 
-    /// The host outside that it leads to, and which of its addresses, once that is known.
+    /// The external host that it leads to, and which of its addresses, once that is known.
     pub(crate) fn home(&self) -> Option<(&Arc<Host>, Option<SocketAddr>)> {
         match &self.address {
             Address::Outside { host, .. } => Some((host, self.home.get().copied())),
@@ -179,7 +179,7 @@ impl Connector {
         let stream = TlsConnector::from(config).connect(name, socket).await;
         let mut stream = stream.map_err(|error| failed(error.to_string()))?;
         if peer.is_some() {
-            // The handshake is over for us before the other side has looked at our certificate. It speaks first once it
+            // The handshake is over for us before the peer has looked at our certificate. It speaks first once it
             // has, and until then nothing is sent that could count as seen.
             let heard = stream.fill_buf().await.map(|bytes| !bytes.is_empty());
             match heard {
@@ -214,7 +214,7 @@ impl Connector {
 #[cfg(test)]
 mod tests {
     use super::{Address, Connector, Host, Protocol, Security};
-    use crate::{CallError, Reach};
+    use crate::{AddressScope, CallError};
     use http::HeaderValue;
     use outrigger_kernel::World;
     use outrigger_sim::SimWorld;
@@ -225,7 +225,7 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let address = Address::Outside {
-            host: Host::new("localhost", port, Reach::Public, None),
+            host: Host::new("localhost", port, AddressScope::Public, None),
             home: None,
             proves: "localhost".to_owned(),
             authority: HeaderValue::from_static("localhost"),

@@ -1,4 +1,4 @@
-//! One exchange on one connection.
+//! One HTTP request and response on a pooled connection, with a transparent retry if the connection was stale.
 //!
 //! What may be sent a second time without a policy that says so, because the first time did not count:
 //!
@@ -191,10 +191,10 @@ impl Pool {
                 }
                 return Err(Next::Fail(self.out_of_time(Phase::Answer)));
             }
-            Ok(Err(http2::NoAnswer::Upload(error))) => {
+            Ok(Err(http2::StreamError::Upload(error))) => {
                 return Err(Next::Fail(CallError::RequestBody(error)));
             }
-            Ok(Err(http2::NoAnswer::Stream(error))) if was_not_looked_at(&error) => {
+            Ok(Err(http2::StreamError::Stream(error))) if was_not_processed(&error) => {
                 if error.is_go_away() {
                     connection.retire();
                 }
@@ -203,7 +203,7 @@ impl Pool {
                 }
                 return Err(self.after_refusal(error, spare, outgoing));
             }
-            Ok(Err(http2::NoAnswer::Stream(error))) => {
+            Ok(Err(http2::StreamError::Stream(error))) => {
                 return Err(Next::Fail(self.broken(error, false)));
             }
             Ok(Ok(answer)) => answer,
@@ -241,7 +241,7 @@ impl Pool {
         Ok(request)
     }
 
-    /// A stream that the other side certainly did not look at: tried once more if its body is still there.
+    /// A stream that the peer certainly did not look at: tried once more if its body is still there.
     fn after_refusal(
         &self,
         error: h2::Error,
@@ -271,8 +271,8 @@ fn is_idempotent(method: &Method) -> bool {
         .contains(method)
 }
 
-/// The other side says that it did not process the stream.
-fn was_not_looked_at(error: &h2::Error) -> bool {
+/// The peer says that it did not process the stream.
+fn was_not_processed(error: &h2::Error) -> bool {
     let refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
     error.is_remote() && (refused || error.is_go_away())
 }

@@ -1,7 +1,7 @@
-//! Which of several addresses answers first, without asking all at once (RFC 8305, "happy eyeballs").
+//! Happy Eyeballs (RFC 8305): connects to the first of several addresses that answers, with staggered attempts.
 //!
-//! Families alternate, beginning with that of the first address. An attempt that has not come up after 250 ms gets
-//! company, one that fails is followed by the next at once; the first connection wins and the other attempts are given
+//! Families alternate, beginning with that of the first address. An attempt that has not come up after 250 ms is joined by
+//! the next, one that fails is followed by the next at once; the first connection wins and the other attempts are given
 //! up. So an address that swallows packets costs a quarter of a second and not the whole time of the call.
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -45,7 +45,7 @@ pub(super) async fn connect_first<T, F: Future<Output = io::Result<T>>>(
     }
 }
 
-/// The same addresses, families in turns; within a family in the order they came.
+/// The same addresses, with families alternating; within a family in the order they came.
 fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let first_is_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (one, other): (Vec<_>, Vec<_>) =

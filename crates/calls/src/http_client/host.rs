@@ -1,12 +1,14 @@
-//! A host: which addresses its name has, and how one of them is connected to.
+//! A remote host: resolves its name to addresses and connects to one of them.
 //!
 //! All connections to one host share what is known of it, however many channels there are to its addresses. Outside a name
 //! is kept for as long as DNS says, and longer while DNS says nothing.
 
 use super::{address_order::AddressOrder, happy_eyeballs::connect_first};
 use crate::{
-    Reach,
-    discovery::{At, Discovery, DiscoverySettings, DnsClient, DnsSource, Place, PlaceSet},
+    AddressScope,
+    discovery::{
+        Discovery, DiscoverySettings, DnsClient, DnsSource, Endpoint, EndpointAddress, EndpointSet,
+    },
 };
 use outrigger_kernel::{Deadline, World};
 use socket2::{SockRef, TcpKeepalive};
@@ -25,7 +27,7 @@ use tokio::net::TcpStream;
 pub(crate) struct Host {
     name: String,
     port: u16,
-    reach: Reach,
+    scope: AddressScope,
     /// Resolves the name; without, the system does, each time.
     dns: Option<DnsClient>,
     /// What is known of its addresses, once they were looked up.
@@ -36,14 +38,19 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(name: &str, port: u16, reach: Reach, dns: Option<DnsClient>) -> Arc<Self> {
+    pub(crate) fn new(
+        name: &str,
+        port: u16,
+        scope: AddressScope,
+        dns: Option<DnsClient>,
+    ) -> Arc<Self> {
         let (known, order, choices) = (OnceLock::new(), Mutex::default(), AtomicU64::new(0));
-        Arc::new(Self { name: name.to_owned(), port, reach, dns, known, order, choices })
+        Arc::new(Self { name: name.to_owned(), port, scope, dns, known, order, choices })
     }
 
     /// One nearby, whose addresses the system knows.
     pub(crate) fn near(name: &str, port: u16) -> Arc<Self> {
-        Self::new(name, port, Reach::Anywhere, None)
+        Self::new(name, port, AddressScope::Anywhere, None)
     }
 
     /// Its name, or its address if it has no name.
@@ -60,8 +67,8 @@ impl Host {
         world: &Arc<dyn World>,
     ) -> io::Result<(TcpStream, bool)> {
         let mut addresses = self.resolve(timeout, world).await?;
-        addresses.retain(|address| self.is_in_reach(*address));
-        if addresses.is_empty() && self.reach == Reach::Public {
+        addresses.retain(|address| self.is_in_scope(*address));
+        if addresses.is_empty() && self.scope == AddressScope::Public {
             let reason = "its address is not one of the public internet";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
@@ -96,7 +103,7 @@ impl Host {
         let addresses = addresses(&known.present());
         let order = self.order();
         let answers =
-            |address: &SocketAddr| self.is_in_reach(*address) && order.is_chosen(*address);
+            |address: &SocketAddr| self.is_in_scope(*address) && order.is_chosen(*address);
         addresses.into_iter().filter(answers).collect()
     }
 
@@ -130,8 +137,8 @@ impl Host {
         }
     }
 
-    fn is_in_reach(&self, address: SocketAddr) -> bool {
-        self.reach == Reach::Anywhere || is_public(address.ip())
+    fn is_in_scope(&self, address: SocketAddr) -> bool {
+        self.scope == AddressScope::Anywhere || is_public(address.ip())
     }
 
     fn order(&self) -> MutexGuard<'_, AddressOrder> {
@@ -139,12 +146,12 @@ impl Host {
     }
 }
 
-fn addresses(set: &PlaceSet) -> Vec<SocketAddr> {
-    let address = |place: &Place| match place.at {
-        At::Address(address) => Some(address),
+fn addresses(set: &EndpointSet) -> Vec<SocketAddr> {
+    let address = |endpoint: &Endpoint| match endpoint.at {
+        EndpointAddress::Address(address) => Some(address),
         _ => None,
     };
-    set.places.iter().filter_map(address).collect()
+    set.endpoints.iter().filter_map(address).collect()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -167,13 +174,13 @@ impl fmt::Debug for Host {
     }
 }
 
-/// How long a silent connection waits before the kernel asks whether the other side is still there, how often it asks,
-/// and how many questions may go unanswered. Streams may be silent for hours, so this, and not silence, tells that a
+/// How long a silent connection waits before the kernel asks whether the peer is still there, how often it asks,
+/// and how many questions may go unanswered. Streams may be silent for hours, so this, and not an idle timeout, tells that a
 /// machine has vanished: half a minute after the fact.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
-/// How long what was sent may go without the other side's kernel saying that it has it. Without this it is a quarter of
+/// How long what was sent may go without the peer's kernel saying that it has it. Without this it is a quarter of
 /// an hour, because keep-alive does not ask while something is under way.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
 

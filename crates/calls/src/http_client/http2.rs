@@ -40,11 +40,11 @@ const HEAD_BYTES_MAX: u32 = 64 * 1024;
 #[derive(Clone, Debug)]
 pub(super) struct Http2Connection {
     sender: SendRequest<Bytes>,
-    state: Arc<State>,
+    state: Arc<ConnectionState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct ConnectionState {
     /// The streams under way, and what the whole connection has moved.
     activity: Arc<Activity>,
     gone: AtomicBool,
@@ -63,11 +63,11 @@ pub(super) struct Lifetime {
     pub(super) exchanges: u64,
 }
 
-/// One stream's place on its connection.
+/// One stream's slot on its connection.
 #[derive(Debug)]
-struct Place(Arc<State>);
+struct StreamSlot(Arc<ConnectionState>);
 
-impl Drop for Place {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
         self.0.activity.streams.fetch_sub(1, Ordering::Release);
     }
@@ -92,7 +92,7 @@ impl Http2Connection {
         let (sender, mut connection) = builder.handshake(io).await?;
         let streams = AtomicUsize::new(0);
         let activity = Arc::new(Activity { streams, traffic, busy: Notify::new() });
-        let state = State {
+        let state = ConnectionState {
             activity: Arc::clone(&activity),
             gone: AtomicBool::new(false),
             opened: world.mono(),
@@ -145,7 +145,7 @@ impl Http2Connection {
         self.state.activity.streams.load(Ordering::Relaxed)
     }
 
-    /// Grows with whatever comes from the other side, on any stream.
+    /// Grows with whatever comes from the peer, on any stream.
     pub(super) fn heard(&self) -> u64 {
         self.state.activity.traffic.read()
     }
@@ -177,7 +177,7 @@ impl Http2Connection {
             (left != u64::MAX).then(|| left.saturating_sub(1))
         });
         self.state.used.store(now.0, Ordering::Relaxed);
-        let place = Place(Arc::clone(&self.state));
+        let slot = StreamSlot(Arc::clone(&self.state));
         let traffic = Arc::new(Traffic::default());
         let pump = match std::mem::replace(upload, Upload::Gone) {
             Upload::Empty | Upload::Gone => None,
@@ -187,7 +187,7 @@ impl Http2Connection {
             }
             upload => Some(Pump { stream, upload, traffic: Arc::clone(&traffic), stopped: false }),
         };
-        Ok(Exchange { answer, pump, traffic, place })
+        Ok(Exchange { answer, pump, traffic, slot })
     }
 }
 
@@ -197,21 +197,21 @@ pub(super) struct Exchange {
     answer: h2::client::ResponseFuture,
     pump: Option<Pump>,
     pub(super) traffic: Arc<Traffic>,
-    place: Place,
+    slot: StreamSlot,
 }
 
 /// Why a stream got no answer.
 #[derive(Debug)]
-pub(super) enum NoAnswer {
+pub(super) enum StreamError {
     /// The request's body ended in an error.
     Upload(BoxError),
-    /// The other side, or the connection, failed.
+    /// The peer, or the connection, failed.
     Stream(h2::Error),
 }
 
 impl Exchange {
     /// Sends the request's body and waits for the answer's headers, whichever comes first.
-    pub(super) async fn answer(&mut self) -> Result<Response<RecvStream>, NoAnswer> {
+    pub(super) async fn answer(&mut self) -> Result<Response<RecvStream>, StreamError> {
         let Self { answer, pump, .. } = self;
         poll_fn(|cx| {
             if let Some(pumping) = pump
@@ -220,14 +220,14 @@ impl Exchange {
                 match pumping.poll(cx) {
                     Poll::Ready(Ok(())) => *pump = None,
                     Poll::Ready(Err(Stopped::Upload(error))) => {
-                        return Poll::Ready(Err(NoAnswer::Upload(error)));
+                        return Poll::Ready(Err(StreamError::Upload(error)));
                     }
                     // The answer says what happened, and may be a good one.
                     Poll::Ready(Err(Stopped::Stream)) => pumping.stopped = true,
                     Poll::Pending => {}
                 }
             }
-            Pin::new(&mut *answer).poll(cx).map_err(NoAnswer::Stream)
+            Pin::new(&mut *answer).poll(cx).map_err(StreamError::Stream)
         })
         .await
     }
@@ -249,8 +249,8 @@ impl Exchange {
         permit: Option<Permit>,
     ) -> Http2Body {
         let pump = self.pump.filter(|pump| !pump.stopped);
-        let cancel = pump.map(|pump| pump.run_apart(timeouts, world));
-        let open = Open { recv, _place: self.place, _turn: permit };
+        let cancel = pump.map(|pump| pump.run_in_task(timeouts, world));
+        let open = Open { recv, _slot: self.slot, _permit: permit };
         Http2Body {
             open: Some(open),
             left: length,
@@ -269,7 +269,7 @@ impl Exchange {
 enum Stopped {
     /// It ended in an error.
     Upload(BoxError),
-    /// The other side does not want more of it, or is gone.
+    /// The peer does not want more of it, or is gone.
     Stream,
 }
 
@@ -279,7 +279,7 @@ struct Pump {
     stream: SendStream<Bytes>,
     upload: Upload,
     traffic: Arc<Traffic>,
-    /// The other side does not want more.
+    /// The peer does not want more.
     stopped: bool,
 }
 
@@ -332,12 +332,12 @@ impl Pump {
 
     /// Goes on in a task of its own until the end, until nothing moves any more, or until the sender that is handed
     /// back is dropped without having been used.
-    fn run_apart(mut self, timeouts: Timeouts, world: &Arc<dyn World>) -> oneshot::Sender<()> {
+    fn run_in_task(mut self, timeouts: Timeouts, world: &Arc<dyn World>) -> oneshot::Sender<()> {
         let (answered, mut ending) = oneshot::channel::<()>();
         let clock = Arc::clone(world);
         let run = async move {
             let traffic = Arc::clone(&self.traffic);
-            let beat = || traffic.total();
+            let progress = || traffic.total();
             let beside_answer = poll_fn(|cx| match Pin::new(&mut ending).poll(cx) {
                 Poll::Ready(Ok(())) => Poll::Ready(false),
                 Poll::Ready(Err(_)) => {
@@ -347,14 +347,14 @@ impl Pump {
                 Poll::Pending => self.poll(cx).map(|_ended| true),
             });
             let idle_timeout = IdleTimeout::after_response(timeouts);
-            let done = unless_idle(&*clock, idle_timeout, beat, beside_answer).await;
+            let done = unless_idle(&*clock, idle_timeout, progress, beside_answer).await;
             if done == Ok(false) {
                 // The response is complete, so it does not show any more whether the rest is wanted. It may
                 // come, but not with the pauses of a stream.
                 let idle = timeouts.idle.min(IDLE_DEFAULT);
                 let idle_timeout = IdleTimeout::after_response(Timeouts { idle, ..timeouts });
                 let ended =
-                    unless_idle(&*clock, idle_timeout, beat, poll_fn(|cx| self.poll(cx))).await;
+                    unless_idle(&*clock, idle_timeout, progress, poll_fn(|cx| self.poll(cx))).await;
                 tracing::trace!(?ended, "the rest of a request after its answer");
             }
         };
@@ -380,8 +380,8 @@ pub(super) struct Http2Body {
 /// What a stream holds for as long as it lasts.
 struct Open {
     recv: RecvStream,
-    _place: Place,
-    _turn: Option<Permit>,
+    _slot: StreamSlot,
+    _permit: Option<Permit>,
 }
 
 impl Http2Body {

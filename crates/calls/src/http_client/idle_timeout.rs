@@ -97,40 +97,40 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_moves_may_take_its_time() {
         let world = SimWorld::new(1);
-        let beat = AtomicU64::new(0);
+        let progress = AtomicU64::new(0);
         let timeouts = Timeouts::idle(SECOND);
         let watched = unless_idle(
             &*world,
             IdleTimeout::before_response(timeouts),
-            || beat.load(Ordering::Relaxed),
+            || progress.load(Ordering::Relaxed),
             async {
                 for _ in 0..20 {
                     world.sleep(SECOND * 9 / 10).await;
-                    beat.fetch_add(1, Ordering::Relaxed);
+                    progress.fetch_add(1, Ordering::Relaxed);
                 }
                 pending::<()>().await;
             },
         );
         assert_eq!(watched.await, Err(TimedOut::Idle(SECOND)));
         let after = world.mono().0 / 1_000_000;
-        assert!((19_000..20_100).contains(&after), "18 s of moving and 1 s of silence: {after} ms");
+        assert!((19_000..20_100).contains(&after), "18 s of moving and 1 s idle: {after} ms");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_deadline_is_one_however_much_moves() {
         let world = SimWorld::new(1);
-        let beat = AtomicU64::new(0);
+        let progress = AtomicU64::new(0);
         let timeouts = Timeouts::idle(SECOND).answer_by(Deadline::after(&*world, SECOND * 3));
         let work = async {
             loop {
                 world.sleep(SECOND / 2).await;
-                beat.fetch_add(1, Ordering::Relaxed);
+                progress.fetch_add(1, Ordering::Relaxed);
             }
         };
         let watched: Result<(), _> = unless_idle(
             &*world,
             IdleTimeout::before_response(timeouts),
-            || beat.load(Ordering::Relaxed),
+            || progress.load(Ordering::Relaxed),
             work,
         )
         .await;

@@ -1,4 +1,4 @@
-//! Whether the other end of an HTTP/2 connection is still there.
+//! HTTP/2 keep-alive: detects a dead peer with PING frames.
 //!
 //! ```text
 //!   calls under way, nothing heard for `after` --PING--> answered: all is well, asked again after `again`
@@ -24,14 +24,14 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// How a silent connection is asked.
+/// When an idle connection is pinged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeepAlive {
-    /// After how much silence, while calls are under way.
+    /// After how much idle time, while calls are under way.
     pub(crate) after: Duration,
     /// How long the answer may take.
     pub(crate) within: Duration,
-    /// After how much silence the next time, when it answered.
+    /// After how much idle time the next time, when it answered.
     pub(crate) again: Duration,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Activity {
     pub(super) busy: Notify,
 }
 
-/// Returns when the other side does not answer any more.
+/// Returns when the peer does not answer any more.
 pub(super) async fn until_dead(
     activity: &Activity,
     mut pings: PingPong,

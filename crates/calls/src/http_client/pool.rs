@@ -1,4 +1,4 @@
-//! The connections to one address: those in use, those put aside, and when a new one is made.
+//! The connection pool of one address: connections in use, idle ones, and when a new one is made.
 
 use super::{
     address_order::LAST_FOR,
@@ -43,7 +43,7 @@ pub(crate) struct PoolSettings {
     pub(crate) exchanges_max: Option<u64>,
     /// How many connections are made in a second, after as many at once.
     pub(crate) connects_per_second: Option<u32>,
-    /// How it is noticed that the other side of a HTTP/2 connection has vanished.
+    /// How it is noticed that the peer of a HTTP/2 connection has vanished.
     pub(crate) keep_alive: Option<KeepAlive>,
 }
 
@@ -72,7 +72,7 @@ impl PoolSettings {
         }
     }
 
-    /// For services outside.
+    /// For external services.
     pub(crate) fn outside(connect_timeout: Duration, idle_for: Duration) -> Self {
         Self {
             http1_max: Some(1_024),
@@ -179,7 +179,7 @@ impl Pool {
         &self.world
     }
 
-    /// The host outside that it leads to, and which of its addresses, once that is known.
+    /// The external host that it leads to, and which of its addresses, once that is known.
     pub(crate) fn home(&self) -> Option<(&Arc<Host>, Option<SocketAddr>)> {
         self.connector.home()
     }
@@ -320,12 +320,12 @@ impl Pool {
         // What a connection has under way that is taken out of the list goes on.
         connections.retain(|connection| !connection.is_gone() && !connection.is_spent(now));
         let streams_max = self.settings.streams_max;
-        let roomy = connections.iter().find(|connection| connection.has_room(streams_max));
-        let crowded = || {
+        let with_room = connections.iter().find(|connection| connection.has_room(streams_max));
+        let least_busy = || {
             let full = connections.len() >= self.http2_max();
             connections.iter().min_by_key(|connection| connection.streams()).filter(|_| full)
         };
-        roomy.or_else(crowded).cloned()
+        with_room.or_else(least_busy).cloned()
     }
 
     fn is_full(&self) -> bool {
@@ -378,7 +378,7 @@ impl Pool {
         Ok(Connection::Http1(connection.map_err(|error| broken(error.into()))?, false))
     }
 
-    /// Puts a connection aside for the next exchange, if there can be one.
+    /// Returns a connection to the pool for the next exchange, if it can take one.
     pub(super) fn take_back(self: &Arc<Self>, connection: Option<Box<Http1Connection>>) {
         let Some(mut connection) = connection.and_then(Http1Connection::recycle) else { return };
         connection.used = self.world.mono();

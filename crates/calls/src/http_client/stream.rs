@@ -1,4 +1,4 @@
-//! A connection's bytes, plain or inside TLS, counted.
+//! A plain or TLS socket stream that counts its bytes and can check whether an idle connection is still open.
 //!
 //! Two things are asked of it that a socket alone does not tell: how many bytes went either way (was anything of this
 //! request sent? is anything still moving?), and whether a connection that lay idle is still there *now*. The runtime
@@ -46,7 +46,7 @@ impl Traffic {
         self.read().wrapping_add(self.written())
     }
 
-    /// Has the next read ask the kernel whether the other side is still there.
+    /// Has the next read ask the kernel whether the peer is still there.
     pub(crate) fn check_alive(&self) {
         self.check.store(true, Ordering::Relaxed);
     }
@@ -82,7 +82,7 @@ impl CountedStream {
         &self.traffic
     }
 
-    /// Fails when the other side is gone, or says something on an idle plain connection: whatever it says (a server
+    /// Fails when the peer is gone, or says something on an idle plain connection: whatever it says (a server
     /// giving up on us with a 408, for instance), it is not the answer to the request about to be sent. Under TLS bytes
     /// may be session tickets.
     fn still_idle(&self) -> io::Result<()> {

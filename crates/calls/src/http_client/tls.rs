@@ -1,6 +1,6 @@
 //! TLS of the client: which certificates to trust, and which one to show.
 //!
-//! One cryptography provider for the whole house, named here and never looked up from process-wide state, so that no
+//! One cryptography provider for the whole runtime, named here and never looked up from process-wide state, so that no
 //! other library's choice can change it.
 
 use rustls::{
@@ -119,7 +119,7 @@ pub(crate) enum Security {
 }
 
 impl Security {
-    /// By which name the other side is asked for, where that is not its address.
+    /// By which name the peer is asked for, where that is not its address.
     pub(crate) fn peer(&self) -> Option<&ServerName<'static>> {
         match self {
             Self::Checked(Some(tls)) => tls.peer.as_ref(),
@@ -185,15 +185,15 @@ fn system_roots() -> Result<Arc<RootCertStore>, BadTls> {
 }
 
 fn unchecked() -> Result<ClientConfig, BadTls> {
-    let takes_any = Arc::new(TakesAny(provider()));
+    let takes_any = Arc::new(AcceptAnyCertificate(provider()));
     Ok(builder()?.dangerous().with_custom_certificate_verifier(takes_any).with_no_client_auth())
 }
 
 /// Takes any certificate: for the app beside us, which made its own.
 #[derive(Debug)]
-struct TakesAny(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for TakesAny {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

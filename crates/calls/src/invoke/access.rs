@@ -1,4 +1,4 @@
-//! Who may call what: the access list of an app, decided without I/O.
+//! Access control list (ACL) of an app: which caller may invoke which operation, decided without I/O.
 //!
 //! ```text
 //!   caller proved? --no--> the list's default
@@ -24,7 +24,7 @@ use crate::CanonicalPath;
 use http::Method;
 use std::borrow::Cow;
 
-/// Yes or no.
+/// Allow or deny.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Let it through.
@@ -33,7 +33,7 @@ pub enum Action {
     Deny,
 }
 
-/// Who calls, as far as it has been proved.
+/// The authenticated identity of a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// Its app id.
@@ -66,7 +66,7 @@ pub struct CallerPolicy {
     pub operations: Vec<Operation>,
 }
 
-/// How the callee is called, which decides how names and verbs are compared.
+/// The protocol of a call, which decides how names and verbs are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Over<'a> {
     /// HTTP with this verb.
@@ -82,7 +82,7 @@ pub struct AccessList {
     policies: Vec<CallerPolicy>,
 }
 
-/// The callee's access list says no.
+/// The callee's access list denies the call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("access control policy has denied access to {caller} operation: {operation}")]
 pub struct Refusal {

@@ -1,4 +1,4 @@
-//! Admission: so many calls at a time, so many waiting, the rest are refused at once.
+//! Admission control: bounds the calls in flight and the calls waiting; the rest are refused at once.
 
 use super::{NEVER, Timeouts};
 use crate::{CallError, Phase};
@@ -18,7 +18,7 @@ pub(crate) struct Admission {
     waiting: AtomicUsize,
 }
 
-/// One call's place; dropping it lets the next one in.
+/// One call's permit; dropping it lets the next one in.
 pub(crate) type Permit = OwnedSemaphorePermit;
 
 /// Counts a call among the waiting for as long as it waits, however it stops.
@@ -38,7 +38,7 @@ impl Admission {
         Self { limit, queue, permits, waiting }
     }
 
-    /// Waits for a place, for no longer than the call has.
+    /// Waits for a permit, for no longer than the call has.
     pub(crate) async fn enter(
         &self,
         world: &dyn World,

@@ -1,4 +1,4 @@
-//! Sending a request, and sending it again: the only place that decides whether that is done.
+//! The attempts of a call: sending, retries and failover. No other code decides whether a request is sent again.
 //!
 //! ```text
 //!   policy: attempt --failed--> pause --> attempt, or two at once          (`outrigger_resilience::Stack`)
@@ -7,7 +7,7 @@
 //!
 //! | why it is sent again | on condition that | where to |
 //! |---|---|---|
-//! | the other side closed a kept connection (in the HTTP client) | nothing was written, or the method is idempotent and nothing came back | the same instance |
+//! | the peer closed a kept connection (in the HTTP client) | nothing was written, or the method is idempotent and nothing came back | the same instance |
 //! | an instance is not reached, or its runtime says that the app has seen nothing | its body is still there | another instance |
 //! | no instance is reached, or none is there any more | the same, and the caller has time: the app may be starting again | all instances that there are after a pause |
 //! | the policy counts the outcome as a failure | its body is in memory, and it is idempotent or was not sent | as the policy balances |
@@ -130,7 +130,7 @@ impl Invoker {
         };
         let terms = &Terms { timeouts, reconnect, ..terms };
         let balancing = &policy.balancing(instances, &request.head.headers, world.mono());
-        let seats = state.bulkhead();
+        let bulkhead = state.bulkhead();
         let mut request = Some(request);
         let stack = Stack::new(world, settings, &state);
         let called = stack.call(
@@ -156,14 +156,15 @@ impl Invoker {
                     let ended = match policy.faults(&sent, world) {
                         None => self.attempt(&mut sent, terms, &now, first).await,
                         Some(plan) => {
-                            Box::pin(self.disturbed(&plan, &mut sent, terms, &now, first)).await
+                            Box::pin(self.attempt_with_faults(&plan, &mut sent, terms, &now, first))
+                                .await
                         }
                     };
                     if let Some((preferred, answer)) = first.zip(ended.as_ref().ok()) {
                         preferred.ended(&(terms.classify)(answer));
                     }
                     let answerer = first.map(|preferred| &preferred.answerer);
-                    ended.map(|answer| busy_until_end(answer, seats, answerer))
+                    ended.map(|answer| busy_until_end(answer, bulkhead, answerer))
                 }
             },
         );
@@ -176,8 +177,8 @@ impl Invoker {
         ended
     }
 
-    /// An attempt with faults on purpose.
-    async fn disturbed(
+    /// An attempt with injected faults.
+    async fn attempt_with_faults(
         &self,
         plan: &FaultPlan,
         request: &mut Outgoing,
@@ -212,7 +213,7 @@ impl Invoker {
         };
         let ended = any_instance(instances, request, terms.timeouts, first).await;
         if let (Some(outside), Err(CallError::Connect { .. })) = (outside, &ended) {
-            outside.hurry();
+            outside.refresh_soon();
         }
         match terms.reconnect {
             Some(retry) if matches!(terms.target, Target::App(_)) && is_away(&ended, request) => {
@@ -268,7 +269,7 @@ impl Invoker {
         if !Arc::ptr_eq(&now, before) {
             terms.question.ask(&now, &request.head.method)?;
             if request.info.is_none() && now.needs_call_info() {
-                request.info = Some(CallInfo::told(&terms.question));
+                request.info = Some(CallInfo::from_question(&terms.question));
             }
         }
         Ok(now)
@@ -315,7 +316,7 @@ pub(crate) async fn any_instance(
         }
         if let Some(lookup) = &instances.lookup {
             // It may be gone, and others may have come.
-            lookup.hurry();
+            lookup.refresh_soon();
         }
         if matches!(ended, Err(CallError::Connect { .. })) {
             let others = instances.channels().iter().filter(|other| !Arc::ptr_eq(other, &channel));
@@ -342,7 +343,7 @@ fn is_of_instance(error: &CallError) -> bool {
     let kinds = [Kind::Unavailable, Kind::NotFound, Kind::NotConfigured];
     match error {
         CallError::Away { .. } | CallError::Connect { .. } | CallError::Broken { .. } => true,
-        // A certificate that is refused is that of one place.
+        // A certificate that is refused is that of one endpoint.
         CallError::Tls { .. } => true,
         CallError::Relayed { kind, .. } => kinds.contains(kind),
         _ => false,

@@ -1,8 +1,8 @@
-//! Which instance of an app gets an attempt, where a policy balances.
+//! Load balancing of attempts over the instances of an app.
 //!
-//! Without a balancer instances take turns ([`Instances::pick`]). With one, the cheaper of two drawn at random gets the
-//! attempt, an instance that fails is noticed and left alone for a while, and a retry or a hedge goes elsewhere. Either way an
-//! instance that cannot be reached is passed over for another: it has seen nothing.
+//! Without a balancer instances are called round-robin ([`Instances::pick`]). With one, the cheaper of two drawn at random
+//! gets the attempt, an instance that fails is noticed and left alone for a while, and a retry or a hedge goes elsewhere.
+//! Either way an instance that cannot be reached is passed over for another: it has seen nothing.
 
 use crate::{
     AppChannel, AppTarget, Instances,
@@ -51,18 +51,18 @@ impl StickyBy {
 #[derive(Debug)]
 pub(crate) struct InstanceBalancer {
     balancer: Balancer<Arc<AppChannel>>,
-    known: Mutex<Known>,
+    known: Mutex<BalancerInputs>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct BalancerInputs {
     instances: Weak<Instances>,
     settings: BalanceSettings,
     /// The zone that comes first.
     near: Option<Arc<str>>,
 }
 
-impl Known {
+impl BalancerInputs {
     /// What the settings do not say, the instances do.
     fn settings(&self) -> BalanceSettings {
         let own = self.settings.locality.clone();
@@ -74,7 +74,10 @@ impl Known {
 impl InstanceBalancer {
     pub(super) fn new(settings: BalanceSettings) -> Self {
         let balancer = Balancer::new(settings.clone());
-        Self { balancer, known: Known { instances: Weak::new(), settings, near: None }.into() }
+        Self {
+            balancer,
+            known: BalancerInputs { instances: Weak::new(), settings, near: None }.into(),
+        }
     }
 
     /// Takes other settings; what is known of the instances stays.
@@ -221,12 +224,12 @@ impl Target for Balancing<'_> {
         Some(pick.ok().map(|pick| Chosen { pick, verdict: Arc::default() }))
     }
 
-    fn id(place: &Self::Place) -> Option<u64> {
-        place.as_ref().map(|chosen| chosen.pick.id())
+    fn id(instance: &Self::Place) -> Option<u64> {
+        instance.as_ref().map(|chosen| chosen.pick.id())
     }
 
-    fn ended(place: Self::Place, verdict: Verdict, now: Mono) {
-        let Some(Chosen { pick, verdict: own }) = place else { return };
+    fn ended(instance: Self::Place, verdict: Verdict, now: Mono) {
+        let Some(Chosen { pick, verdict: own }) = instance else { return };
         let verdict = match own.load(Ordering::Relaxed) {
             WELL => Verdict::Success,
             FAILED => Verdict::Failure,
@@ -235,14 +238,14 @@ impl Target for Balancing<'_> {
         let _ = pick.record(verdict, now);
     }
 
-    fn cancelled(place: Self::Place, now: Mono) {
-        if let Some(Chosen { pick, .. }) = place {
+    fn cancelled(instance: Self::Place, now: Mono) {
+        if let Some(Chosen { pick, .. }) = instance {
             pick.cancelled(now);
         }
     }
 
-    fn overtaken(place: Self::Place, now: Mono) {
-        if let Some(Chosen { pick, .. }) = place {
+    fn overtaken(instance: Self::Place, now: Mono) {
+        if let Some(Chosen { pick, .. }) = instance {
             pick.overtaken(now);
         }
     }

@@ -1,4 +1,4 @@
-//! gRPC through us: any service, any message, never decoded.
+//! gRPC proxying: any service and any message, never decoded.
 //!
 //! A gRPC call is an HTTP/2 exchange whose status comes last, in trailers. Passing it on means passing frames, metadata
 //! (binary `-bin` entries included) and trailers as they are. Two things are ours: the time budget, which travels as a
@@ -83,7 +83,7 @@ impl Code {
 pub fn code(error: &CallError) -> Code {
     match error {
         CallError::NotFound { .. } => Code::NotFound,
-        CallError::NoEndpoint { .. } | CallError::NoPeerWay { .. } => Code::FailedPrecondition,
+        CallError::NoEndpoint { .. } | CallError::NoRouteToPeer { .. } => Code::FailedPrecondition,
         CallError::BadTarget { .. } | CallError::BadPath(_) => Code::InvalidArgument,
         CallError::Forbidden(_) => Code::PermissionDenied,
         CallError::Timeout { .. } => Code::DeadlineExceeded,
@@ -161,7 +161,7 @@ pub fn format_timeout(timeout: Duration) -> HeaderValue {
 }
 
 /// What stands before and behind the message of a call that went well.
-pub(crate) fn good_answer() -> (HeaderMap, HeaderMap) {
+pub(crate) fn ok_response() -> (HeaderMap, HeaderMap) {
     let mut trailers = HeaderMap::new();
     trailers.insert(GRPC_STATUS, HeaderValue::from(0));
     let mut headers = HeaderMap::new();

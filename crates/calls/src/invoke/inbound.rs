@@ -1,4 +1,4 @@
-//! Limits of an app itself, whichever caller: a rate limit and a bulkhead, which refuses the least critical calls first.
+//! Inbound limits of an app, for all its callers: a rate limit and a bulkhead, which refuses the least critical calls first.
 //!
 //! ```text
 //!   invocation --> out of time? --> rate limit --> bulkhead, by criticality --> the app's own channel
@@ -48,8 +48,8 @@ impl Inbound {
     }
 }
 
-/// Stands before an app, and sees the head of every invocation.
-pub trait Gate: Send + Sync {
+/// Sees the head of every invocation before the app does, and may change or answer it.
+pub trait RequestFilter: Send + Sync {
     /// Lets it pass, changed or not, or answers in the app's place.
     fn pass<'a>(&'a self, head: &'a mut Parts) -> BoxFuture<'a, Option<Response<Body>>>;
 }
@@ -64,8 +64,8 @@ impl AppChannel {
     }
 
     /// Replaces what invocations pass before the app's own limits.
-    pub fn set_gate(&self, gate: Option<Arc<dyn Gate>>) {
-        self.gate.store(gate.map(Arc::new));
+    pub fn set_request_filter(&self, request_filter: Option<Arc<dyn RequestFilter>>) {
+        self.request_filter.store(request_filter.map(Arc::new));
     }
 
     /// Replaces the app's own limits.
@@ -90,9 +90,9 @@ impl AppChannel {
             let target = format!("{host}:{port}");
             return Err(CallError::Timeout { target, waiting_for: Phase::Start });
         }
-        let gate = self.gate.load().as_deref().map(Arc::clone);
-        if let Some(gate) = gate
-            && let Some(answer) = gate.pass(&mut request.head).await
+        let request_filter = self.request_filter.load().as_deref().map(Arc::clone);
+        if let Some(request_filter) = request_filter
+            && let Some(answer) = request_filter.pass(&mut request.head).await
         {
             return Ok(answer);
         }
@@ -128,7 +128,7 @@ impl AppChannel {
         let context = context(request, timeouts.due(), now);
         let counted = policy.count(request, app_id, now)?;
         let state = policy.state("", request, now);
-        let (mut request, seats) = (Some(request), state.bulkhead());
+        let (mut request, bulkhead) = (Some(request), state.bulkhead());
         let stack = Stack::new(world, policy.policy(), &state);
         let called = stack.call(
             context,
@@ -145,7 +145,7 @@ impl AppChannel {
                         return Err(CallError::RequestBody("it was sent before".into()));
                     };
                     let answer = self.asked(request, timeouts).await?;
-                    Ok(busy_until_end(answer, seats, None))
+                    Ok(busy_until_end(answer, bulkhead, None))
                 }
             },
         );
@@ -154,7 +154,7 @@ impl AppChannel {
             counted.tell(&mut answer);
         }
         // Says which calls need not even be sent, while the app is asked for more than it manages.
-        let level = seats.map_or(0, Bulkhead::level);
+        let level = bulkhead.map_or(0, Bulkhead::level);
         if level > 0 {
             answer.headers_mut().insert(LEVEL, HeaderValue::from(level));
         }
@@ -176,9 +176,9 @@ pub(crate) fn heed_level(
     else {
         return;
     };
-    let told = answer.headers().get(LEVEL).and_then(|value| value.to_str().ok()?.parse().ok());
-    if let Some(level) = told.filter(|_| instances.channels().len() == 1) {
-        throttle.told(level, world.mono());
+    let announced = answer.headers().get(LEVEL).and_then(|value| value.to_str().ok()?.parse().ok());
+    if let Some(level) = announced.filter(|_| instances.channels().len() == 1) {
+        throttle.announced(level, world.mono());
     }
 }
 
@@ -188,7 +188,7 @@ fn context(request: &Outgoing, due: Option<Deadline>, now: Mono) -> CallContext 
     let method = request.head.method.as_str();
     let incoming = Incoming { method, limit: Duration::MAX, trusted: true };
     let context = CallContext::read(&incoming, header, now);
-    let told = [due, request.budget].into_iter().flatten().min();
-    let deadline = told.map_or(context.deadline, |due| context.deadline.earliest(due));
+    let announced = [due, request.budget].into_iter().flatten().min();
+    let deadline = announced.map_or(context.deadline, |due| context.deadline.earliest(due));
     CallContext { deadline, ..context }
 }

@@ -1,4 +1,4 @@
-//! One call: check it, prepare its request, send it under its policy, hand back the answer.
+//! Service invocation: checks access, prepares the request, sends it under its policy, and returns the response.
 //!
 //! ```text
 //!   Invocation --> access list --> headers --> cache --> attempts --> channel --> answer
@@ -27,7 +27,7 @@ pub use access::{AccessList, Caller, Over, Refusal};
 pub(crate) use admission::{Admission, Permit};
 pub(crate) use attempts::{Terms, any_instance};
 pub use balancing::StickyBy;
-pub use inbound::{Gate, Inbound, ResponseHook};
+pub use inbound::{Inbound, RequestFilter, ResponseHook};
 pub(crate) use no_retry::NoRetryTraces;
 pub use outcome::FAILURES;
 pub(crate) use outcome::{Classify, grpc_class};
@@ -104,7 +104,7 @@ pub struct Invoker {
 }
 
 impl Invoker {
-    /// An invoker that reaches services outside through `outbound`.
+    /// An invoker that reaches external services through `outbound`.
     #[must_use]
     pub fn new(outbound: Arc<OutboundClient>, world: Arc<dyn World>) -> Arc<Self> {
         let reconnects = PolicyStates::new(AWAY_MAX).seeded(world.random());
@@ -177,7 +177,7 @@ impl Invoker {
         Ok(answer)
     }
 
-    /// By what services outside are reached.
+    /// By what external services are reached.
     #[must_use]
     pub fn outbound(&self) -> &Arc<OutboundClient> {
         &self.outbound

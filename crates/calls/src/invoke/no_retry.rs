@@ -1,4 +1,5 @@
-//! Traces in which a call has been retried in vain, so that the hops before need not try it all again.
+//! Retry suppression across hops: remembers the traces in which retries were exhausted, so that upstream hops do not retry
+//! too.
 //!
 //! ```text
 //!   web --[trace 7]--> shop --[trace 7]--> stock      tried three times, then given up

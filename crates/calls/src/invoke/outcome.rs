@@ -1,4 +1,4 @@
-//! What the end of an attempt means for its policy, and what the end of a call means for its caller.
+//! Classification of outcomes: what the end of an attempt means for its policy, and the end of a call for its caller.
 //!
 //! | an attempt ended with | is reported as |
 //! |---|---|
@@ -188,15 +188,15 @@ mod tests {
         let ruled = || Policy { restraint: Some(Restraint::default()), ..Policy::default() };
         for replayable in [true, false] {
             for (error, status, seconds) in refusals() {
-                let told = report(ruled(), error, http_class, replayable);
+                let reported = report(ruled(), error, http_class, replayable);
                 let pushback = Pushback::After(Duration::from_secs(seconds));
                 let reach = Reach::NotSent;
-                assert_eq!(told, Report { class: Class::Http(status), reach, pushback });
-                assert!(told.overloaded());
+                assert_eq!(reported, Report { class: Class::Http(status), reach, pushback });
+                assert!(reported.overloaded());
             }
             for (error, ..) in refusals() {
-                let told = report(ruled(), error, grpc_class, replayable);
-                assert_eq!((told.class, told.overloaded()), (Class::Grpc(8), true));
+                let reported = report(ruled(), error, grpc_class, replayable);
+                assert_eq!((reported.class, reported.overloaded()), (Class::Grpc(8), true));
             }
         }
     }
@@ -204,16 +204,16 @@ mod tests {
     #[tokio::test]
     async fn an_answer_that_the_request_is_wrong_is_no_failure() {
         let (policy, world) = (CallPolicy::new(Policy::default(), 1), SimWorld::new(1));
-        let told = |status: u16| {
+        let reported = |status: u16| {
             let mut answer = http::Response::new(crate::body::empty());
             *answer.status_mut() = http::StatusCode::from_u16(status).unwrap();
             policy.report(&Ok(answer), http_class, true, &*world).class
         };
         for status in [400, 401, 403, 404, 409, 422] {
-            assert_eq!(told(status), Class::Success, "{status}");
+            assert_eq!(reported(status), Class::Success, "{status}");
         }
         for status in [408, 429, 500, 501, 503] {
-            assert_eq!(told(status), Class::Http(status));
+            assert_eq!(reported(status), Class::Http(status));
         }
         assert!(super::FAILURES.has(Class::Grpc(14)) && !super::FAILURES.has(Class::Grpc(5)));
     }
@@ -225,10 +225,10 @@ mod tests {
         *answer.status_mut() = http::StatusCode::SERVICE_UNAVAILABLE;
         answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("2"));
         let answer = Ok(answer);
-        let told = |policy| {
+        let reported = |policy| {
             CallPolicy::new(policy, 1).report(&answer, http_class, true, &*SimWorld::new(1))
         };
-        assert!(told(throttled).overloaded());
-        assert_eq!(told(Policy::default()).pushback, Pushback::None, "it asks for no pushback");
+        assert!(reported(throttled).overloaded());
+        assert_eq!(reported(Policy::default()).pushback, Pushback::None, "it asks for no pushback");
     }
 }

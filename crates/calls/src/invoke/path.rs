@@ -1,4 +1,4 @@
-//! Paths with one meaning.
+//! Path canonicalisation, so that access control and the app read a path in the same way.
 //!
 //! Access control looks at a path, and later the app decides what the path means. Whenever the two
 //! disagree (`admin%2F..%2Fpublic`, `//admin`, `%61dmin`) there is a way round the check. So there is one function that
@@ -69,7 +69,7 @@ impl CanonicalPath {
         while let Some(byte) = bytes.next() {
             match byte {
                 b'/' => {
-                    ambiguity = ambiguity.or_else(|| two_meanings(&canonical[segment..]));
+                    ambiguity = ambiguity.or_else(|| ambiguity_of(&canonical[segment..]));
                     canonical.push('/');
                     segment = canonical.len();
                 }
@@ -93,7 +93,7 @@ impl CanonicalPath {
             }
         }
         let last = &canonical[segment..];
-        ambiguity = ambiguity.or_else(|| (!last.is_empty()).then(|| two_meanings(last)).flatten());
+        ambiguity = ambiguity.or_else(|| (!last.is_empty()).then(|| ambiguity_of(last)).flatten());
         let sent = if ambiguity.is_some() { as_it_is(raw) } else { canonical };
         if sent.len() > PATH_BYTES_MAX {
             return Err(BadPath::TooLong);
@@ -172,7 +172,7 @@ fn hex(digit: Option<u8>) -> Result<u8, BadPath> {
 }
 
 /// Some servers cut parameters off before they look for dots, so `..;x` is a dot segment too.
-fn two_meanings(segment: &str) -> Option<BadPath> {
+fn ambiguity_of(segment: &str) -> Option<BadPath> {
     if segment.is_empty() {
         return Some(BadPath::EmptySegment);
     }

@@ -1,4 +1,4 @@
-//! The policy of calls to one target, and what is remembered under it.
+//! The resiliency policy of calls to one target, and its state.
 //!
 //! ```text
 //!   headers --CallContext--> Stack::call( attempt, attempt, .. ) --> answer, or why there is none
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The machines are those of `outrigger_resilience`; here is what only this crate knows: how a call says in headers what they
-//! have to know, and in `outcome.rs` what an answer means for them. Nothing of ours goes to services outside.
+//! have to know, and in `outcome.rs` what an answer means for them. Nothing of ours goes to external services.
 
 use super::{
     Invocation, Outgoing, Terms, Timeouts,
@@ -46,7 +46,7 @@ pub(crate) const NEVER: Deadline = Deadline(Mono(u64::MAX));
 pub struct CallOptions {
     /// Whether every call to the target may be repeated, whatever its method.
     pub repeat_all: bool,
-    /// How the instances of the target are balanced; without, they take turns.
+    /// How the instances of the target are balanced; without, they are called round-robin.
     pub balance: Option<BalanceSettings>,
     /// What keeps a caller with an instance, where the balancer sticks.
     pub sticky: Option<StickyBy>,
@@ -54,7 +54,7 @@ pub struct CallOptions {
     pub cache: Option<Arc<HttpCache>>,
     /// What calls that failed for good are answered with.
     pub fallback: Option<Arc<CallFallback>>,
-    /// Faults on purpose.
+    /// Injected faults.
     pub faults: Option<Arc<FaultInjection>>,
     /// Limits for each caller, route or header value.
     pub limits: CallerLimits,
@@ -263,7 +263,7 @@ impl CallPolicy {
         let breaker = whole.or_else(|| self.breakers.as_ref().map(|known| known.get(operation)));
         let mut state = self.state.clone().breaking(breaker);
         if let Some(cell) = self.options.limits.cell(request, now) {
-            state = state.seating(Some(cell));
+            state = state.with_bulkhead(Some(cell));
         }
         match self.watch.get() {
             Some(watch) => state.watched_by(Arc::clone(watch)),
@@ -362,8 +362,8 @@ pub(crate) fn tell(
     let onward = CallContext { deadline: due, ..*context }.onward(world.mono(), None);
     let left = onward.filter(|_| due != NEVER);
     // gRPC has a header of its own for it, which is written when the request is.
-    let told_apart = request.budget.is_some();
-    let told = Headers {
+    let has_own_budget = request.budget.is_some();
+    let context_headers = Headers {
         context: *context,
         left: left.unwrap_or_default(),
         attempt: attempt.number,
@@ -372,9 +372,9 @@ pub(crate) fn tell(
     let headers = request.headers_mut();
     // Each hop counts its own.
     headers.remove(header::ATTEMPT);
-    told.print(|name, value| {
+    context_headers.print(|name, value| {
         let timeout = name == header::GRPC_TIMEOUT || name == header::TIMEOUT_MS;
-        if timeout && (left.is_none() || told_apart) {
+        if timeout && (left.is_none() || has_own_budget) {
             return;
         }
         let name = HeaderName::from_static(name);

@@ -1,4 +1,4 @@
-//! The request that is sent: its headers, and a body of which it is known whether it can be sent twice.
+//! The outgoing request: header rewriting, and a body of which it is known whether it can be replayed.
 //!
 //! Hop-by-hop headers (RFC 9110 section 7.6.1) describe a connection, not a message. Passing them on is how requests get
 //! smuggled: two servers that disagree about where a message ends. They go away in both directions, those that a
@@ -315,8 +315,8 @@ pub(crate) fn correct_length(headers: &mut HeaderMap, length: Option<u64>) {
             let mut stated = headers.get_all(CONTENT_LENGTH).iter();
             let Some(first) = stated.next() else { return };
             let alone = stated.next().is_none();
-            let told = first.to_str().ok().and_then(|text| text.parse::<u64>().ok());
-            if !alone || told != Some(length) {
+            let declared = first.to_str().ok().and_then(|text| text.parse::<u64>().ok());
+            if !alone || declared != Some(length) {
                 headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
             }
         }

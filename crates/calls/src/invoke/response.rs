@@ -1,4 +1,4 @@
-//! What happens while the body of an answer flows by.
+//! Observers of a streaming response body, such as the one that holds a bulkhead permit until its end.
 
 use crate::{AppChannel, Body, BoxError, body::streamed};
 use bytes::Bytes;
@@ -57,7 +57,7 @@ impl<F: FnMut(&mut Flowing, bool) + Unpin> http_body::Body for Observed<F> {
     }
 }
 
-/// Keeps a place in the bulkhead taken and the instance busy until the body of an answer has ended. To be called before the
+/// Keeps a bulkhead permit taken and the instance busy until the body of an answer has ended. To be called before the
 /// attempt as such ends.
 ///
 /// For policies a call ends with the head of its answer: that is what breakers, retries and latencies go by. The target is
@@ -70,7 +70,7 @@ pub(super) fn busy_until_end(
     if answer.body().is_end_stream() || (bulkhead.is_none() && answerer.is_none()) {
         return answer;
     }
-    let mut held = Some((bulkhead.map(Bulkhead::keep_seat), answerer.map(Answerer::busy)));
+    let mut held = Some((bulkhead.map(Bulkhead::force_acquire), answerer.map(Answerer::busy)));
     answer.map(|body| {
         observed(body, move |_, is_last| {
             if is_last {

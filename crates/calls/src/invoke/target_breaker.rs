@@ -1,4 +1,4 @@
-//! One more breaker, beside those of a target's paths: whether the target is there at all.
+//! The target-wide circuit breaker, beside those of its paths: opens when the target is unreachable.
 //!
 //! Where paths have ids in them, each is called once or twice and its own breaker never learns enough to open. What says
 //! nothing of a path is therefore counted for the target as a whole, by calls: no connection, and no answer in time.
@@ -55,7 +55,7 @@ impl TargetBreaker {
         &self.breaker
     }
 
-    /// The breaker, while it has something to say.
+    /// The breaker, while it is not closed and so decides for all paths.
     #[inline]
     pub(crate) fn in_charge(&self, now: Mono) -> Option<Breaker> {
         if self.watched_until.load(Relaxed) == 0 {

@@ -1,4 +1,4 @@
-//! How long a call may take, as separate bounds that are easily mistaken for one another.
+//! The timeouts of a call, as separate bounds that are easily mistaken for one another.
 //!
 //! None of them is there unless it is set: then a call lasts as long as its caller, its callee and their connection.
 
@@ -43,7 +43,7 @@ pub struct Timeouts {
 
 /// How long a body may stand still where only the beginning of the answer has a deadline.
 pub const IDLE_DEFAULT: Duration = Duration::from_secs(60);
-/// The least that [`Timeouts::idle`] grants calls whose silence may only mean that there is no message.
+/// The least that [`Timeouts::idle`] grants calls that may be idle only because there is no message.
 pub const STREAM_IDLE_DEFAULT: Duration = Duration::from_secs(600);
 
 impl Timeouts {
@@ -93,7 +93,7 @@ impl Timeouts {
 
     /// When a call that gets nowhere gives up, seen from now.
     pub(crate) fn ends(&self, world: &dyn World) -> Option<Deadline> {
-        let silent = self.answer.map(|silence| Deadline::after(world, silence));
+        let silent = self.answer.map(|idle| Deadline::after(world, idle));
         self.due().into_iter().chain(silent).min()
     }
 }

@@ -1,4 +1,4 @@
-//! Apps that another process runs: what travels between the two runtimes besides the request.
+//! The peer protocol: calls to apps that another runtime hosts, and what travels between the two besides the request.
 //!
 //! ```text
 //!   caller's process                                      owner's process
@@ -140,7 +140,7 @@ pub(crate) fn read(
     world: &dyn World,
 ) -> Result<Response<Body>, CallError> {
     let headers = answer.headers();
-    hear(headers, world);
+    observe_stamp(headers, world);
     if let Some(refused) = refused(headers) {
         return Err(refused);
     }
@@ -177,11 +177,11 @@ impl CallInfo {
             matches!(call.target, Target::App(instances) if instances.needs_call_info());
         let by_policy =
             || call.policy.is_some_and(|policy| policy.options().limits.need_call_info());
-        (by_target || by_policy()).then(|| Self::told(&Question::of(call)))
+        (by_target || by_policy()).then(|| Self::from_question(&Question::of(call)))
     }
 
     /// What an access list is told of a call.
-    pub(crate) fn told(question: &Question<'_>) -> Arc<Self> {
+    pub(crate) fn from_question(question: &Question<'_>) -> Arc<Self> {
         let operation = question.operation.map(|path| path.as_str().to_owned());
         Arc::new(Self { caller: question.caller.cloned(), operation, is_question: false })
     }
@@ -203,7 +203,7 @@ impl Relay {
 
     /// Whether a request is one that came through a [`PeerApp`].
     #[must_use]
-    pub fn is_meant(headers: &HeaderMap) -> bool {
+    pub fn is_peer_request(headers: &HeaderMap) -> bool {
         headers.contains_key(CALLEE)
     }
 
@@ -218,30 +218,30 @@ impl Relay {
     /// The same for a call of another host. The caller is the one that the connection has proved, whatever a header says; it
     /// reaches no other app than the one that the connection was made for; and the access list judges `operation`, where
     /// that was read out of the very message that is sent, or the path, and never what a header says.
-    pub async fn answer_proven(
+    pub async fn answer_authenticated(
         &self,
         request: Request<Body>,
-        proven: &PeerIdentity,
+        identity: &PeerIdentity,
         operation: Option<String>,
     ) -> Response<Body> {
-        self.respond(request, Some((proven, operation))).await
+        self.respond(request, Some((identity, operation))).await
     }
 
     async fn respond(
         &self,
         request: Request<Body>,
-        proven: Option<(&PeerIdentity, Option<String>)>,
+        identity: Option<(&PeerIdentity, Option<String>)>,
     ) -> Response<Body> {
-        let passed = Box::pin(self.pass_on(request, proven)).await;
+        let passed = Box::pin(self.pass_on(request, identity)).await;
         let mut answer = passed.unwrap_or_else(|error| refusal(&error));
         stamp(answer.headers_mut(), self.invoker.world());
         answer
     }
 
-    /// Whether the app that `proven` is for has an access list, which may have to look into messages.
+    /// Whether the app that `identity` is for has an access list, which may have to look into messages.
     #[must_use]
-    pub fn judges(&self, proven: &PeerIdentity) -> bool {
-        let hosted = self.directory.hosted(&proven.app_id, &proven.namespace);
+    pub fn has_access_list(&self, identity: &PeerIdentity) -> bool {
+        let hosted = self.directory.hosted(&identity.app_id, &identity.namespace);
         hosted.is_ok_and(|app| app.channels().iter().any(|channel| channel.access().is_some()))
     }
 
@@ -254,19 +254,19 @@ impl Relay {
     async fn pass_on(
         &self,
         request: Request<Body>,
-        proven: Option<(&PeerIdentity, Option<String>)>,
+        identity: Option<(&PeerIdentity, Option<String>)>,
     ) -> Result<Response<Body>, CallError> {
         let (head, body) = request.into_parts();
         let (headers, world) = (&head.headers, self.invoker.world());
-        hear(headers, world);
+        observe_stamp(headers, world);
         let [namespace, app_id] = parts(headers, &CALLEE)?.ok_or_else(|| unreadable(&CALLEE))?;
-        let (caller, operation) = match proven {
-            Some((proven, judged)) => {
-                if key(&app_id, &namespace) != key(&proven.app_id, &proven.namespace) {
+        let (caller, operation) = match identity {
+            Some((identity, judged)) => {
+                if key(&app_id, &namespace) != key(&identity.app_id, &identity.namespace) {
                     let reason = "the connection was made for another app";
                     return Err(CallError::BadTarget { target: app_id, reason });
                 }
-                (Some(proven.caller.clone()), judged)
+                (Some(identity.caller.clone()), judged)
             }
             None => {
                 let caller = parts(headers, &CALLER)?;
@@ -352,17 +352,17 @@ pub struct AppDescription {
     pub clock: Option<Wall>,
 }
 
-/// Says by the hybrid clock when this is sent: whatever the other side does about it comes after it.
+/// Says by the hybrid clock when this is sent: whatever the peer does about it comes after it.
 fn stamp(headers: &mut HeaderMap, world: &dyn World) {
     let now = logical::stamp(world, world.wall());
     headers.insert(STAMP, HeaderValue::from(now.to_bits()));
 }
 
-/// Whatever is done here from now on comes after what the other side had done.
-fn hear(headers: &HeaderMap, world: &dyn World) {
+/// Whatever is done here from now on comes after what the peer had done.
+fn observe_stamp(headers: &HeaderMap, world: &dyn World) {
     let stamp = headers.get(STAMP).and_then(|value| value.to_str().ok()?.parse().ok());
     if let Some(stamp) = stamp {
-        logical::hear(world, HybridStamp::from_bits(stamp));
+        logical::observe_stamp(world, HybridStamp::from_bits(stamp));
     }
 }
 
@@ -482,21 +482,21 @@ mod tests {
             CallError::Broken { target: "x".to_owned(), nothing_sent: false, source: "y".into() },
         ];
         for error in errors {
-            let told = refused(refusal(&error).headers()).unwrap();
-            assert_eq!(told.kind(), error.kind());
-            assert_eq!(told.nothing_sent(), error.nothing_sent());
-            assert_eq!(crate::grpc::code(&told), crate::grpc::code(&error));
-            assert_eq!(told.to_string(), error.to_string());
-            assert_eq!(told.advice().len(), error.advice().len());
-            assert_eq!(told.is_over_limit(), error.is_over_limit());
-            assert!(!told.is_over_limit() || !told.is_failure());
+            let relayed = refused(refusal(&error).headers()).unwrap();
+            assert_eq!(relayed.kind(), error.kind());
+            assert_eq!(relayed.nothing_sent(), error.nothing_sent());
+            assert_eq!(crate::grpc::code(&relayed), crate::grpc::code(&error));
+            assert_eq!(relayed.to_string(), error.to_string());
+            assert_eq!(relayed.advice().len(), error.advice().len());
+            assert_eq!(relayed.is_over_limit(), error.is_over_limit());
+            assert!(!relayed.is_over_limit() || !relayed.is_failure());
         }
         let odd = http::HeaderMap::from_iter([(
             super::REFUSED,
             http::HeaderValue::from_static("who;knows"),
         )]);
-        let told = refused(&odd).unwrap();
-        assert_eq!((told.kind(), told.nothing_sent()), (Kind::Internal, false));
-        assert_eq!(crate::grpc::code(&told), Code::Unknown);
+        let relayed = refused(&odd).unwrap();
+        assert_eq!((relayed.kind(), relayed.nothing_sent()), (Kind::Internal, false));
+        assert_eq!(crate::grpc::code(&relayed), Code::Unknown);
     }
 }

@@ -1,4 +1,4 @@
-//! Apps that a runtime of another host has: connections over which both sides prove who they are.
+//! Calls to apps on other hosts, over mutual TLS.
 //!
 //! ```text
 //!   this host                                               the other host
@@ -7,11 +7,11 @@
 //!
 //! What travels is what travels between processes of one machine ([`PeerApp`](super::PeerApp)), with one difference: the
 //! caller is not written in a header but proved by the connection. So every calling app has connections of its own to a
-//! place. And the app that is called is proved as well: an address that meanwhile belongs to another app answers nothing.
+//! endpoint. And the app that is called is proved as well: an address that meanwhile belongs to another app answers nothing.
 
 use crate::{
     AppChannel, AppProtocol, AppTarget, CallError, Caller, ClientTls,
-    discovery::Place,
+    discovery::Endpoint,
     http_client::{Address, Host, Pool, PoolSettings, Protocol, Security},
     opaque::Opaque,
 };
@@ -22,26 +22,26 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// Most apps of one process that call one place.
+/// Most apps of one process that call one endpoint.
 const CALLERS_MAX: usize = 1_024;
 
 /// Makes channels to apps that runtimes of other hosts have. Discovery knows where such a runtime is; how it is spoken to,
 /// and how both prove who they are, is the connector's business.
 pub trait PeerConnector: fmt::Debug + Send + Sync {
-    /// A channel to the app `app_id` of `namespace` by the runtime at `place`, whose [`Place::at`] is an address or a host
+    /// A channel to the app `app_id` of `namespace` by the runtime at `endpoint`, whose [`Endpoint::at`] is an address or a host
     /// with a port, never a channel.
     ///
-    /// Asked once for a place; what it answers is kept for as long as the place is in the set, and is then dropped. Asked
-    /// again, after a pause, where it failed. It may talk to the other runtime first, to learn what the app speaks, say: it
-    /// is asked beside the calls, and for a few seconds at most.
+    /// Asked once for an endpoint; what it answers is kept for as long as the endpoint is in the set, and is then dropped.
+    /// Asked again, after a pause, where it failed. It may talk to the other runtime first, to learn what the app speaks,
+    /// say: it is asked beside the calls, and for a few seconds at most.
     ///
     /// # Errors
-    /// Any; callers get to see the error when no place of the app has a channel.
+    /// Any; callers get to see the error when no endpoint of the app has a channel.
     fn connect<'a>(
         &'a self,
         app_id: &'a str,
         namespace: &'a str,
-        place: &'a Place,
+        endpoint: &'a Endpoint,
     ) -> BoxFuture<'a, Result<Arc<AppChannel>, CallError>>;
 }
 
@@ -131,7 +131,11 @@ impl RemoteApp {
 
     fn unreachable(&self, reason: String) -> CallError {
         let PeerAddress { host, port } = &self.address;
-        CallError::NoPeerWay { app: self.app.1.clone(), place: format!("{host}:{port}"), reason }
+        CallError::NoRouteToPeer {
+            app: self.app.1.clone(),
+            endpoint: format!("{host}:{port}"),
+            reason,
+        }
     }
 }
 

@@ -145,14 +145,14 @@ async fn hundred_megabytes_each_way(protocol: AppProtocol) {
     let (answer, ()) = tokio::join!(call, async {
         // The app does not read: the source comes to a stop long before its end.
         let stopped_at = stalled(&world, &up).await;
-        assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes and nobody reads");
+        assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes without a reader");
         begin.add_permits(1);
     });
     up.check();
     let mut content = answer.unwrap().into_body();
     // Now we are the ones who do not read.
     let stopped_at = stalled(&world, &down).await;
-    assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes and nobody reads");
+    assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes without a reader");
     soon(&world, async {
         while let Some(frame) = content.frame().await {
             down.received(frame.unwrap().data_ref().map_or(0, Bytes::len));
@@ -187,7 +187,7 @@ async fn echo(protocol: AppProtocol) {
     let answer = channel.send(streaming("/", Source::body(&flow)), deadline).await.unwrap();
     let mut content = answer.into_body();
     let stopped_at = stalled(&world, &flow).await;
-    assert!(stopped_at <= 2 * UNDER_WAY_MAX, "{stopped_at} bytes and nobody reads");
+    assert!(stopped_at <= 2 * UNDER_WAY_MAX, "{stopped_at} bytes without a reader");
     soon(&world, async {
         while let Some(frame) = content.frame().await {
             flow.received(frame.unwrap().data_ref().map_or(0, Bytes::len));
@@ -234,16 +234,16 @@ async fn upload_beside_unread_answer(protocol: AppProtocol) {
     })
     .await;
     let stopped_at = stalled(&world, &down).await;
-    assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes and nobody reads");
+    assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes without a reader");
     drop(answer);
 }
 
 #[tokio::test]
-async fn an_upload_does_not_wait_for_an_answer_nobody_reads_over_http1() {
+async fn an_upload_does_not_wait_for_an_unread_answer_over_http1() {
     upload_beside_unread_answer(Http).await;
 }
 
 #[tokio::test]
-async fn an_upload_does_not_wait_for_an_answer_nobody_reads_over_http2() {
+async fn an_upload_does_not_wait_for_an_unread_answer_over_http2() {
     upload_beside_unread_answer(H2c).await;
 }

@@ -128,7 +128,7 @@ async fn a_slow_upload_is_not_cut_off_while_it_moves() {
 }
 
 #[tokio::test]
-async fn a_body_that_stands_still_is_given_up_on_later_if_silence_is_its_nature() {
+async fn a_body_that_stands_still_is_given_up_on_later_if_it_is_a_stream_of_messages() {
     for (kind, ends) in [("application/json", true), ("text/event-stream", false)] {
         for protocol in [Http, H2c] {
             let world = SimWorld::new(1);
@@ -291,7 +291,7 @@ async fn health_is_asked_for_and_told() {
         ProbeSettings { interval: Duration::from_millis(5), timeout: LONG, threshold: 3 };
     let probe = http_probe(&channel, "/healthz".to_owned());
     let health = AppHealth::start(&channel, probe, settings, &(world.clone() as _));
-    assert!(!channel.is_healthy(), "nobody knows yet");
+    assert!(!channel.is_healthy(), "not probed yet");
     let mut told = health.subscribe();
     soon(&world, async {
         while asked.load(Ordering::SeqCst) < 3 {
@@ -309,5 +309,5 @@ async fn health_is_asked_for_and_told() {
     assert!(!channel.is_healthy());
     assert!(asked.load(Ordering::SeqCst) >= before + 3, "three bad answers in a row");
     drop(health);
-    soon(&world, told.changed()).await.expect_err("nobody asks any more");
+    soon(&world, told.changed()).await.expect_err("the probing has stopped");
 }

@@ -1,4 +1,4 @@
-//! Limits and seats for each caller, route or key: one who asks for too much leaves the others theirs.
+//! Limits and permits for each caller, route or key: one who asks for too much leaves the others theirs.
 
 use super::{
     policies::Stage,
@@ -10,7 +10,7 @@ use crate::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use outrigger_resilience::{
-    Algorithm, BulkheadSettings, CellBulkheadSettings, Policy, Quota, Seats,
+    Algorithm, BulkheadSettings, CellBulkheadSettings, Concurrency, Policy, Quota,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -104,8 +104,11 @@ async fn an_app_counts_its_callers_apart_whatever_policy_they_have() {
 #[tokio::test]
 async fn a_caller_that_fills_its_shards_leaves_the_others_theirs() {
     let stage = Stage::silent().await;
-    let cell =
-        BulkheadSettings { seats: Seats::Fixed(1), queue_max: 0, ..BulkheadSettings::default() };
+    let cell = BulkheadSettings {
+        seats: Concurrency::Fixed(1),
+        queue_max: 0,
+        ..BulkheadSettings::default()
+    };
     let cells = CellBulkheadSettings { cells: 16, hand: 2, cell, seed: 0 };
     let by = LimitKey { header: Some(TENANT), ..LimitKey::default() };
     let limits = CallerLimits::new(None, Some(CallerBulkhead { by, cells }), 1);
@@ -120,5 +123,5 @@ async fn a_caller_that_fills_its_shards_leaves_the_others_theirs() {
     let full = call(&stage, noisy, Some(&policy)).await.unwrap_err();
     assert!(matches!(full, CallError::NotAdmitted { quota: None, .. }), "{full}");
     let mut quiet = Box::pin(call(&stage, ("a", "/x", "quiet"), Some(&policy)));
-    assert!(futures_util::poll!(&mut quiet).is_pending(), "it has a seat");
+    assert!(futures_util::poll!(&mut quiet).is_pending(), "it has a permit");
 }

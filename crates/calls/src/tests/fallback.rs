@@ -1,4 +1,4 @@
-//! What failed calls are answered with, and faults on purpose.
+//! What failed calls are answered with, and injected faults.
 
 use super::{
     response_cache::{Headers, Stage},

@@ -167,7 +167,7 @@ async fn a_new_connection_that_dies_under_a_request_is_an_error_and_nothing_is_r
 }
 
 #[tokio::test]
-async fn nobody_listens() {
+async fn nothing_listens() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |_, _| async {}).await;
     let channel = server.channel(&world, Http);
@@ -210,7 +210,7 @@ async fn answers_of_every_shape() {
         let server = Server::raw(&world, move |mut socket, _| async move {
             read_head(&mut socket).await;
             write(&mut socket, answer).await;
-            // Half closed: nothing more comes, but the other side may still say something.
+            // Half closed: nothing more comes, but the peer may still say something.
             socket.shutdown().await.unwrap();
             hung_up(&mut socket).await;
         })
@@ -330,7 +330,7 @@ async fn an_early_answer_is_passed_on_while_the_request_is_still_being_sent() {
 }
 
 #[tokio::test]
-async fn a_refusal_ends_an_upload_nobody_reads() {
+async fn a_refusal_ends_an_unread_upload() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |mut socket, _| async move {
         read_head(&mut socket).await;
@@ -345,7 +345,7 @@ async fn a_refusal_ends_an_upload_nobody_reads() {
     let answer = soon(&world, send(&world, &channel, streaming("/", content))).await.unwrap();
     assert_eq!(answer.status(), StatusCode::PAYLOAD_TOO_LARGE);
     drop(answer);
-    // Sooner or later nobody takes the pieces any more.
+    // Sooner or later the pieces are no longer read.
     let stopped = async { while feed.send_data(Bytes::from(vec![0; 65_536])).await.is_ok() {} };
     soon(&world, stopped).await;
 }

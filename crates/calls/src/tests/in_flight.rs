@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use http::{Method, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use outrigger_resilience::{BalanceSettings, BulkheadSettings, Policy, Seats, reason};
+use outrigger_resilience::{BalanceSettings, BulkheadSettings, Concurrency, Policy, reason};
 use outrigger_sim::SimWorld;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -37,8 +37,11 @@ async fn halting() -> (Stage, Arc<Semaphore>) {
 }
 
 fn one_at_a_time() -> CallPolicy {
-    let bulkhead =
-        BulkheadSettings { seats: Seats::Fixed(1), queue_max: 0, ..BulkheadSettings::default() };
+    let bulkhead = BulkheadSettings {
+        seats: Concurrency::Fixed(1),
+        queue_max: 0,
+        ..BulkheadSettings::default()
+    };
     CallPolicy::new(Policy { bulkhead: Some(bulkhead), ..Policy::default() }, 10)
 }
 
@@ -47,7 +50,7 @@ async fn call(stage: &Stage, policy: &CallPolicy) -> Result<Response<Body>, Call
 }
 
 #[tokio::test]
-async fn a_seat_is_taken_until_the_last_byte() {
+async fn a_permit_is_taken_until_the_last_byte() {
     let (stage, permits) = halting().await;
     let policy = one_at_a_time()
         .with(CallOptions { balance: Some(BalanceSettings::default()), ..CallOptions::default() });

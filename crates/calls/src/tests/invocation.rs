@@ -515,8 +515,8 @@ async fn an_app_that_is_away_is_waited_for_and_sees_the_call_once() {
     assert!(bench.world.mono().since(began) >= SHORT);
     // Without time to wait it is not waited for, and neither under a policy that has retries of its own.
     let began = bench.world.mono();
-    let hurry = Timeouts::idle(LONG).answer_by(Deadline::after(&*bench.world, SHORT / 6));
-    let call = Call { reconnect, timeouts: Some(hurry), ..to("away") };
+    let short = Timeouts::idle(LONG).answer_by(Deadline::after(&*bench.world, SHORT / 6));
+    let call = Call { reconnect, timeouts: Some(short), ..to("away") };
     assert!(matches!(bench.call(call).await, Err(CallError::Connect { .. })));
     let own = policy(1, "500", None);
     let call = Call { reconnect, policy: Some(&own), ..to("away") };

@@ -4,7 +4,7 @@ use crate::{
     AppChannel, AppProtocol, AppTarget, CallError, ChannelSettings, Directory, Instances, Lookup,
     LookupSettings, PeerConnector, Target,
     directory::Requirements,
-    discovery::{AppSources, FindError, Found, Place, Source},
+    discovery::{AppSources, Endpoint, FindError, Found, Source},
 };
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Deadline, World};
@@ -19,10 +19,10 @@ use std::{
     time::Duration,
 };
 
-/// What a test says of each app; an app it says nothing of has no place.
+/// What a test says of each app; an app it says nothing of has no endpoint.
 #[derive(Debug, Default)]
 struct Known {
-    apps: Mutex<HashMap<String, Result<Vec<Place>, FindError>>>,
+    apps: Mutex<HashMap<String, Result<Vec<Endpoint>, FindError>>>,
     looks: AtomicU32,
 }
 
@@ -39,21 +39,21 @@ impl Source for Entry {
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
         Box::pin(async {
             self.0.looks.fetch_add(1, SeqCst);
-            let places = self.0.apps.lock().unwrap().get(&self.1).cloned();
-            let places = places.unwrap_or_else(|| Ok(Vec::new()))?;
-            Ok(Found { places, valid_for: Some(Duration::from_secs(30)) })
+            let endpoints = self.0.apps.lock().unwrap().get(&self.1).cloned();
+            let endpoints = endpoints.unwrap_or_else(|| Ok(Vec::new()))?;
+            Ok(Found { endpoints, valid_for: Some(Duration::from_secs(30)) })
         })
     }
 }
 
 impl Known {
-    fn say(&self, app: &str, places: Result<Vec<Place>, &str>) {
-        let places = places.map_err(|reason| FindError(reason.to_owned()));
-        self.apps.lock().unwrap().insert(app.to_owned(), places);
+    fn say(&self, app: &str, endpoints: Result<Vec<Endpoint>, &str>) {
+        let endpoints = endpoints.map_err(|reason| FindError(reason.to_owned()));
+        self.apps.lock().unwrap().insert(app.to_owned(), endpoints);
     }
 }
 
-/// Makes a channel to wherever the place is, and counts.
+/// Makes a channel to wherever the endpoint is, and counts.
 #[derive(Debug)]
 struct Ways {
     world: Arc<SimWorld>,
@@ -71,17 +71,17 @@ impl PeerConnector for Ways {
         &'a self,
         _app_id: &'a str,
         _namespace: &'a str,
-        place: &'a Place,
+        endpoint: &'a Endpoint,
     ) -> BoxFuture<'a, Result<Arc<AppChannel>, CallError>> {
         self.made.fetch_add(1, SeqCst);
-        let port = place.name.rsplit(':').next().unwrap().parse().unwrap();
+        let port = endpoint.name.rsplit(':').next().unwrap().parse().unwrap();
         if port >= 10_000 {
             // Packets to it are swallowed.
             return Box::pin(std::future::pending());
         }
         let way = if port == 666 {
             let source = std::io::ErrorKind::ConnectionRefused.into();
-            Err(CallError::Connect { target: place.name.to_string(), source })
+            Err(CallError::Connect { target: endpoint.name.to_string(), source })
         } else {
             Ok(channel(&self.world, port))
         };
@@ -122,12 +122,12 @@ impl Field {
     }
 }
 
-fn place(port: u16) -> Place {
-    Place::at(SocketAddr::from(([10, 0, 0, 1], port)))
+fn endpoint(port: u16) -> Endpoint {
+    Endpoint::at(SocketAddr::from(([10, 0, 0, 1], port)))
 }
 
-fn in_zone(port: u16, zone: &str, weight: u32) -> Place {
-    Place { weight, zone: Some(zone.into()), ..place(port) }
+fn in_zone(port: u16, zone: &str, weight: u32) -> Endpoint {
+    Endpoint { weight, zone: Some(zone.into()), ..endpoint(port) }
 }
 
 fn ports(instances: &Instances) -> Vec<u16> {
@@ -137,14 +137,14 @@ fn ports(instances: &Instances) -> Vec<u16> {
 #[tokio::test(start_paused = true)]
 async fn the_first_call_waits_for_the_look_and_later_ones_take_what_is_kept() {
     let field = field(LookupSettings::default(), true);
-    field.known.say("cart.prod", Ok(vec![place(1), place(2)]));
+    field.known.say("cart.prod", Ok(vec![endpoint(1), endpoint(2)]));
     let found = field.find("cart").await.unwrap();
     assert_eq!((ports(&found), found.app_id(), found.namespace()), (vec![1, 2], "cart", "prod"));
     let again = field.find("cart.prod").now_or_never().unwrap().unwrap();
     assert!(Arc::ptr_eq(&found, &again), "at once, and the same");
     assert_eq!((field.made.load(SeqCst), field.known.looks.load(SeqCst)), (2, 1));
 
-    field.known.say("cart.prod", Ok(vec![place(2), place(3)]));
+    field.known.say("cart.prod", Ok(vec![endpoint(2), endpoint(3)]));
     field.seconds(31).await;
     field.find("cart").await.unwrap();
     field.seconds(1).await;
@@ -168,22 +168,22 @@ async fn what_is_not_found_is_told_apart_from_what_could_not_be_found_out() {
     let unknown = field.find("cart").await.unwrap_err();
     assert!(matches!(unknown, CallError::Unresolved { .. }), "{unknown}");
     assert!(unknown.to_string().contains("the DNS server is silent"), "{unknown}");
-    field.known.say("cart.prod", Ok(vec![place(1)]));
+    field.known.say("cart.prod", Ok(vec![endpoint(1)]));
     field.seconds(2).await;
     assert_eq!(ports(&field.find("cart").await.unwrap()), [1], "soon after it is known");
 
-    field.known.say("shop.prod", Ok(vec![place(666)]));
+    field.known.say("shop.prod", Ok(vec![endpoint(666)]));
     let refused = field.find("shop").await.unwrap_err();
     assert!(refused.to_string().contains("cannot connect to 10.0.0.1:666"), "{refused}");
-    field.known.say("half.prod", Ok(vec![place(666), place(7)]));
+    field.known.say("half.prod", Ok(vec![endpoint(666), endpoint(7)]));
     assert_eq!(ports(&field.find("half").await.unwrap()), [7], "one way is enough");
 }
 
 #[tokio::test(start_paused = true)]
-async fn places_that_never_answer_do_not_keep_callers_from_those_that_do() {
+async fn endpoints_that_never_answer_do_not_keep_callers_from_those_that_do() {
     let field = field(LookupSettings::default(), true);
-    let dead = (10_000..10_040).map(place);
-    field.known.say("cart.prod", Ok(dead.chain([place(1), place(2)]).collect()));
+    let dead = (10_000..10_040).map(endpoint);
+    field.known.say("cart.prod", Ok(dead.chain([endpoint(1), endpoint(2)]).collect()));
     // Those that answer may be behind forty that do not; the next look begins with who was not asked.
     drop(field.find("cart").await);
     field.seconds(12).await;
@@ -195,7 +195,7 @@ async fn places_that_never_answer_do_not_keep_callers_from_those_that_do() {
     assert_eq!(found, [1, 2]);
     assert!(field.world.mono().since(began) < Duration::from_millis(10), "kept");
 
-    field.known.say("shop.prod", Ok(vec![place(3), place(10_000)]));
+    field.known.say("shop.prod", Ok(vec![endpoint(3), endpoint(10_000)]));
     let began = field.world.mono();
     assert_eq!(ports(&field.find("shop").await.unwrap()), [3]);
     let took = field.world.mono().since(began);
@@ -205,9 +205,9 @@ async fn places_that_never_answer_do_not_keep_callers_from_those_that_do() {
 #[tokio::test(start_paused = true)]
 async fn without_a_way_the_error_says_what_is_missing() {
     let field = field(LookupSettings::default(), false);
-    field.known.say("cart.prod", Ok(vec![place(1)]));
+    field.known.say("cart.prod", Ok(vec![endpoint(1)]));
     let refused = field.find("cart").await.unwrap_err();
-    assert!(matches!(refused, CallError::NoPeerWay { .. }), "{refused}");
+    assert!(matches!(refused, CallError::NoRouteToPeer { .. }), "{refused}");
     let told = refused.to_string();
     assert!(told.contains("10.0.0.1:1") && told.contains("identity"), "{told}");
     assert!(matches!(field.find("absent").await, Err(CallError::NotFound { .. })));
@@ -222,7 +222,7 @@ async fn few_names_are_kept_and_idle_ones_let_go() {
     };
     let field = field(settings, true);
     for (port, app) in [(1, "a"), (2, "b"), (3, "c")] {
-        field.known.say(&format!("{app}.prod"), Ok(vec![place(port)]));
+        field.known.say(&format!("{app}.prod"), Ok(vec![endpoint(port)]));
         field.find(app).await.unwrap();
         field.seconds(1).await;
     }
@@ -245,22 +245,22 @@ async fn an_id_alone_finds_an_app_of_another_namespace_on_this_machine() {
     assert_eq!((ports(&found), found.namespace()), (vec![8], "dev"));
     assert!(matches!(field.find("cart.prod").await, Err(CallError::NotFound { .. })));
     // What the caller's own namespace has comes first, wherever that is.
-    field.known.say("cart.prod", Ok(vec![place(1)]));
+    field.known.say("cart.prod", Ok(vec![endpoint(1)]));
     field.seconds(60).await;
     drop(field.find("cart").await);
     field.seconds(5).await;
     assert_eq!(field.find("cart").await.unwrap().namespace(), "prod");
     drop(here);
     // An app of another host is found by its full name only.
-    field.known.say("shop.dev", Ok(vec![place(2)]));
+    field.known.say("shop.dev", Ok(vec![endpoint(2)]));
     assert!(field.find("shop.dev").await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_instance_of_a_higher_priority_waits_until_the_others_cannot() {
     let field = field(LookupSettings::default(), true);
-    let spare = Place { priority: 20, ..place(9) };
-    field.known.say("cart.prod", Ok(vec![spare, place(1), place(2)]));
+    let spare = Endpoint { priority: 20, ..endpoint(9) };
+    field.known.say("cart.prod", Ok(vec![spare, endpoint(1), endpoint(2)]));
     let found = field.find("cart").await.unwrap();
     assert_eq!(ports(&found), [1, 2, 9]);
     let pick = || found.pick(&[], &Requirements::default()).unwrap().target().port;

@@ -1,4 +1,4 @@
-//! TLS, towards apps that made their own certificate and towards services outside whose certificate counts.
+//! TLS, towards apps that made their own certificate and towards external services whose certificate counts.
 
 use super::servers::{Server, Spawner, get, post, send, soon, text, within_long};
 use crate::{
@@ -178,8 +178,8 @@ async fn a_client_certificate_is_shown_and_not_shared_between_identities() {
     let answer = client.send(&there, Some(&known), get("/"), timeouts).await.unwrap();
     assert!(text(answer.into_body()).await.starts_with("HTTP/1.1"));
     // The same address under another identity does not get the connection of the first.
-    let nobody = pki.trusting();
-    assert!(client.send(&there, Some(&nobody), get("/"), timeouts).await.is_err());
+    let anonymous = pki.trusting();
+    assert!(client.send(&there, Some(&anonymous), get("/"), timeouts).await.is_err());
 }
 
 #[tokio::test]

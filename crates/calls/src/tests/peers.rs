@@ -28,13 +28,13 @@ use std::{
 };
 use tokio::net::UnixListener;
 
-/// Another process: its apps, and its door.
+/// Another process: its apps, and its listener.
 struct Owner {
     world: Arc<SimWorld>,
     directory: Arc<Directory>,
     registrations: Vec<Registration>,
     folder: tempfile::TempDir,
-    door: Option<TaskHandle>,
+    accept_task: Option<TaskHandle>,
 }
 
 fn invoker(world: &Arc<SimWorld>) -> Arc<Invoker> {
@@ -46,10 +46,10 @@ impl Owner {
     fn new(world: &Arc<SimWorld>, protocol: AppProtocol) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let directory = Directory::new();
-        let listener = UnixListener::bind(folder.path().join("door")).unwrap();
+        let listener = UnixListener::bind(folder.path().join("socket")).unwrap();
         let relay = Arc::new(Relay::new(directory.clone(), invoker(world)));
         let spawner = world.clone();
-        let door = async move {
+        let accept_task = async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
                 let relay = relay.clone();
@@ -71,12 +71,12 @@ impl Owner {
                         drop(server.serve_connection(socket, service).await);
                     }
                 };
-                drop(spawner.spawn("door", Box::pin(serve)));
+                drop(spawner.spawn("connection", Box::pin(serve)));
             }
         };
-        let door = Some(world.spawn("doors", Box::pin(door)));
+        let accept_task = Some(world.spawn("accept", Box::pin(accept_task)));
         let world = world.clone();
-        Self { world, directory, registrations: Vec::new(), folder, door }
+        Self { world, directory, registrations: Vec::new(), folder, accept_task }
     }
 
     fn host(&mut self, app: &str, server: &Server, protocol: AppProtocol) -> Arc<AppChannel> {
@@ -86,7 +86,7 @@ impl Owner {
     }
 
     fn socket(&self) -> PathBuf {
-        self.folder.path().join("door")
+        self.folder.path().join("socket")
     }
 }
 
@@ -321,7 +321,7 @@ async fn instances_that_cannot_take_a_call_are_passed_over() {
     drop(deaf);
     let gone = Owner::new(&world, Http);
     let gone_at = gone.socket();
-    gone.door.unwrap().abort();
+    gone.accept_task.unwrap().abort();
     tokio::task::yield_now().await;
     let front = Front::new(&world);
     let sockets = owners.iter().map(Owner::socket).chain([gone_at]);
@@ -335,9 +335,9 @@ async fn instances_that_cannot_take_a_call_are_passed_over() {
     assert_eq!(front.gone.load(Ordering::SeqCst), 1, "asked once, and never again");
     let dead = ways[4].as_ref().unwrap();
     assert!(!dead.is_healthy());
-    // Nor does an app of this process see what was meant for the door that was closed.
+    // Nor does an app of this process see what was meant for the socket that was closed.
     let here = front.directory.register("app", "default", well.channel(&world, Http));
-    for socket in ["nobody", "nobody-either"] {
+    for socket in ["missing", "missing-too"] {
         let socket = owners[0].folder.path().join(socket);
         front.knows("app", vec![Some(front.way("app", Http, socket))]);
         for _ in 0..2 {

@@ -10,9 +10,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header
 use hyper::body::Incoming;
 use outrigger_kernel::World;
 use outrigger_resilience::{
-    Backoff, BalanceSettings, BreakerSettings, BudgetSettings, BulkheadSettings, Forced, Matching,
-    Outcome, OutlierSettings, Phase as Stands, Policy, Quota, Restraint, Retry, Seats, Target as _,
-    ThrottleSettings, Tried, Trip, reason,
+    Backoff, BalanceSettings, BreakerSettings, BudgetSettings, BulkheadSettings, Concurrency,
+    Forced, Matching, Outcome, OutlierSettings, Phase as Stands, Policy, Quota, Restraint, Retry,
+    Target as _, ThrottleSettings, Tried, Trip, reason,
 };
 use outrigger_sim::SimWorld;
 use std::{
@@ -272,7 +272,7 @@ async fn an_app_whose_runtime_sheds_calls_is_not_taken_for_broken() {
     let policy = CallPolicy::new(policy, 10);
     assert!(stage.call(Method::GET, &[], Some(&policy)).await.is_ok());
     for _ in 0..3 {
-        // It says to come back later than anybody waits, so it is asked once, and not left alone either.
+        // It says to come back later than any caller waits, so it is asked once, and not left alone either.
         let error = stage.call(Method::GET, &[], Some(&policy)).await.unwrap_err();
         assert!(matches!(error, CallError::Tried { attempts: 1, .. }), "{error:?}");
         assert!(error.is_over_limit());
@@ -294,10 +294,13 @@ async fn calls_below_the_level_of_an_app_are_not_sent() {
 }
 
 #[tokio::test]
-async fn a_bulkhead_keeps_calls_out_that_it_has_no_seat_for() {
+async fn a_bulkhead_keeps_calls_out_that_it_has_no_permit_for() {
     let stage = Stage::silent().await;
-    let bulkhead =
-        BulkheadSettings { seats: Seats::Fixed(1), queue_max: 0, ..BulkheadSettings::default() };
+    let bulkhead = BulkheadSettings {
+        seats: Concurrency::Fixed(1),
+        queue_max: 0,
+        ..BulkheadSettings::default()
+    };
     let policy = Policy { bulkhead: Some(bulkhead), ..Policy::default() };
     let policy = CallPolicy::new(policy, 10);
     let mut first = Box::pin(stage.call(Method::GET, &[], Some(&policy)));
@@ -395,9 +398,9 @@ async fn a_balancer_passes_over_an_instance_that_could_not_be_reached_a_moment_a
     // It was never ejected: one failure is not enough for that.
     let policy = CallPolicy::new(Policy::default(), 10)
         .with(CallOptions { balance: Some(BalanceSettings::default()), ..CallOptions::default() });
-    let places = policy.balancing(&instances, &HeaderMap::new(), world.mono());
+    let balancing = policy.balancing(&instances, &HeaderMap::new(), world.mono());
     for _ in 0..50 {
-        let place = places.pick(&Tried::default(), world.mono(), &*world).unwrap().unwrap();
-        assert!(!Arc::ptr_eq(&place.preferred().channel, &channel));
+        let chosen = balancing.pick(&Tried::default(), world.mono(), &*world).unwrap().unwrap();
+        assert!(!Arc::ptr_eq(&chosen.preferred().channel, &channel));
     }
 }

@@ -1,11 +1,11 @@
-//! Connections as a pool keeps them: how many, for how long, and how it is noticed that nobody is at the other end.
+//! Connections as a pool keeps them: how many, for how long, and how it is noticed that the peer is gone.
 
 use super::servers::{LONG, Server, get, hung_up, read_head, send, soon, text, within_long, write};
 use crate::{
     AppProtocol::{H2c, Http},
     Base, CallError, CallOptions, CallPolicy, CanonicalPath, ConnectionLimits, HeaderEdits,
-    HttpEndpoint, Invocation, Invoker, OutboundClient, OutboundSettings, Phase, Target, Timeouts,
-    Whereabouts, body,
+    HttpEndpoint, Invocation, Invoker, OutboundClient, OutboundSettings, Phase, ServiceLocation,
+    Target, Timeouts, body,
     discovery::FixedList,
     http_client::{Address, Host, KeepAlive, Pool, PoolSettings, Protocol, Security},
     invoke::Outgoing,
@@ -41,7 +41,7 @@ async fn call(pool: &Arc<Pool>, timeouts: Timeouts) -> Result<Response<crate::Bo
 }
 
 #[tokio::test]
-async fn no_more_lines_than_agreed_and_whoever_waits_gets_one() {
+async fn no_more_connections_than_agreed_and_a_waiter_gets_one() {
     let world = SimWorld::new(1);
     let (inside, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let (own, seen) = (Arc::clone(&inside), Arc::clone(&most));
@@ -115,7 +115,7 @@ async fn connections_are_made_no_faster_than_agreed() {
 }
 
 #[tokio::test]
-async fn who_gives_up_waiting_for_a_connection_takes_nobodys_turn() {
+async fn a_caller_that_stops_waiting_for_a_connection_delays_no_other() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |mut socket, _| async move {
         while read_head(&mut socket).await.is_some() {
@@ -216,15 +216,15 @@ async fn an_app_that_was_not_reached_counts_as_away_for_a_while() {
     let channel = server.channel(&world, Http);
     send(&world, &channel, get("/")).await.unwrap();
     assert!(!channel.is_away());
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    channel.set_port(nobody);
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    channel.set_port(closed);
     send(&world, &channel, get("/")).await.unwrap_err();
     assert!(channel.is_away());
     channel.set_port(server.address.port());
     send(&world, &channel, get("/")).await.unwrap();
     assert!(!channel.is_away());
     let h2c = server.channel(&world, H2c);
-    assert!(!h2c.is_away(), "nobody has called yet");
+    assert!(!h2c.is_away(), "there was no call yet");
 }
 
 #[tokio::test]
@@ -246,7 +246,7 @@ async fn a_host_with_several_addresses_is_reached_at_the_one_that_listens() {
 }
 
 #[tokio::test]
-async fn a_service_at_several_places_is_called_by_its_own_name_wherever_it_answers() {
+async fn a_service_at_several_endpoints_is_called_by_its_own_name_wherever_it_answers() {
     let world = SimWorld::new(1);
     let named = |name: &'static str| {
         move |request: http::Request<hyper::body::Incoming>| async move {
@@ -256,16 +256,16 @@ async fn a_service_at_several_places_is_called_by_its_own_name_wherever_it_answe
     };
     let one = Server::http1(&world, named("one")).await;
     let two = Server::http1(&world, named("two")).await;
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let list = format!("{}, {} weight=2, {nobody}", one.address, two.address);
-    let places = FixedList::parse(&list).unwrap();
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let list = format!("{}, {} weight=2, {closed}", one.address, two.address);
+    let endpoints = FixedList::parse(&list).unwrap();
     let client = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world) as _);
     let base = Base::parse("http://shop.example/base").unwrap();
     let own = Some(client.outside(
         "shop",
         &base,
         None,
-        Whereabouts::Places(places.places()),
+        ServiceLocation::Endpoints(endpoints.endpoints()),
         ConnectionLimits::default(),
     ));
     let name = "shop".to_owned();
@@ -314,7 +314,7 @@ async fn a_service_may_have_bounds_of_its_own() {
     let client = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world) as _);
     let base = Base::parse(&format!("http://{}", server.address)).unwrap();
     let limits = ConnectionLimits { max: Some(2), ..ConnectionLimits::default() };
-    let instances = client.outside("shop", &base, None, Whereabouts::Url, limits).instances();
+    let instances = client.outside("shop", &base, None, ServiceLocation::Url, limits).instances();
     let channel = &instances.channels()[0];
     let calls = (0..20).map(|_| async {
         let answer = send(&world, channel, get("/")).await.unwrap();
@@ -327,7 +327,7 @@ async fn a_service_may_have_bounds_of_its_own() {
 #[tokio::test]
 async fn a_connection_that_does_not_come_up_is_given_up_when_the_policy_says() {
     let world = SimWorld::new(1);
-    // Nobody takes connections here, and the line of those that wait to be taken is full.
+    // Nothing accepts connections here, and the backlog is full.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(1).unwrap();

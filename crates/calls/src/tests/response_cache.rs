@@ -33,7 +33,7 @@ pub(super) struct Stage {
     pub(super) invoker: Arc<Invoker>,
     pub(super) target: Target,
     answer: Arc<Mutex<(u16, Headers, &'static str)>>,
-    gate: tokio::sync::watch::Sender<bool>,
+    may_answer: tokio::sync::watch::Sender<bool>,
     asked: Arc<AtomicUsize>,
     _server: Server,
     _registration: Registration,
@@ -44,7 +44,7 @@ impl Stage {
         let world = SimWorld::new(1);
         let answer = Arc::new(Mutex::new((status, headers, text)));
         let asked = Arc::new(AtomicUsize::new(0));
-        let (gate, opened) = tokio::sync::watch::channel(true);
+        let (may_answer, opened) = tokio::sync::watch::channel(true);
         let (says, count) = (Arc::clone(&answer), Arc::clone(&asked));
         let server = Server::http1(&world, move |request: Request<Incoming>| {
             count.fetch_add(1, SeqCst);
@@ -74,7 +74,7 @@ impl Stage {
             invoker,
             target,
             answer,
-            gate,
+            may_answer,
             asked,
             _server: server,
             _registration: registration,
@@ -87,7 +87,7 @@ impl Stage {
 
     /// Lets the app answer no request from now on.
     pub(super) fn close(&self) {
-        self.gate.send_replace(false);
+        self.may_answer.send_replace(false);
     }
 
     pub(super) async fn call(
@@ -227,7 +227,7 @@ async fn ten_thousand_readers_of_one_expired_answer_are_one_call() {
     let policy = Arc::new(keeping(settings()));
     stage.get(&policy, &[]).await;
     stage.says(200, MINUTE, "new");
-    stage.gate.send_replace(false);
+    stage.may_answer.send_replace(false);
     let mut readers = tokio::task::JoinSet::new();
     for _ in 0..10_000 {
         let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
@@ -240,7 +240,7 @@ async fn ten_thousand_readers_of_one_expired_answer_are_one_call() {
     for _ in 0..10 {
         tokio::task::yield_now().await;
     }
-    stage.gate.send_replace(true);
+    stage.may_answer.send_replace(true);
     let all = readers.join_all().await;
     assert!(all.iter().all(|(status, text, _)| (*status, text.as_str()) == (200, "new")));
     let collapsed = all.iter().filter(|(.., found)| found.ends_with("collapsed")).count();
@@ -256,7 +256,7 @@ async fn who_waited_with_other_headers_than_the_answer_varies_with_asks_again() 
     ] {
         let stage = Arc::new(Stage::new(status, says, "theirs").await);
         let policy = Arc::new(keeping(settings()));
-        stage.gate.send_replace(false);
+        stage.may_answer.send_replace(false);
         let reader = |headers: Headers| {
             let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
             #[expect(clippy::disallowed_methods, reason = "a test's own task")]
@@ -271,7 +271,7 @@ async fn who_waited_with_other_headers_than_the_answer_varies_with_asks_again() 
         for _ in 0..10 {
             tokio::task::yield_now().await;
         }
-        stage.gate.send_replace(true);
+        stage.may_answer.send_replace(true);
         first.await.unwrap();
         let found = second.await.unwrap();
         assert!(!found.contains("collapsed") && stage.asked() == 2, "{says:?} {found}");
@@ -298,7 +298,7 @@ async fn an_answer_without_a_lifetime_is_kept_as_configured_unless_there_is_a_co
 async fn a_reader_that_leaves_does_not_end_the_call_of_others() {
     let stage = Arc::new(Stage::new(200, MINUTE, "there").await);
     let policy = Arc::new(keeping(settings()));
-    stage.gate.send_replace(false);
+    stage.may_answer.send_replace(false);
     let reader = || {
         let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
         #[expect(clippy::disallowed_methods, reason = "a test's own task")]
@@ -315,7 +315,7 @@ async fn a_reader_that_leaves_does_not_end_the_call_of_others() {
     }
     first.abort();
     let _aborted = first.await;
-    stage.gate.send_replace(true);
+    stage.may_answer.send_replace(true);
     assert_eq!(second.await.unwrap().1, "there");
     assert_eq!(stage.asked(), 1);
 }
@@ -365,7 +365,7 @@ async fn what_may_be_stale_is_given_at_once_and_refreshed_behind_it() {
 async fn a_failure_is_one_for_all_who_wait_and_long_answers_flow() {
     let stage = Arc::new(Stage::new(503, &[], "down").await);
     let policy = Arc::new(keeping(settings()));
-    stage.gate.send_replace(false);
+    stage.may_answer.send_replace(false);
     let mut readers = tokio::task::JoinSet::new();
     for _ in 0..100 {
         let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
@@ -377,7 +377,7 @@ async fn a_failure_is_one_for_all_who_wait_and_long_answers_flow() {
     for _ in 0..10 {
         tokio::task::yield_now().await;
     }
-    stage.gate.send_replace(true);
+    stage.may_answer.send_replace(true);
     assert!(readers.join_all().await.into_iter().all(|status| status == 503));
     assert_eq!(stage.asked(), 1);
 
@@ -443,7 +443,7 @@ async fn the_call_that_several_wait_for_has_the_time_of_who_began_it_and_others_
     while stage.asked() < 2 {
         stage.world.sleep(Duration::from_millis(1)).await;
     }
-    stage.gate.send_replace(true);
+    stage.may_answer.send_replace(true);
     assert_eq!(within_long.await.unwrap().unwrap().status(), 200);
     assert!(stage.get(&policy, &[]).await.2.contains("hit"));
 }

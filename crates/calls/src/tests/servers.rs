@@ -208,7 +208,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Spawner
     }
 }
 
-/// Reads from a socket until what was read ends in `end`; `None` when the other side is done first.
+/// Reads from a socket until what was read ends in `end`; `None` when the peer is done first.
 pub(super) async fn read_until(socket: &mut TcpStream, end: &str) -> Option<String> {
     let mut read = Vec::new();
     while !read.ends_with(end.as_bytes()) {
@@ -229,7 +229,7 @@ pub(super) async fn write(socket: &mut TcpStream, text: &str) {
     socket.write_all(text.as_bytes()).await.unwrap();
 }
 
-/// Waits for the other side to hang up, politely or not.
+/// Waits for the peer to hang up, politely or not.
 pub(super) async fn hung_up(socket: &mut TcpStream) {
     let mut buffer = [0; 4096];
     while !matches!(socket.read(&mut buffer).await, Ok(0) | Err(_)) {}

@@ -1,9 +1,9 @@
-//! A service outside whose name has several addresses.
+//! An external service whose name has several addresses.
 
 use super::servers::{Server, invocation, soon, text, within_long};
 use crate::{
     Base, Body, CallError, CallOptions, CallPolicy, CanonicalPath, ConnectionLimits, HttpEndpoint,
-    Invocation, Invoker, OutboundClient, OutboundSettings, Outside, Target, Whereabouts, body,
+    Invocation, Invoker, OutboundClient, OutboundSettings, Outside, ServiceLocation, Target, body,
     discovery::{
         DnsClient, DnsSettings,
         tests::dns_server::{A, SRV, Server as DnsServer, Zone, srv},
@@ -37,21 +37,20 @@ impl Scene {
         let hosts = addresses.iter().map(|address| format!("{address} shop.example\n")).collect();
         let own: Arc<dyn World> = Arc::clone(world) as _;
         let dns = DnsClient::new(Arc::clone(&own), DnsSettings { hosts, ..DnsSettings::default() });
-        Self::asking(world, &dns, port, Whereabouts::Url)
+        Self::asking(world, &dns, port, ServiceLocation::Url)
     }
 
     fn asking(
         world: &Arc<SimWorld>,
         dns: &DnsClient,
         port: u16,
-        whereabouts: Whereabouts<'_>,
+        location: ServiceLocation<'_>,
     ) -> Self {
         let own: Arc<dyn World> = Arc::clone(world) as _;
         let settings = OutboundSettings::default();
         let base = Base::parse(&format!("http://shop.example:{port}")).unwrap();
         let limits = ConnectionLimits::default();
-        let outside =
-            Outside::new("shop", &base, None, whereabouts, limits, (&settings, dns, &own));
+        let outside = Outside::new("shop", &base, None, location, limits, (&settings, dns, &own));
         let endpoint = HttpEndpoint {
             name: "shop".to_owned(),
             base,
@@ -89,7 +88,7 @@ async fn calls_take_turns_among_the_addresses_and_one_that_refuses_costs_none() 
     let one = Server::http1(&world, named("one", 200)).await;
     let port = one.address.port();
     let two = Server::http1_at(&world, ([127, 0, 0, 2], port).into(), named("two", 200)).await;
-    // Of the other family there is nobody.
+    // Of the other family there is no listener.
     let scene = Scene::new(&world, &["::1", "127.0.0.1", "127.0.0.2"], port);
     scene.said(1, None).await;
     let said = scene.said(20, None).await;
@@ -137,7 +136,7 @@ async fn srv_records_say_where_and_how_much() {
     };
     let server = DnsServer::start(zone).await;
     let dns = server.client(DnsSettings::default());
-    let records = Whereabouts::Records("_http._tcp.shop.example.");
+    let records = ServiceLocation::Records("_http._tcp.shop.example.");
     let scene = Scene::asking(&world, &dns, 1, records);
     let balanced = CallPolicy::new(Policy::default(), 10).with(CallOptions {
         balance: Some(BalanceSettings {
@@ -152,7 +151,7 @@ async fn srv_records_say_where_and_how_much() {
         let said = scene.said(80, policy).await;
         assert!((55..=65).contains(&said["one"]), "{said:?}");
     }
-    let nowhere = Scene::asking(&world, &dns, 1, Whereabouts::Records("_none._tcp.example."));
+    let nowhere = Scene::asking(&world, &dns, 1, ServiceLocation::Records("_none._tcp.example."));
     let refused = nowhere.call(None).await.unwrap_err();
     assert!(refused.to_string().contains("SRV"), "{refused}");
     assert!(refused.nothing_sent());

@@ -88,7 +88,7 @@ async fn weights_and_zones_hold() {
     assert!((8..=12).contains(&turns["west1"]), "{turns:?}");
     // Far instances get calls when no near one can take them.
     for near in [1, 2] {
-        others.names[near].1.set_willing(false);
+        others.names[near].1.set_ready(false);
     }
     others.names[3].1.set_healthy(false);
     assert_eq!(others.turns(), BTreeMap::from([("east0", 60)]));
@@ -125,10 +125,10 @@ async fn one_that_does_not_do_what_is_needed_is_passed_over() {
     let (world, policy) = (SimWorld::new(1), CallPolicy::new(Policy::default(), 10));
     let policy = policy
         .with(CallOptions { balance: Some(BalanceSettings::default()), ..CallOptions::default() });
-    let places = policy.balancing(&instances, &headers("pay"), world.mono());
+    let balancing = policy.balancing(&instances, &headers("pay"), world.mono());
     for _ in 0..20 {
-        let place = places.pick(&Tried::default(), world.mono(), &*world).unwrap().unwrap();
-        assert!(Arc::ptr_eq(&place.preferred().channel, &others.names[1].1));
+        let chosen = balancing.pick(&Tried::default(), world.mono(), &*world).unwrap().unwrap();
+        assert!(Arc::ptr_eq(&chosen.preferred().channel, &others.names[1].1));
     }
     unready(1, &["pay"]);
     let refused = instances.pick(&[], &needs("pay")).unwrap_err();

@@ -1,14 +1,14 @@
 //! DNS as it comes: families, aliases, search lists, big answers, forged answers, servers that fail.
 
 use super::{
-    super::{Discovery, DiscoverySettings, DnsClient, DnsSettings, DnsSource, PlaceSet, Source},
+    super::{Discovery, DiscoverySettings, DnsClient, DnsSettings, DnsSource, EndpointSet, Source},
     dns_server::{A, AAAA, CNAME, SRV, Server, Zone, name_bytes, srv},
 };
 use outrigger_kernel::World;
 use outrigger_sim::SimWorld;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-/// Settings under which silence is noticed soon.
+/// Settings under which a server that does not answer is noticed soon.
 fn quick() -> DnsSettings {
     resolv_conf("options timeout:1 attempts:1")
 }
@@ -149,7 +149,7 @@ async fn a_server_that_refuses_extensions_is_asked_without() {
 }
 
 #[tokio::test]
-async fn services_are_places_with_the_priority_of_their_records() {
+async fn services_are_endpoints_with_the_priority_of_their_records() {
     let zone = Zone {
         records: vec![
             ("_http._tcp.shop", SRV, 60, srv(10, 3, 8001, "one.shop")),
@@ -167,21 +167,21 @@ async fn services_are_places_with_the_priority_of_their_records() {
     let server = Server::start(zone).await;
     let source = DnsSource::services(server.client(calm()), "_http._tcp.shop.");
     let found = source.find().await.unwrap();
-    let places: Vec<(&str, u32, u16)> =
-        found.places.iter().map(|p| (&*p.name, p.weight, p.priority)).collect();
+    let endpoints: Vec<(&str, u32, u16)> =
+        found.endpoints.iter().map(|p| (&*p.name, p.weight, p.priority)).collect();
     let told = [
         ("10.0.0.1:8001", 3, 10),
         ("10.0.0.2:8002", 1, 10),
         ("[fd00::2]:8002", 1, 10),
         ("10.0.0.9:9000", 1, 20),
     ];
-    assert_eq!(places, told);
+    assert_eq!(endpoints, told);
     assert_eq!(found.valid_for.unwrap().as_secs(), 7, "the host that is not there, for so long");
     let by_host = source.by_host().find().await.unwrap();
-    let hosts: Vec<(&str, u32)> = by_host.places.iter().map(|p| (&*p.name, p.weight)).collect();
+    let hosts: Vec<(&str, u32)> = by_host.endpoints.iter().map(|p| (&*p.name, p.weight)).collect();
     assert_eq!(hosts, [("one.shop.:8001", 3), ("two.shop.:8002", 1), ("spare.shop.:9000", 1)]);
     let none = DnsSource::services(server.client(calm()), "_none._tcp.shop.");
-    assert_eq!(none.find().await.unwrap().places, []);
+    assert_eq!(none.find().await.unwrap().endpoints, []);
 }
 
 #[tokio::test]
@@ -199,8 +199,8 @@ async fn a_kept_set_follows_the_zone_and_survives_the_server() {
         ..DiscoverySettings::default()
     };
     let (changes, mut changed) = tokio::sync::watch::channel(Vec::new());
-    let tell = move |set: &PlaceSet| {
-        let names = set.places.iter().map(|place| place.name.to_string()).collect();
+    let tell = move |set: &EndpointSet| {
+        let names = set.endpoints.iter().map(|endpoint| endpoint.name.to_string()).collect();
         changes.send_replace(names);
     };
     let own: Arc<dyn World> = Arc::clone(&world) as _;
@@ -221,7 +221,7 @@ async fn a_kept_set_follows_the_zone_and_survives_the_server() {
     while discovery.present().stale.is_none() {
         world.sleep(Duration::from_millis(5)).await;
     }
-    assert_eq!(discovery.present().places.len(), 2);
+    assert_eq!(discovery.present().endpoints.len(), 2);
     server.zone.lock().unwrap().silent = false;
     server.zone.lock().unwrap().records = vec![record(4)];
     wait(&["10.0.0.4:80"], &mut changed).await;

@@ -4,7 +4,7 @@ mod dns;
 pub(crate) mod dns_server;
 mod refresh;
 
-use super::{At, FixedList, Source};
+use super::{EndpointAddress, FixedList, Source};
 use futures_util::FutureExt;
 
 #[test]
@@ -13,10 +13,10 @@ fn a_list_is_read_or_refused() {
     let list = FixedList::parse(text).unwrap();
     let found = list.find().now_or_never().unwrap().unwrap();
     assert_eq!(found.valid_for, None);
-    let names: Vec<&str> = found.places.iter().map(|place| &*place.name).collect();
+    let names: Vec<&str> = found.endpoints.iter().map(|endpoint| &*endpoint.name).collect();
     assert_eq!(names, ["10.0.0.1:80", "shop-1.example:8080", "[::1]:9"]);
-    let second = &found.places[1];
-    assert!(matches!(&second.at, At::Host(host, 8080) if host == "shop-1.example"));
+    let second = &found.endpoints[1];
+    assert!(matches!(&second.at, EndpointAddress::Host(host, 8080) if host == "shop-1.example"));
     assert_eq!((second.weight, second.zone.as_deref()), (5, Some("a")));
     for bad in [
         "shop",

@@ -1,7 +1,8 @@
-//! Keeping a set: what is asked when, and what stays when nobody answers.
+//! Keeping a set: what is asked when, and what stays when the source does not answer.
 
 use super::super::{
-    At, Discovery, DiscoverySettings, FindError, Found, Place, PlaceSet, Several, Source,
+    Discovery, DiscoverySettings, Endpoint, EndpointAddress, EndpointSet, FindError, Found,
+    MergedSources, Source,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_sim::SimWorld;
@@ -43,21 +44,21 @@ impl Source for Script {
 }
 
 fn found(ports: &[u16], valid_for_s: u64) -> Result<Found, FindError> {
-    let place = |port: &u16| Place::at(SocketAddr::from(([10, 0, 0, 1], *port)));
+    let endpoint = |port: &u16| Endpoint::at(SocketAddr::from(([10, 0, 0, 1], *port)));
     let valid_for = Some(Duration::from_secs(valid_for_s));
-    Ok(Found { places: ports.iter().map(place).collect(), valid_for })
+    Ok(Found { endpoints: ports.iter().map(endpoint).collect(), valid_for })
 }
 
 fn down() -> Result<Found, FindError> {
     Err(FindError("down".to_owned()))
 }
 
-fn ports(set: &PlaceSet) -> Vec<u16> {
-    let port = |place: &Place| match place.at {
-        At::Address(address) => address.port(),
+fn ports(set: &EndpointSet) -> Vec<u16> {
+    let port = |endpoint: &Endpoint| match endpoint.at {
+        EndpointAddress::Address(address) => address.port(),
         _ => 0,
     };
-    set.places.iter().map(port).collect()
+    set.endpoints.iter().map(port).collect()
 }
 
 type Seen = Arc<Mutex<Vec<Vec<u16>>>>;
@@ -65,7 +66,7 @@ type Seen = Arc<Mutex<Vec<Vec<u16>>>>;
 fn start(world: &Arc<SimWorld>, source: &Arc<Script>) -> (Discovery, Seen) {
     let (seen, world) = (Seen::default(), Arc::clone(world));
     let told = Arc::clone(&seen);
-    let changed = move |set: &PlaceSet| told.lock().unwrap().push(ports(set));
+    let changed = move |set: &EndpointSet| told.lock().unwrap().push(ports(set));
     let source = Arc::clone(source);
     (Discovery::start(world, source, DiscoverySettings::default(), changed), seen)
 }
@@ -95,7 +96,7 @@ async fn a_set_is_refreshed_when_its_time_is_over_and_told_when_it_changed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_asks_for_is_not_refreshed() {
+async fn what_is_not_read_is_not_refreshed() {
     let world = SimWorld::new(2);
     let source = Script::new([found(&[1], 10), found(&[2], 10)]);
     let (discovery, _) = start(&world, &source);
@@ -179,14 +180,14 @@ async fn a_refresh_is_made_at_once_but_not_more_than_once_a_second() {
 async fn several_sources_are_one_and_one_that_fails_keeps_its_part() {
     let one = Script::new([found(&[1, 2], 10), down(), down(), found(&[], 10)]);
     let two = Script::new([down(), found(&[2, 3], 60)]);
-    let both = Several::new(vec![one.clone(), two.clone()]);
+    let both = MergedSources::new(vec![one.clone(), two.clone()]);
     let sources = |found: Found| {
-        let set = PlaceSet { places: found.places.into(), ..PlaceSet::default() };
+        let set = EndpointSet { endpoints: found.endpoints.into(), ..EndpointSet::default() };
         (ports(&set), found.valid_for.map(|valid_for| valid_for.as_secs()))
     };
     assert_eq!(sources(both.find().await.unwrap()), (vec![1, 2], Some(5)));
     assert_eq!(sources(both.find().await.unwrap()), (vec![1, 2, 3], Some(5)));
     both.find().await.unwrap();
     assert_eq!(sources(both.find().await.unwrap()), (vec![2, 3], Some(10)));
-    assert!(Several::new(vec![Script::new([down()])]).find().await.is_err());
+    assert!(MergedSources::new(vec![Script::new([down()])]).find().await.is_err());
 }

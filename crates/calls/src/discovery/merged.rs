@@ -1,6 +1,6 @@
-//! Several sources as one.
+//! A discovery source that merges the endpoints of several sources.
 
-use super::{FindError, Found, PLACES_MAX, Place, Source};
+use super::{ENDPOINTS_MAX, Endpoint, FindError, Found, Source};
 use outrigger_kernel::BoxFuture;
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -10,16 +10,16 @@ use std::{
 /// How long the set of a source that fails is taken for what it was, before the source is asked again.
 const FAILED_FOR: Duration = Duration::from_secs(5);
 
-/// The places of several sources together. Of two with the same name that of the earlier source holds.
+/// The endpoints of several sources together. Of two with the same name that of the earlier source holds.
 ///
 /// A source that fails is represented by what it found last; only when none has ever found anything, that is an error.
 #[derive(Debug)]
-pub struct Several {
+pub struct MergedSources {
     sources: Vec<Arc<dyn Source>>,
-    last: Mutex<Vec<Option<Vec<Place>>>>,
+    last: Mutex<Vec<Option<Vec<Endpoint>>>>,
 }
 
-impl Several {
+impl MergedSources {
     /// These sources.
     #[must_use]
     pub fn new(sources: Vec<Arc<dyn Source>>) -> Self {
@@ -28,19 +28,19 @@ impl Several {
     }
 }
 
-impl Source for Several {
+impl Source for MergedSources {
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
         Box::pin(async move {
             let looks = self.sources.iter().map(|source| source.find());
             let looks = futures_util::future::join_all(looks).await;
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-            let (mut places, mut valid_for, mut failure) = (Vec::<Place>::new(), None, None);
+            let (mut endpoints, mut valid_for, mut failure) = (Vec::<Endpoint>::new(), None, None);
             let mut names = std::collections::HashSet::new();
             let mut is_known = false;
             for (look, last) in looks.into_iter().zip(last.iter_mut()) {
                 let holds = match look {
                     Ok(found) => {
-                        *last = Some(found.places);
+                        *last = Some(found.endpoints);
                         found.valid_for
                     }
                     Err(error) => {
@@ -54,12 +54,14 @@ impl Source for Several {
                 };
                 is_known |= last.is_some();
                 let known = last.iter().flatten();
-                places.extend(known.filter(|place| names.insert(Arc::clone(&place.name))).cloned());
+                endpoints.extend(
+                    known.filter(|endpoint| names.insert(Arc::clone(&endpoint.name))).cloned(),
+                );
             }
-            places.truncate(PLACES_MAX);
+            endpoints.truncate(ENDPOINTS_MAX);
             match failure {
                 Some(failure) if !is_known => Err(failure),
-                _ => Ok(Found { places, valid_for }),
+                _ => Ok(Found { endpoints, valid_for }),
             }
         })
     }
