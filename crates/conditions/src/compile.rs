@@ -1,4 +1,4 @@
-//! Compiling a rule on a thread of its own, and looking at what came out.
+//! Compiles a CEL rule on a thread with a large stack, and validates the result.
 //!
 //! The compiler goes down by recursion, some 130 KiB of stack for every bracket in a build without optimisation: two
 //! dozen brackets would overflow the stack of a worker thread, and that ends the process. So it gets a stack that the
@@ -66,13 +66,13 @@ fn on_stack_of(
 }
 
 /// What is wrong with a rule that can be parsed.
-enum Flaw {
+enum InvalidRule {
     Deep,
     Unknown(String),
     NoFunction(String),
 }
 
-impl Flaw {
+impl InvalidRule {
     fn about(self, rule: &str, variable: &'static str) -> ConditionError {
         let rule = rule.to_owned();
         match self {
@@ -85,18 +85,22 @@ impl Flaw {
 
 /// Looks for nesting that is too deep, for functions that there are not, and for variables that are not in `scope`: there is the
 /// document, and what macros such as `exists` introduce.
-fn look<'a>(expression: &'a IdedExpr, scope: &mut Vec<&'a str>, depth: usize) -> Result<(), Flaw> {
+fn look<'a>(
+    expression: &'a IdedExpr,
+    scope: &mut Vec<&'a str>,
+    depth: usize,
+) -> Result<(), InvalidRule> {
     if depth > DEPTH_MAX {
-        return Err(Flaw::Deep);
+        return Err(InvalidRule::Deep);
     }
     if let Expr::Ident(name) = &expression.expr {
         let known = TYPES.contains(&&**name) || scope.contains(&&**name);
-        return if known { Ok(()) } else { Err(Flaw::Unknown(name.clone())) };
+        return if known { Ok(()) } else { Err(InvalidRule::Unknown(name.clone())) };
     }
     if let Expr::Call(call) = &expression.expr
         && !exists(call)
     {
-        return Err(Flaw::NoFunction(call.func_name.clone()));
+        return Err(InvalidRule::NoFunction(call.func_name.clone()));
     }
     for part in parts(&expression.expr) {
         look(part, scope, depth + 1)?;

@@ -1,4 +1,4 @@
-//! # Conditions: yes or no about a JSON document, in an expression language
+//! # Conditions: boolean CEL expressions over a JSON document
 //!
 //! Conditions are written in CEL (the Common Expression Language) over one variable, which the user of this crate names:
 //! `event.type == "order.created" && event.data.amount > 100`. They are compiled once, and hold or do not hold for as many

@@ -1,4 +1,4 @@
-//! Limits what an evaluation may cost.
+//! Cost metering: limits the time and memory that evaluating a CEL condition may take.
 //!
 //! Loops within loops, and texts that are put together again and again, can keep a thread busy for hours or take all memory,
 //! with a rule of one line and a document that fits a request. How much it is depends on the document, so the rule itself

@@ -1,4 +1,4 @@
-//! The part of CEL that most conditions are written in, evaluated on the JSON itself.
+//! Fast path for the common subset of CEL, evaluated directly on the JSON.
 //!
 //! Fields, literals and what comes of them by `size` and arithmetic are compared or looked for in one another, asked for with `has`,
 //! `startsWith`, `endsWith`, `contains` and `matches`, for each item of a list with `exists` and `all`, and all this under `!`, `&&`

@@ -1,4 +1,4 @@
-//! What plain conditions compare: a field, a literal, or what comes of these.
+//! The operands of fast-path CEL conditions: fields, literals, and values computed from them.
 
 use crate::plain::{Allowance, Resolved, Unresolved};
 use cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue, operators};

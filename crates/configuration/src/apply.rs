@@ -1,4 +1,4 @@
-//! Changing: a list of changes becomes one commit, or nothing.
+//! Writes to a configuration store: a list of changes is applied as one atomic commit.
 
 use crate::{
     Action, ApplyError, Change, Signature, Store, Version,
@@ -80,8 +80,8 @@ impl Store {
     ) -> Result<Option<VersionRow>, Refused> {
         let Change { key, expected, action } = change;
         let refused = TransactError::Refused;
-        let place = self.standing(key).map_err(|error| refused(error.into()))?;
-        let standing = tx.get(&STANDING, &place).await?.map(|(row, _)| row);
+        let row_key = self.standing(key).map_err(|error| refused(error.into()))?;
+        let standing = tx.get(&STANDING, &row_key).await?.map(|(row, _)| row);
         let found = standing.as_ref().filter(|row| row.value.is_some()).map_or(0, |row| row.number);
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(refused(ApplyError::Version { key: key.clone(), expected, found }));
@@ -91,7 +91,7 @@ impl Store {
             Action::Set { value, metadata } => (Some(value.clone()), metadata.clone()),
             Action::Delete => (None, BTreeMap::new()),
             Action::Restore { version } => {
-                let past = (place.0.clone(), place.1, place.2.clone(), *version);
+                let past = (row_key.0.clone(), row_key.1, row_key.2.clone(), *version);
                 let past = tx.get(&HISTORY, &past).await?.map(|(row, _)| row);
                 let past = past.filter(|row| row.value.is_some());
                 let past = past.ok_or_else(|| {
@@ -100,7 +100,7 @@ impl Store {
                 (past.value, past.metadata)
             }
             Action::Forget => {
-                tx.delete(&STANDING, &place);
+                tx.delete(&STANDING, &row_key);
                 tx.write(Write::DeleteRange { range: self.past(key) });
                 self.tell_followers(tx, key);
                 return Ok(None);
@@ -118,8 +118,8 @@ impl Store {
         let stamp = logical::stamp(&**self.space().world(), now).to_bits();
         let number = number + 1;
         let row = VersionRow { number, value, metadata, at: now.0, author, note, stamp };
-        let past = |number| (place.0.clone(), place.1, place.2.clone(), number);
-        tx.put(&STANDING, &place, &row, None);
+        let past = |number| (row_key.0.clone(), row_key.1, row_key.2.clone(), number);
+        tx.put(&STANDING, &row_key, &row, None);
         tx.put(&HISTORY, &past(row.number), &row, None);
         if let Some(oldest) = row.number.checked_sub(HISTORY_MAX).filter(|number| *number > 0) {
             tx.delete(&HISTORY, &past(oldest));

@@ -1,4 +1,4 @@
-//! What can be asked of a key.
+//! The changes that a request can make to a configuration key.
 
 use std::collections::BTreeMap;
 

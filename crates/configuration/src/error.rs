@@ -1,4 +1,4 @@
-//! Why a read or a commit was refused. Each variant names what to look at.
+//! Errors of configuration reads and commits. Each variant names what to look at.
 
 use crate::limits::{
     ANSWER_BYTES_MAX, CHANGES_BYTES_MAX, CHANGES_MAX, KEY_BYTES_MAX, KEYS_MAX, NOTE_BYTES_MAX,
@@ -38,7 +38,7 @@ pub enum GetError {
     /// Another system keeps the values, and no history.
     #[error("it is in another system, which has no history")]
     Elsewhere,
-    /// The store did not do it.
+    /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
 }
@@ -110,7 +110,7 @@ pub enum ApplyError {
     /// The deadline had passed before the commit began.
     #[error("the deadline passed before the changes were committed; nothing was written")]
     TooLate,
-    /// The store did not do it.
+    /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
 }

@@ -1,4 +1,4 @@
-//! Following: what has changed since one looked last.
+//! Subscriptions to configuration keys: reports what has changed since the last read.
 //!
 //! Level-triggered, like the watch under it: a follower remembers which commits it has shown, and when something in the
 //! store has changed it reads those keys again and shows what is different. So nothing has to be queued for one that is slow, and a

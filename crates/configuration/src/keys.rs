@@ -1,8 +1,9 @@
-//! The tables of this block. Numbers `0x0500` to `0x05ff` are its own; one that was used is never used again.
+//! The key space tables of configuration stores and flags. Numbers `0x0500` to `0x05ff` are this crate's; one that was
+//! used is never used again.
 //!
 //! | number | key | value |
 //! |---|---|---|
-//! | `0x0500` | store, section, key | the version that stands, a deletion included |
+//! | `0x0500` | store, section, key | the current version, a deletion included |
 //! | `0x0501` | store, section, key, version | every version that is kept |
 //! | `0x0502` | store, flag, start of its roll-out's step, 1 for its variant, 1 for success | a counter |
 //! | `0x0503` | store, section, stamp | a key that changed; expires |

@@ -1,4 +1,5 @@
-//! Configuration of other systems, such as Redis: what a connector offers, and one type for it and for our own.
+//! External configuration stores, such as Redis: the trait that connectors implement, and one type for external and
+//! embedded stores.
 //!
 //! Apps read and follow it; it is changed with the system's own tools, and has no history here.
 
@@ -207,7 +208,7 @@ impl OutsideFollower {
         };
         let asked = if due.is_empty() { &self.keys } else { due };
         let found = match self.store.get(asked).await {
-            // Keys that nobody named, and more than can be remembered.
+            // Keys that no subscriber named, and more than can be remembered.
             Err(GetError::AnswerTooLarge) if asked.is_empty() => BTreeMap::new(),
             found => found?,
         };

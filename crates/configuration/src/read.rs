@@ -1,4 +1,4 @@
-//! Reading: what stands, and what stood before.
+//! Reads of a configuration store: current values and version history.
 
 use crate::{
     GetError, Store, Version,
@@ -10,7 +10,7 @@ use outrigger_kernel::{Wall, logical};
 use outrigger_keyspace::{Corrupt, Direction, Level, Stamp, Value, limits::PAGE_ENTRIES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What stands at a key, and how it is stored.
+/// The current version of a key, and how it is stored.
 pub(crate) struct Standing {
     pub(crate) version: Version,
     /// The commit that wrote it. Unlike the number of the version it never comes again, whatever was forgotten.

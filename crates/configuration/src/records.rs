@@ -1,4 +1,4 @@
-//! What a version is stored as. Field numbers never change their meaning.
+//! The stored record of a configuration version. Field numbers never change their meaning.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The store itself, and a version of a key as readers see it.
+//! The configuration [`Store`], and the [`Version`] of a key as readers see it.
 
 use crate::{
     IllegalKey,
@@ -74,7 +74,7 @@ impl Store {
         (self.name.clone(), self.section)
     }
 
-    /// Every key of the store, as it stands.
+    /// Every key of the store, as it is now.
     pub(crate) fn range(&self) -> KeyRange {
         STANDING.range(&self.section())
     }

@@ -198,7 +198,7 @@ async fn a_key_that_was_forgotten_and_set_again_is_news_though_its_version_is_th
 }
 
 #[tokio::test]
-async fn versions_are_stamped_and_whoever_reads_one_goes_on_after_it() {
+async fn versions_are_stamped_and_a_reader_goes_on_after_it() {
     let space = Memory::new(SimWorld::new(1));
     let at = |world: &Arc<SimWorld>| {
         let world: Arc<dyn World> = world.clone();

@@ -70,8 +70,8 @@ spec: {type: state.redis}
 #= 22:7 warning OUTR-0109 there is no kind Componnet in dapr.io/v1alpha1 -> Did you mean Component?
 #= 24:13 warning OUTR-0110 there is no API dpar.io/v1alpha1 -> Did you mean dapr.io/v1alpha1?
 #= 28:7 note OUTR-0112 MCPServer tools is kept but not served -> Remove it, or expect it to have no effect.
-#= 36:12 error OUTR-0104 mapping values are not allowed in this context -> Mend the place shown; often it is the indentation, a tab, or a missing quote on the line before.
+#= 36:12 error OUTR-0104 mapping values are not allowed in this context -> Fix the line shown; often it is the indentation, a tab, or a missing quote on the line before.
 #= 41:25 error OUTR-0106 the key "name" is given twice -> Remove one of the two.
 #= 47:23 warning OUTR-0138 the tag !include is ignored -> Remove the tag.
-#= 52:7 error OUTR-0104 while parsing node, found unknown anchor -> Mend the place shown; often it is the indentation, a tab, or a missing quote on the line before.
+#= 52:7 error OUTR-0104 while parsing node, found unknown anchor -> Fix the line shown; often it is the indentation, a tab, or a missing quote on the line before.
 #= 54:3 error OUTR-0107 a key must be text -> Use plain text as keys, and let no alias refer to what it is part of.

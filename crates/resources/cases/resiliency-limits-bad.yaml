@@ -14,7 +14,7 @@ spec:
       d: {calls: 10, by: route, shared: true, algorithm: slidingWindow, burst: 5}
       e: {calls: 10, algorithm: gcar, maxKeys: 5}
       f: {calls: 10, by: [caller]}
-#= 7:19 error OUTR-0116 spec.policies.bulkheads.a.shards needs maxConcurrent: seats are dealt out only where there is a number of them -> Use one of the values that the message names.
+#= 7:19 error OUTR-0116 spec.policies.bulkheads.a.shards needs maxConcurrent: only a fixed limit can be divided into shards -> Use one of the values that the message names.
 #= 8:26 error OUTR-0116 spec.policies.bulkheads.b.maxConcurrent is 4, which is less than one for each of the 16 shards -> Use one of the values that the message names.
 #= 9:39 error OUTR-0115 spec.policies.bulkheads.c.shards.by is missing -> Add the field.
 #= 9:58 error OUTR-0116 spec.policies.bulkheads.c.shards.perKey is more than spec.policies.bulkheads.c.shards.count -> Use one of the values that the message names.

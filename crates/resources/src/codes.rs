@@ -1,4 +1,4 @@
-//! Every code that reading files can report, with its cause and its remedy.
+//! The diagnostic codes of resource files, each with its cause and its remedy.
 //!
 //! Codes are a promise: people search for them and scripts compare them. One is never reused for another meaning; one
 //! that is no longer reported keeps its line. The table below is the only source: `outrigger explain`, the reference page
@@ -39,7 +39,7 @@ codes! {
         "Save the file as UTF-8."
     SYNTAX "OUTR-0104" "YAML syntax error"
         "A document is not well-formed YAML or JSON. The other documents of the file are read all the same."
-        "Mend the place shown; often it is the indentation, a tab, or a missing quote on the line before."
+        "Fix the line shown; often it is the indentation, a tab, or a missing quote on the line before."
     TOO_COMPLEX "OUTR-0105" "Document is too deep or too big"
         "A document nests more than 48 levels deep, or has more than 100000 values once its aliases are expanded, or a file holds more than 10000 documents."
         "Split the document, or write out the aliases that multiply each other."

@@ -37,7 +37,7 @@ pub struct Component {
 
 impl Component {
     pub(crate) fn read(report: &mut Report, fields: &mut Fields<'_>, head: Head) -> Self {
-        let origin = report.origin(fields.place());
+        let origin = report.origin(fields.position());
         let secret_store = secret_store(report, fields);
         let mut component = Self {
             head,
@@ -101,11 +101,11 @@ fn check_type(report: &mut Report, spec: &Fields<'_>, type_name: &str) {
     if type_name.is_empty() {
         return;
     }
-    let place = spec.place_of("type");
+    let position = spec.position_of("type");
     let (block, rest) = type_name.split_once('.').unwrap_or((type_name, ""));
     if Block::of(type_name).is_none() {
         let message = format!("the component type {type_name} belongs to no known block");
-        let issue = Issue::error(codes::UNKNOWN_BLOCK, report.origin(place), message);
+        let issue = Issue::error(codes::UNKNOWN_BLOCK, report.origin(position), message);
         let near = nearest(block, Block::ALL.iter().map(|block| block.prefix()));
         report.push(issue.meant(near.map(|near| format!("{near}.{rest}")).as_deref()));
     } else if type_catalog::find(type_name).is_none() {
@@ -115,7 +115,7 @@ fn check_type(report: &mut Report, spec: &Fields<'_>, type_name: &str) {
         let near = nearest(rest, siblings.filter_map(|name| name.split_once('.').map(|s| s.1)));
         if let Some(near) = near {
             let message = format!("the component type {type_name} is not known");
-            let origin = report.origin(place);
+            let origin = report.origin(position);
             let issue = Issue::new(Severity::Warning, codes::UNKNOWN_TYPE, origin, message);
             report.push(issue.remedy(format!("Did you mean {block}.{near}?")));
         }

@@ -1,4 +1,4 @@
-//! From one document to one resource.
+//! Parses one YAML document into a resource of its kind.
 
 use crate::{
     codes,
@@ -36,14 +36,14 @@ pub(crate) fn read(report: &mut Report, root: &Node, under: &Configuration) -> O
     let errors = report.errors();
     let Value::Map(_) = &root.value else {
         let message = format!("a resource is a mapping, not {}", root.describe());
-        report.warn(codes::NOT_A_RESOURCE, root.place, message);
+        report.warn(codes::NOT_A_RESOURCE, root.position, message);
         return None;
     };
     let mut fields = Fields::open(report, root, String::new())?;
     let (kind, version) = identify(report, &mut fields)?;
     report.restricts(kind == "Configuration");
     let head = Head::read(report, &mut fields, kind != "Configuration");
-    let origin = report.origin(root.place);
+    let origin = report.origin(root.position);
     let body = match kind {
         "Component" => {
             head.require_name(report, &fields);
@@ -70,7 +70,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, under: &Configuration) -> O
         }
         _ => {
             let message = format!("{kind} {} is kept but not served", head.name);
-            report.note(codes::NOT_SERVED, fields.place_of("kind"), message);
+            report.note(codes::NOT_SERVED, fields.position_of("kind"), message);
             let document = root.to_json();
             let other = Other { kind: kind.to_owned(), head, document };
             // Nothing in it was asked for, so there is nothing to say about its fields.
@@ -89,7 +89,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     let (Some(api_version), Some(kind)) = (api_version, kind) else {
         let lacking = if api_version.is_none() { "apiVersion" } else { "kind" };
         let message = format!("the document has no {lacking}");
-        let origin = report.origin(fields.place());
+        let origin = report.origin(fields.position());
         let issue = Issue::new(Severity::Warning, codes::NOT_A_RESOURCE, origin, message);
         report.push(fields.perhaps_misspelt(issue, lacking));
         return None;
@@ -99,14 +99,14 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
     };
     let Some((known, versions)) = KINDS.iter().find(|(known, _)| *known == kind) else {
         let message = format!("there is no kind {kind} in {api_version}");
-        let origin = report.origin(fields.place_of("kind"));
+        let origin = report.origin(fields.position_of("kind"));
         let issue = Issue::new(Severity::Warning, codes::UNKNOWN_KIND, origin, message);
         report.push(issue.meant(nearest(kind, KINDS.iter().map(|(known, _)| *known))));
         return None;
     };
     if !versions.contains(&version) {
         let message = format!("the kind {kind} does not exist in {api_version}");
-        let origin = report.origin(fields.place_of("apiVersion"));
+        let origin = report.origin(fields.position_of("apiVersion"));
         let newest = versions.last().copied().unwrap_or_default();
         let issue = Issue::new(Severity::Warning, codes::UNKNOWN_VERSION, origin, message);
         report.push(issue.remedy(format!("Write apiVersion: {GROUP}{newest}.")));
@@ -122,17 +122,17 @@ fn foreign<T>(
     kind: &str,
 ) -> Option<T> {
     let group = api_version.split('/').next().unwrap_or_default();
-    let place = fields.place_of("apiVersion");
+    let position = fields.position_of("apiVersion");
     match nearest(group, ["dapr.io"]) {
         Some(near) => {
             let message = format!("there is no API {api_version}");
-            let origin = report.origin(place);
+            let origin = report.origin(position);
             let issue = Issue::new(Severity::Warning, codes::UNKNOWN_VERSION, origin, message);
             report.push(issue.remedy(format!("Did you mean {near}/v1alpha1?")));
         }
         None => {
             let message = format!("{kind} of {api_version} is none of ours and left out");
-            report.note(codes::FOREIGN, place, message);
+            report.note(codes::FOREIGN, position, message);
         }
     }
     None

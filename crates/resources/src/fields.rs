@@ -8,7 +8,7 @@ use crate::{
     codes,
     issue::{Issue, Severity, presentable},
     spellings::{self, nearest},
-    yaml::{Node, Place, Scalar, Value},
+    yaml::{Node, Position, Scalar, Value},
 };
 use std::{collections::BTreeMap, fmt::Display, ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -43,8 +43,8 @@ impl<'n> Fields<'n> {
     }
 
     /// Where the mapping begins.
-    pub(crate) fn place(&self) -> Place {
-        self.node.place
+    pub(crate) fn position(&self) -> Position {
+        self.node.position
     }
 
     /// How the mapping is called in messages.
@@ -58,8 +58,8 @@ impl<'n> Fields<'n> {
     }
 
     /// Where the value of `name` stands; the mapping's own place when it is absent.
-    pub(crate) fn place_of(&self, name: &str) -> Place {
-        self.index(name).map_or(self.node.place, |(_, node)| node.place)
+    pub(crate) fn position_of(&self, name: &str) -> Position {
+        self.index(name).map_or(self.node.position, |(_, node)| node.position)
     }
 
     /// The value of `name`; `None` when it is absent or null.
@@ -97,10 +97,10 @@ impl<'n> Fields<'n> {
         report: &mut Report,
         name: &'static str,
         wanted: &str,
-    ) -> Option<(&'n Scalar, Place)> {
+    ) -> Option<(&'n Scalar, Position)> {
         let node = self.get(name)?;
         match &node.value {
-            Value::Scalar(scalar) => Some((scalar, node.place)),
+            Value::Scalar(scalar) => Some((scalar, node.position)),
             _ => {
                 wrong_type(report, node, &self.path_of(name), wanted);
                 None
@@ -132,29 +132,31 @@ impl<'n> Fields<'n> {
     /// Reports that `name` is missing.
     pub(crate) fn missing(&self, report: &mut Report, name: &str) {
         let message = format!("{} is missing", self.path_of(name));
-        let issue = Issue::error(codes::MISSING_FIELD, report.origin(self.place_of(name)), message);
+        let issue =
+            Issue::error(codes::MISSING_FIELD, report.origin(self.position_of(name)), message);
         report.push(self.perhaps_misspelt(issue, name));
     }
 
-    /// `issue` is that `name` is not there. Where a key that nobody knows looks like it, that is the place and the cause.
+    /// `issue` is that `name` is not there. Where a key that is unknown looks like it, that is the position and the cause.
     pub(crate) fn perhaps_misspelt(&self, mut issue: Issue, name: &str) -> Issue {
         let Value::Map(entries) = &self.node.value else { return issue };
         let unread = entries.iter().zip(&self.used).filter(|(_, used)| !**used);
         let mut like = unread.filter(|(entry, _)| nearest(&entry.key, [name]).is_some());
         let Some((entry, _)) = like.next() else { return issue };
-        (issue.origin.line, issue.origin.column) = (entry.key_place.line, entry.key_place.column);
+        (issue.origin.line, issue.origin.column) =
+            (entry.key_position.line, entry.key_position.column);
         issue.message += &presentable(format!(", but there is {}", self.path_of(&entry.key)));
         issue.meant(Some(name))
     }
 
     /// A switch.
     pub(crate) fn switch(&mut self, report: &mut Report, name: &'static str) -> Option<bool> {
-        let (scalar, place) = self.scalar(report, name, "true or false")?;
+        let (scalar, position) = self.scalar(report, name, "true or false")?;
         let switch = spellings::switch(&scalar.text).ok();
         if switch.is_none() {
             let message =
                 format!("{} needs true or false, not \"{}\"", self.path_of(name), scalar.text);
-            report.error(codes::WRONG_TYPE, place, message);
+            report.error(codes::WRONG_TYPE, position, message);
         }
         switch
     }
@@ -169,29 +171,29 @@ impl<'n> Fields<'n> {
     where
         N: TryFrom<i64> + PartialOrd + Display,
     {
-        let (scalar, place) = self.scalar(report, name, "a whole number")?;
+        let (scalar, position) = self.scalar(report, name, "a whole number")?;
         let path = self.path_of(name);
         let Some(number) = scalar.as_integer() else {
             let message = format!("{path} needs a whole number, not \"{}\"", scalar.text);
-            report.error(codes::WRONG_TYPE, place, message);
+            report.error(codes::WRONG_TYPE, position, message);
             return None;
         };
         let fitting = N::try_from(number).ok().filter(|n| range.contains(n));
         if fitting.is_none() {
             let (from, to) = (range.start(), range.end());
             let message = format!("{path} must be between {from} and {to}, not {number}");
-            report.error(codes::BAD_VALUE, place, message);
+            report.error(codes::BAD_VALUE, position, message);
         }
         fitting
     }
 
     /// A number.
     pub(crate) fn number(&mut self, report: &mut Report, name: &'static str) -> Option<f64> {
-        let (scalar, place) = self.scalar(report, name, "a number")?;
+        let (scalar, position) = self.scalar(report, name, "a number")?;
         let number = scalar.as_number();
         if number.is_none() {
             let message = format!("{} needs a number, not \"{}\"", self.path_of(name), scalar.text);
-            report.error(codes::WRONG_TYPE, place, message);
+            report.error(codes::WRONG_TYPE, position, message);
         }
         number
     }
@@ -203,15 +205,15 @@ impl<'n> Fields<'n> {
         name: &'static str,
         usual: bool,
     ) -> Option<f64> {
-        let (scalar, place) = self.scalar(report, name, "a share in percent")?;
+        let (scalar, position) = self.scalar(report, name, "a share in percent")?;
         let path = self.path_of(name);
         let percent = spellings::percent(&scalar.text)
-            .map_err(|bad| report.error(codes::WRONG_TYPE, place, format!("{path}: {bad}")))
+            .map_err(|bad| report.error(codes::WRONG_TYPE, position, format!("{path}: {bad}")))
             .ok()?;
         if !usual && percent > 0.0 && percent < 1.0 && !scalar.text.contains('%') {
             let message = format!("{path} is {percent} %, less than one in a hundred");
             let issue =
-                Issue::new(Severity::Warning, codes::NO_UNIT, report.origin(place), message);
+                Issue::new(Severity::Warning, codes::NO_UNIT, report.origin(position), message);
             report.push(issue.remedy(format!(
                 "Write {} for that share of the whole, or {percent}% if it is meant.",
                 percent * 100.0
@@ -227,15 +229,15 @@ impl<'n> Fields<'n> {
         name: &'static str,
         unit: Option<Duration>,
     ) -> Option<Duration> {
-        let (scalar, place) = self.scalar(report, name, "a duration")?;
-        read_duration(report, scalar, place, &self.path_of(name), unit)
+        let (scalar, position) = self.scalar(report, name, "a duration")?;
+        read_duration(report, scalar, position, &self.path_of(name), unit)
     }
 
     /// The keys of a mapping below this one, with where each stands.
-    pub(crate) fn places(&self, name: &str) -> Vec<(&'n str, Place)> {
+    pub(crate) fn key_positions(&self, name: &str) -> Vec<(&'n str, Position)> {
         match self.index(name).map(|(_, node)| &node.value) {
             Some(Value::Map(entries)) => {
-                entries.iter().map(|entry| (entry.key.as_str(), entry.key_place)).collect()
+                entries.iter().map(|entry| (entry.key.as_str(), entry.key_position)).collect()
             }
             _ => Vec::new(),
         }
@@ -253,9 +255,9 @@ impl<'n> Fields<'n> {
             return Some(*value);
         }
         let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-        let (path, words_told) = (self.path_of(name), alternatives(&words));
-        let message = format!("{path} must be {words_told}, not \"{text}\"");
-        let issue = Issue::error(codes::BAD_VALUE, report.origin(self.place_of(name)), message);
+        let (path, choices_text) = (self.path_of(name), alternatives(&words));
+        let message = format!("{path} must be {choices_text}, not \"{text}\"");
+        let issue = Issue::error(codes::BAD_VALUE, report.origin(self.position_of(name)), message);
         report.push(issue.meant(nearest(text, words)));
         None
     }
@@ -349,7 +351,7 @@ impl<'n> Fields<'n> {
             let Some((index, node)) = self.index(name) else { continue };
             self.used[index] = true;
             let message = format!("spec.{name} has no effect: {name} belongs beside spec");
-            let origin = report.origin(node.place);
+            let origin = report.origin(node.position);
             let issue = Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, origin, message);
             report.push(issue.remedy(format!("Move {name} to the top level of the document.")));
         }
@@ -357,12 +359,12 @@ impl<'n> Fields<'n> {
     }
 
     /// The first field not read whose key passes `test`, for a word of its own about it.
-    pub(crate) fn stray(&mut self, test: impl Fn(&str) -> bool) -> Option<(&'n str, Place)> {
+    pub(crate) fn stray(&mut self, test: impl Fn(&str) -> bool) -> Option<(&'n str, Position)> {
         let Value::Map(entries) = &self.node.value else { return None };
         let (entry, used) =
             entries.iter().zip(&mut self.used).find(|(entry, used)| !**used && test(&entry.key))?;
         *used = true;
-        Some((&entry.key, entry.key_place))
+        Some((&entry.key, entry.key_position))
     }
 
     /// Reports the fields that were not read.
@@ -371,7 +373,7 @@ impl<'n> Fields<'n> {
         for (entry, _) in entries.iter().zip(&self.used).filter(|(_, used)| !**used) {
             let path = self.path_of(&entry.key);
             let near = nearest(&entry.key, self.asked.iter().copied());
-            let origin = report.origin(entry.key_place);
+            let origin = report.origin(entry.key_position);
             let issue = if report.opens(&path, near) {
                 let message = format!("{path} is not known, and would restrict nothing");
                 Issue::error(codes::PROTECTION_LOST, origin, message)
@@ -395,7 +397,7 @@ pub(crate) fn alternatives(words: &[&str]) -> String {
 pub(crate) fn read_duration(
     report: &mut Report,
     scalar: &Scalar,
-    place: Place,
+    position: Position,
     path: &str,
     unit: Option<Duration>,
 ) -> Option<Duration> {
@@ -411,14 +413,14 @@ pub(crate) fn read_duration(
     let bare = text != "0" && text.bytes().all(|byte| byte.is_ascii_digit());
     if bare && parsed.is_ok() && path.starts_with("spec.policies.") {
         let message = format!("{path}: {text} has no unit and counts as {text}ms");
-        let issue = Issue::new(Severity::Warning, codes::NO_UNIT, report.origin(place), message);
+        let issue = Issue::new(Severity::Warning, codes::NO_UNIT, report.origin(position), message);
         report.push(issue.remedy(format!("Write {text}ms, or {text}s if seconds are meant.")));
     }
-    parsed.map_err(|bad| report.error(codes::BAD_DURATION, place, format!("{path}: {bad}"))).ok()
+    parsed.map_err(|bad| report.error(codes::BAD_DURATION, position, format!("{path}: {bad}"))).ok()
 }
 
 pub(crate) fn wrong_type(report: &mut Report, node: &Node, path: &str, wanted: &str) {
     let path = if path.is_empty() { "the document" } else { path };
     let message = format!("{path} needs {wanted}, not {}", node.describe());
-    report.error(codes::WRONG_TYPE, node.place, message);
+    report.error(codes::WRONG_TYPE, node.position, message);
 }

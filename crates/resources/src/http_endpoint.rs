@@ -84,7 +84,7 @@ pub enum Renegotiation {
 
 impl HttpEndpoint {
     pub(crate) fn read(report: &mut Report, fields: &mut Fields<'_>, head: Head) -> Option<Self> {
-        let origin = report.origin(fields.place());
+        let origin = report.origin(fields.position());
         let secret_store = secret_store(report, fields);
         let Some(mut spec) = fields.object(report, "spec") else {
             fields.missing(report, "spec");
@@ -93,7 +93,7 @@ impl HttpEndpoint {
         let base_url = spec.required(report, "baseUrl");
         if !base_url.is_empty() && !is_absolute_http(&base_url) {
             let message = format!("\"{base_url}\" is not an absolute http or https URL");
-            report.error(codes::BAD_URL, spec.place_of("baseUrl"), message);
+            report.error(codes::BAD_URL, spec.position_of("baseUrl"), message);
         }
         let addresses = spec.texts(report, "addresses").unwrap_or_default();
         let records = read_records(report, &mut spec);
@@ -130,7 +130,7 @@ fn read_records(report: &mut Report, spec: &mut Fields<'_>) -> EndpointRecords {
     if by_srv != Some(true) {
         if name.is_some() {
             let message = format!("{} has no effect without records: srv", spec.path_of("name"));
-            report.warn(codes::NO_EFFECT, spec.place_of("name"), message);
+            report.warn(codes::NO_EFFECT, spec.position_of("name"), message);
         }
         return EndpointRecords::Address;
     }
@@ -139,7 +139,7 @@ fn read_records(report: &mut Report, spec: &mut Fields<'_>) -> EndpointRecords {
             "{} cannot stand beside records: srv: both say where it is",
             spec.path_of("addresses")
         );
-        report.error(codes::BAD_VALUE, spec.place_of("addresses"), message);
+        report.error(codes::BAD_VALUE, spec.position_of("addresses"), message);
     }
     EndpointRecords::Srv(name)
 }
@@ -149,7 +149,7 @@ fn read_limits(report: &mut Report, mut fields: Fields<'_>) -> ConnectionLimits 
         let time = fields.duration(report, name, None)?;
         if time.is_zero() {
             let message = format!("{} must be longer than nothing", fields.path_of(name));
-            report.error(codes::BAD_VALUE, fields.place_of(name), message);
+            report.error(codes::BAD_VALUE, fields.position_of(name), message);
         }
         Some(time)
     };
@@ -186,7 +186,7 @@ fn read_tls(report: &mut Report, mut fields: Fields<'_>) -> ClientTls {
     let renegotiation = fields.choice(report, "renegotiation", &choices).unwrap_or_default();
     if renegotiation != Renegotiation::Never {
         let message = "renegotiation has no effect: it does not exist in TLS 1.3";
-        report.warn(codes::NO_EFFECT, fields.place_of("renegotiation"), message);
+        report.warn(codes::NO_EFFECT, fields.position_of("renegotiation"), message);
     }
     fields.finish(report);
     ClientTls { root_ca, certificate, private_key, renegotiation }

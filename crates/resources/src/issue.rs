@@ -1,7 +1,7 @@
-//! What is wrong with a file, where, and what to do about it.
+//! Diagnostics: what is wrong with a file, where, and what to do about it.
 //!
 //! Reading never stops at the first mistake: every reader takes what it can and reports the rest as [`Issue`]s, so that
-//! one run shows everything there is to mend. An issue of [`Severity::Error`] means that the document it stands in was
+//! one run shows everything there is to fix. An issue of [`Severity::Error`] means that the document it stands in was
 //! dropped; anything milder means that the document is in use.
 
 use crate::codes::Code;
@@ -18,7 +18,7 @@ pub enum Severity {
     Error,
 }
 
-/// A place in a file. Lines and columns count from 1; line 0 means the file as a whole.
+/// A position in a file. Lines and columns count from 1; line 0 means the file as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
     /// The file as it was named to the loader.

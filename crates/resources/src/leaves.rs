@@ -1,11 +1,11 @@
-//! Files of nested keys without kinds, such as `outrigger.yaml`: every value with its whole key and where it stands.
+//! Flattens a file of nested keys without kinds, such as `outrigger.yaml`, into values with their full key and position.
 
 use crate::{
     codes,
     fields::Report,
     issue::{Issue, Origin},
     load::trees,
-    yaml::{Node, Place, Value},
+    yaml::{Node, Position, Value},
 };
 use std::path::Path;
 
@@ -28,23 +28,23 @@ pub fn leaves(file: &Path, source: &[u8]) -> (Vec<Leaf>, Vec<Issue>) {
     let mut leaves = Vec::new();
     if let Some(tree) = trees.first() {
         match &tree.root.value {
-            Value::Map(_) => walk(&mut report, &tree.root, "", tree.root.place, &mut leaves),
+            Value::Map(_) => walk(&mut report, &tree.root, "", tree.root.position, &mut leaves),
             _ => {
                 let message = format!("the file holds {}, not keys", tree.root.describe());
-                report.error(codes::WRONG_TYPE, tree.root.place, message);
+                report.error(codes::WRONG_TYPE, tree.root.position, message);
             }
         }
     }
     (leaves, report.into_issues())
 }
 
-fn walk(report: &mut Report, node: &Node, key: &str, place: Place, leaves: &mut Vec<Leaf>) {
+fn walk(report: &mut Report, node: &Node, key: &str, position: Position, leaves: &mut Vec<Leaf>) {
     let values = match &node.value {
         Value::Map(entries) => {
             for entry in entries {
                 let dot = if key.is_empty() { "" } else { "." };
                 let key = format!("{key}{dot}{}", entry.key);
-                walk(report, &entry.node, &key, entry.key_place, leaves);
+                walk(report, &entry.node, &key, entry.key_position, leaves);
             }
             return;
         }
@@ -53,18 +53,18 @@ fn walk(report: &mut Report, node: &Node, key: &str, place: Place, leaves: &mut 
         Value::List(items) => {
             let texts = items.iter().map(|item| match &item.value {
                 Value::Scalar(scalar) => Ok(scalar.text.clone()),
-                _ => Err(item.place),
+                _ => Err(item.position),
             });
-            match texts.collect::<Result<Vec<_>, Place>>() {
+            match texts.collect::<Result<Vec<_>, Position>>() {
                 Ok(texts) => texts,
-                Err(place) => {
+                Err(position) => {
                     let message = format!("{key} needs a list of plain values");
-                    return report.error(codes::WRONG_TYPE, place, message);
+                    return report.error(codes::WRONG_TYPE, position, message);
                 }
             }
         }
     };
-    leaves.push(Leaf { key: key.to_owned(), values, origin: report.origin(place) });
+    leaves.push(Leaf { key: key.to_owned(), values, origin: report.origin(position) });
 }
 
 #[cfg(test)]
@@ -76,10 +76,10 @@ mod tests {
     fn values_as_typed() {
         let source = b"data:\n  dir: 0042\ntag: 1.10\nlist: [a, 010]\nempty:\n";
         let (found, issues) = leaves(Path::new("o.yaml"), source);
-        let told: Vec<String> =
+        let shown: Vec<String> =
             found.iter().map(|leaf| format!("{}={}", leaf.key, leaf.values.join(","))).collect();
         assert_eq!(
-            (told.join(" ").as_str(), issues.len()),
+            (shown.join(" ").as_str(), issues.len()),
             ("data.dir=0042 tag=1.10 list=a,010", 0)
         );
         assert_eq!((found[0].origin.line, found[0].origin.column), (2, 3));

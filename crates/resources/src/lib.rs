@@ -1,4 +1,4 @@
-//! # Resources: files into typed structs
+//! # Resources: parsing and validation of YAML resource files and run files
 //!
 //! Users bring YAML (or JSON) files that say which components exist, who may use them, how calls are retried and which
 //! apps to start. This crate reads them: bytes in, structs and [`Issue`]s out. It resolves nothing, connects to nothing
@@ -100,35 +100,11 @@ mod tests;
 pub fn plain_value(text: &str) -> Result<serde_json::Value, String> {
     let document = yaml::documents(text, &mut |_, _| None).into_iter().next();
     let document = document.ok_or_else(|| "it is empty".to_owned())?;
-    if let Some(fault) = document.complaints.first() {
-        return Err(format!("{} at {}:{}", fault.message, fault.place.line, fault.place.column));
+    if let Some(fault) = document.syntax_errors.first() {
+        return Err(format!(
+            "{} at {}:{}",
+            fault.message, fault.position.line, fault.position.column
+        ));
     }
     document.root.map(|root| root.to_json()).ok_or_else(|| "it is empty".to_owned())
-}
-
-/// Feeds bytes to every reader there is, for fuzzing: whatever they are, it returns.
-#[doc(hidden)]
-pub fn fuzz_parse(bytes: &[u8]) {
-    let file = std::path::Path::new("fuzz.yaml");
-    let (mut resources, issues) = parse(file, bytes);
-    let together = check_together(&mut resources);
-    let env = |name: &str| Some(name.to_owned());
-    let mut configuration = Configuration::default();
-    let more = configuration.read_file(file, bytes, &env);
-    let (run_file, yet_more) = run_file::parse(file, bytes, &|_| true, None);
-    let text = String::from_utf8_lossy(bytes);
-    for issue in issues.iter().chain(&together).chain(&more).chain(&yet_more).take(20) {
-        std::hint::black_box(render(issue, &text));
-    }
-    for resource in &resources {
-        let Body::Component(component) = &resource.body else { continue };
-        std::hint::black_box(type_catalog::addresses(component));
-        let (mut values, _) = resolve(component, &|_, name, _| Ok(name.to_owned()), &env);
-        let templates =
-            Templates { app_id: "a", namespace: "n", pod_name: None, uuid: &|| "{uuid}".into() };
-        std::hint::black_box(templates.fill(component, &mut values).is_ok());
-        let settings = Settings::new(component, &values);
-        std::hint::black_box((settings.switch("a").is_ok(), settings.topic_scopes().is_ok()));
-    }
-    std::hint::black_box((configuration, run_file));
 }

@@ -1,4 +1,4 @@
-//! From paths to resources: folders, files, documents, kinds.
+//! Loads resources from files and folders.
 
 use crate::{
     codes,
@@ -13,7 +13,7 @@ use crate::{
     spellings::{self, NotText},
     subscription::Subscription,
     value::Head,
-    yaml::{self, Node, Place},
+    yaml::{self, Node, Position},
 };
 use std::{
     collections::BTreeSet,
@@ -177,7 +177,7 @@ impl Configuration {
         }
         if !found && report.errors() == 0 {
             let message = "the file holds no document of kind Configuration";
-            report.error(codes::NOT_CONFIGURATION, Place::default(), message);
+            report.error(codes::NOT_CONFIGURATION, Position::default(), message);
         }
         report.into_issues()
     }
@@ -201,22 +201,22 @@ impl Tree {
 pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'_>>) -> Vec<Tree> {
     if source.len() > FILE_BYTES_MAX {
         let message = format!("the file is larger than {FILE_BYTES_MAX} bytes");
-        report.error(codes::FILE_TOO_LARGE, Place::default(), message);
+        report.error(codes::FILE_TOO_LARGE, Position::default(), message);
         return Vec::new();
     }
     let text = match spellings::text(source) {
         Ok(text) => text,
         Err(NotText { line, column }) => {
-            report.error(codes::NOT_UTF8, Place { line, column }, "not UTF-8");
+            report.error(codes::NOT_UTF8, Position { line, column }, "not UTF-8");
             return Vec::new();
         }
     };
     let mut unset = BTreeSet::new();
-    let mut expand = |text: &str, place: Place| {
+    let mut expand = |text: &str, position: Position| {
         let env = env.filter(|_| text.contains('$'))?;
         Some(expanded(text, &mut |name| {
             env(name).unwrap_or_else(|| {
-                unset.insert((place, name.to_owned()));
+                unset.insert((position, name.to_owned()));
                 String::new()
             })
         }))
@@ -224,20 +224,20 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
     let mut trees = Vec::new();
     for document in yaml::documents(&text, &mut expand) {
         let errors = report.errors();
-        for complaint in document.complaints {
-            let hidden = complaint.code == codes::HIDDEN_CHARACTER && document.root.is_some();
-            if hidden || complaint.code == codes::TAG_IGNORED {
-                report.warn(complaint.code, complaint.place, complaint.message);
+        for syntax_error in document.syntax_errors {
+            let hidden = syntax_error.code == codes::HIDDEN_CHARACTER && document.root.is_some();
+            if hidden || syntax_error.code == codes::TAG_IGNORED {
+                report.warn(syntax_error.code, syntax_error.position, syntax_error.message);
             } else {
-                report.error(complaint.code, complaint.place, complaint.message);
+                report.error(syntax_error.code, syntax_error.position, syntax_error.message);
             }
         }
         let sound = report.errors() == errors;
         trees.extend(document.root.map(|root| Tree { root, sound }));
     }
-    for (place, name) in unset {
+    for (position, name) in unset {
         let message = format!("the environment variable {name} is not set, so this is empty");
-        report.warn(codes::ENV_NOT_SET, place, message);
+        report.warn(codes::ENV_NOT_SET, position, message);
     }
     trees
 }

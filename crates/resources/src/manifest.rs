@@ -35,7 +35,7 @@ pub fn manifests(file: &Path, opened: io::Result<impl Read>) -> (Vec<Manifest>, 
     let mut report = Report::new(file);
     let trees = trees(&mut report, &source, None).into_iter().filter(|tree| !tree.root.is_null());
     let found =
-        trees.map(|tree| Manifest { origin: report.origin(tree.root.place), root: tree.root });
+        trees.map(|tree| Manifest { origin: report.origin(tree.root.position), root: tree.root });
     (found.collect(), report.into_issues())
 }
 

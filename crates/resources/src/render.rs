@@ -1,4 +1,4 @@
-//! Showing an issue to a person: where, what, the line it stands in with a caret, and what to do.
+//! Renders a diagnostic for a person: position, message, the source line with a caret, and the remedy.
 
 use crate::issue::{Issue, Origin};
 

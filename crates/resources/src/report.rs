@@ -1,9 +1,9 @@
-//! The issues of one file, and which of its slips would open what the file means to close.
+//! Collects the diagnostics of one file, and tracks which mistakes would weaken a restriction that the file sets.
 
 use crate::{
     codes::Code,
     issue::{Issue, Origin, Severity},
-    yaml::Place,
+    yaml::Position,
 };
 use std::{path::Path, sync::Arc};
 
@@ -69,8 +69,8 @@ impl Report {
         self.errors
     }
 
-    pub(crate) fn origin(&self, place: Place) -> Origin {
-        Origin { file: Arc::clone(&self.file), line: place.line, column: place.column }
+    pub(crate) fn origin(&self, position: Position) -> Origin {
+        Origin { file: Arc::clone(&self.file), line: position.line, column: position.column }
     }
 
     pub(crate) fn push(&mut self, issue: Issue) {
@@ -80,15 +80,30 @@ impl Report {
         }
     }
 
-    pub(crate) fn error(&mut self, code: &'static Code, place: Place, message: impl Into<String>) {
-        self.push(Issue::new(Severity::Error, code, self.origin(place), message));
+    pub(crate) fn error(
+        &mut self,
+        code: &'static Code,
+        position: Position,
+        message: impl Into<String>,
+    ) {
+        self.push(Issue::new(Severity::Error, code, self.origin(position), message));
     }
 
-    pub(crate) fn warn(&mut self, code: &'static Code, place: Place, message: impl Into<String>) {
-        self.push(Issue::new(Severity::Warning, code, self.origin(place), message));
+    pub(crate) fn warn(
+        &mut self,
+        code: &'static Code,
+        position: Position,
+        message: impl Into<String>,
+    ) {
+        self.push(Issue::new(Severity::Warning, code, self.origin(position), message));
     }
 
-    pub(crate) fn note(&mut self, code: &'static Code, place: Place, message: impl Into<String>) {
-        self.push(Issue::new(Severity::Note, code, self.origin(place), message));
+    pub(crate) fn note(
+        &mut self,
+        code: &'static Code,
+        position: Position,
+        message: impl Into<String>,
+    ) {
+        self.push(Issue::new(Severity::Note, code, self.origin(position), message));
     }
 }

@@ -1,4 +1,4 @@
-//! From a component as written to the settings it runs with: secrets fetched, environment read, templates filled.
+//! Resolves a component's settings: fetches secrets, reads environment variables and fills in templates.
 
 use crate::{
     codes,
@@ -112,8 +112,8 @@ fn resolve_one(
                 issue(codes::NO_SECRET_STORE, message)
             })?;
             secrets(store, name, key).map_err(|reason| {
-                let place = if name == key { name.clone() } else { format!("{name}/{key}") };
-                let message = format!("{wanted} needs the secret {place} of {store}: {reason}");
+                let location = if name == key { name.clone() } else { format!("{name}/{key}") };
+                let message = format!("{wanted} needs the secret {location} of {store}: {reason}");
                 issue(codes::SECRET_UNREADABLE, message)
             })
         }
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_told_with_their_place() {
+    fn failures_are_told_with_their_position() {
         for (entry, store, code) in [
             ("envRef: DAPR_API_TOKEN", "v", "OUTR-0126"),
             ("envRef: app_api_token", "v", "OUTR-0126"),

@@ -49,7 +49,7 @@ impl<'a> Settings<'a> {
     /// The entries that no reader asked for, each as an issue: all of them where the type is `ours`, and for types of outside
     /// systems, whose drivers have settings of their own, those that are very like one that has a meaning here.
     #[must_use]
-    pub fn strangers(&self, ours: bool) -> Vec<Issue> {
+    pub fn unknown_keys(&self, ours: bool) -> Vec<Issue> {
         let asked = self.asked.borrow();
         let known = |name: &str| asked.iter().any(|asked| asked.eq_ignore_ascii_case(name));
         let mut issues = Vec::new();
@@ -188,7 +188,7 @@ mod tests {
         read(Settings::new(&component, &values))
     }
 
-    fn told(issue: &Issue) -> String {
+    fn describe_issue(issue: &Issue) -> String {
         format!("{}:{} {}", issue.origin.line, issue.origin.column, issue.message)
     }
 
@@ -209,20 +209,20 @@ mod tests {
                 assert!(issue.message.contains("component c"), "{issue}");
             }
             assert_eq!(
-                told(&settings.integer("bad", 0..=1).unwrap_err()),
+                describe_issue(&settings.integer("bad", 0..=1).unwrap_err()),
                 "10:5 bad of the component c needs a whole number between 0 and 1, not \"x\""
             );
         });
     }
 
     #[test]
-    fn strangers_are_named_with_what_they_are_like() {
+    fn unknown_keys_are_named_with_what_they_are_like() {
         let entries = [("keyprefx", "a"), ("KEYPREFIX", "b"), ("redisHost", "c")];
         let found = |ours| {
             with(&entries, |settings| {
                 assert_eq!(settings.text("keyPrefix"), Some("b"));
                 settings
-                    .strangers(ours)
+                    .unknown_keys(ours)
                     .iter()
                     .map(|issue| issue.remedy.clone())
                     .collect::<Vec<_>>()
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(found(true).len(), 2);
         let opens = with(&[("publishingScope", "a=t")], |settings| {
             assert!(settings.topic_scopes().is_ok());
-            settings.strangers(false)
+            settings.unknown_keys(false)
         });
         assert_eq!((opens[0].severity, opens[0].code), (Severity::Error, "OUTR-0146"));
     }

@@ -81,7 +81,7 @@ impl Subscription {
         head: Head,
         version: SubscriptionVersion,
     ) -> Option<Self> {
-        let origin = report.origin(fields.place());
+        let origin = report.origin(fields.position());
         let Some(mut spec) = fields.object(report, "spec") else {
             fields.missing(report, "spec");
             return None;
@@ -103,7 +103,7 @@ impl Subscription {
         if is_pattern {
             let topic = &subscription.topic;
             let message = format!("{topic} is a pattern, which no broker here has: it is left out");
-            let origin = report.origin(spec.place_of("topic"));
+            let origin = report.origin(spec.position_of("topic"));
             let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
             report.push(issue.remedy("Subscribe to each topic by its name."));
         }
@@ -115,12 +115,12 @@ impl Subscription {
 
 /// `spec.metadata` goes to the broker, which may know any key, but one that is nearly an option of ours is a slip.
 fn misspelt_options(report: &mut Report, spec: &Fields<'_>) {
-    for (key, place) in spec.places("metadata") {
+    for (key, position) in spec.key_positions("metadata") {
         let near = nearest(key, ["rawPayload", "dropUnmatched"])
             .filter(|near| !near.eq_ignore_ascii_case(key));
         if near.is_some() {
             let message = format!("spec.metadata.{key} is not known");
-            let origin = report.origin(place);
+            let origin = report.origin(position);
             let issue = Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, origin, message);
             report.push(issue.meant(near));
         }
@@ -135,7 +135,7 @@ fn is_pattern(topic: &str) -> bool {
 fn one_route(report: &mut Report, spec: &mut Fields<'_>) -> Routes {
     if spec.get("routes").is_some() {
         let message = "spec.routes has no effect in dapr.io/v1alpha1";
-        let origin = report.origin(spec.place_of("routes"));
+        let origin = report.origin(spec.position_of("routes"));
         let issue = Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, origin, message);
         report.push(issue.remedy("Write apiVersion: dapr.io/v2alpha1, which has routes."));
     }
@@ -148,7 +148,7 @@ fn routes(report: &mut Report, spec: &mut Fields<'_>) -> Routes {
         match spec.text(report, "route") {
             Some(route) => {
                 let message = "spec.route has no effect in dapr.io/v2alpha1, which has routes";
-                let origin = report.origin(spec.place_of("route"));
+                let origin = report.origin(spec.position_of("route"));
                 let issue = Issue::error(codes::MISSING_FIELD, origin, message);
                 report.push(issue.remedy(format!("Write routes: {{default: {route}}}.")));
             }
@@ -161,9 +161,9 @@ fn routes(report: &mut Report, spec: &mut Fields<'_>) -> Routes {
     for mut rule in fields.objects(report, "rules").unwrap_or_default() {
         if catch_all.is_some() {
             let message = "this rule is never reached: an earlier one has no condition";
-            report.warn(codes::NO_EFFECT, rule.place(), message);
+            report.warn(codes::NO_EFFECT, rule.position(), message);
         }
-        let origin = report.origin(rule.place());
+        let origin = report.origin(rule.position());
         let condition = rule.string(report, "match");
         let path = rule.required(report, "path");
         match condition {
@@ -177,7 +177,7 @@ fn routes(report: &mut Report, spec: &mut Fields<'_>) -> Routes {
     routes.default = catch_all.or(routes.default);
     if routes.rules.is_empty() && routes.default.is_none() {
         let message = "spec.routes leads nowhere: it has neither rules nor a default";
-        report.error(codes::MISSING_FIELD, fields.place(), message);
+        report.error(codes::MISSING_FIELD, fields.position(), message);
     }
     fields.finish(report);
     routes

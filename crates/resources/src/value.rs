@@ -1,4 +1,5 @@
-//! Parts that several kinds of resource share: the head of a document, its scopes, and values that may be secret.
+//! Parts that several kinds of resource share: a document's `metadata`, its scopes, and values that may be secret
+//! references.
 
 use crate::{
     codes,
@@ -53,7 +54,7 @@ impl Head {
         let bad = matches!(head.name.as_str(), "." | "..") || head.name.contains(['/', '%']);
         if bad {
             let message = format!("\"{}\" cannot be a name", head.name);
-            report.error(codes::BAD_NAME, metadata.place_of("name"), message);
+            report.error(codes::BAD_NAME, metadata.position_of("name"), message);
         }
         metadata.finish(report);
         head
@@ -62,7 +63,7 @@ impl Head {
     /// Reports a missing name, for kinds that are used by it.
     pub(crate) fn require_name(&self, report: &mut Report, fields: &Fields<'_>) {
         if self.name.is_empty() {
-            let origin = report.origin(fields.place_of("metadata"));
+            let origin = report.origin(fields.position_of("metadata"));
             let issue = Issue::error(codes::MISSING_FIELD, origin, "metadata.name is missing");
             report.push(fields.perhaps_misspelt(issue, "metadata"));
         }
@@ -135,10 +136,10 @@ pub(crate) fn named_values(
     for mut entry in fields.objects(report, list).unwrap_or_default() {
         let name = entry.required(report, "name");
         let value = value_source(report, &mut entry);
-        let origin = report.origin(entry.place());
+        let origin = report.origin(entry.position());
         if let Some(earlier) = values.insert(name.to_ascii_lowercase(), kept.len()) {
             let message = format!("{} \"{name}\" is given twice", fields.path_of(list));
-            report.warn(codes::DUPLICATE_ENTRY, entry.place(), message);
+            report.warn(codes::DUPLICATE_ENTRY, entry.position(), message);
             kept[earlier] = None;
         }
         kept.push(Some(NamedValue { name, value: value.unwrap_or_default(), origin }));
@@ -169,7 +170,7 @@ pub(crate) fn value_source(report: &mut Report, fields: &mut Fields<'_>) -> Opti
         let what = if given > 1 { "more than one" } else { "none" };
         let path = fields.path();
         let message = format!("{path} has {what} of value, secretKeyRef and envRef");
-        report.warn(codes::VALUE_SOURCE, fields.place(), message);
+        report.warn(codes::VALUE_SOURCE, fields.position(), message);
     }
     chosen
 }

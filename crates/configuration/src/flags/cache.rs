@@ -1,4 +1,4 @@
-//! The flags of a store in memory, compiled and kept up to date.
+//! The in-memory cache of a store's feature flags, compiled and kept up to date.
 
 use super::{
     document::{BadDocument, Document},

@@ -1,4 +1,4 @@
-//! The document of a flag, and what can be wrong with it.
+//! The JSON document of a feature flag, and its validation.
 
 use super::rollout::{self, Rollout, STEPS_MAX};
 use outrigger_conditions::ConditionError;
@@ -11,7 +11,7 @@ pub(super) const VARIANTS_MAX: usize = 64;
 /// Most rules of a flag.
 pub(super) const RULES_MAX: usize = 64;
 
-/// What a flag is. The least there is, `{}`, is a switch that is off.
+/// The definition of a flag. The least there is, `{}`, is a switch that is off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Document {
@@ -137,7 +137,7 @@ impl Document {
         let fields = serde_json::from_str::<Map<String, Value>>(text);
         let document = fields.and_then(|fields| serde_json::from_value(Value::Object(fields)));
         document.map_err(|error| {
-            // That way the places in the text were lost.
+            // That way the positions in the text were lost.
             let placed = serde_json::from_str::<Self>(text).err();
             BadDocument::Shape(placed.unwrap_or(error).to_string())
         })

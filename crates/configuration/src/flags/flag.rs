@@ -1,4 +1,4 @@
-//! A compiled flag: its evaluation depends only on a target and a time.
+//! Evaluation of a compiled feature flag, which depends only on a target and a time.
 
 use super::{
     document::{BadDocument, Document, Serve},
@@ -42,7 +42,7 @@ struct Staged {
     plan: Rollout,
 }
 
-/// What a target gets: places in `variants`.
+/// What a target gets: indices into `variants`.
 #[derive(Debug)]
 enum Choice {
     One(usize),
@@ -73,7 +73,7 @@ pub enum BadTarget {
 #[error("the flag is given to a share of keys, and the context has no targetingKey")]
 pub struct TargetingKeyMissing;
 
-/// What a target gets.
+/// The result of evaluating a flag.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Answer<'a> {
     /// The variant; `None` for the default in the app's code.
@@ -133,18 +133,18 @@ impl Flag {
             hash: hash(variant),
         });
         let variants: Vec<Variant> = variants.collect();
-        let place = |variant: &str| {
+        let index_of = |variant: &str| {
             let found = variants.iter().position(|known| known.name == variant);
             found.ok_or_else(|| BadDocument::NoVariant(variant.to_owned()))
         };
         let choice = |serve: &Serve| match serve {
-            Serve::Variant(variant) => Ok(Choice::One(place(variant)?)),
+            Serve::Variant(variant) => Ok(Choice::One(index_of(variant)?)),
             Serve::Split(shares) => {
                 let fair = shares.values().all(|share| share.is_finite() && *share >= 0.0);
                 if !fair || !shares.values().any(|share| *share > 0.0) {
                     return Err(BadDocument::Shares);
                 }
-                let shares = shares.iter().map(|(variant, share)| Ok((place(variant)?, *share)));
+                let shares = shares.iter().map(|(variant, share)| Ok((index_of(variant)?, *share)));
                 Ok(Choice::Split(shares.collect::<Result<_, BadDocument>>()?))
             }
         };
@@ -157,14 +157,14 @@ impl Flag {
             // No variant has this name: it would have to be longer than the flag's own.
             let others = hash("\0others");
             Ok::<_, BadDocument>(Staged {
-                variant: place(&plan.variant)?,
+                variant: index_of(&plan.variant)?,
                 others,
                 plan: plan.clone(),
             })
         };
         let rollout = document.rollout.as_ref().map(staged).transpose()?;
         let default = choice(&document.default)?;
-        let off = document.off_variant().map(&place).transpose()?;
+        let off = document.off_variant().map(&index_of).transpose()?;
         Ok(Self { rules, rollout, default, off, version, variants, document })
     }
 

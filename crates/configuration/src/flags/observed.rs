@@ -1,4 +1,4 @@
-//! Outcomes that the runtime observes itself: an app's answer names the variants that it was made with.
+//! Roll-out outcomes that the runtime counts itself, from the variants that an app's response names.
 //!
 //! ```text
 //!   answer, "checkout=on" --observe--> tallies of this process --once a second, while there are any--> Flags::report

@@ -146,7 +146,7 @@ async fn served(flags: &Flags, version: u64) -> Option<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_reaches_everybody_who_has_the_flags() {
+async fn a_change_reaches_every_process_that_has_the_flags() {
     let (_world, store) = fresh();
     let (here, there) = (Flags::of(&store), Flags::of(&store));
     assert!(there.current().await.unwrap().get("f").is_none());
@@ -216,7 +216,7 @@ async fn a_roll_out_that_fails_more_is_stopped_by_who_reports_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_everybody_has_cannot_be_rolled_out() {
+async fn what_all_users_have_cannot_be_rolled_out() {
     let (_world, store) = fresh();
     let flags = Flags::of(&store);
     let rollout = json!({ "variant": "on", "steps": [{ "percent": 5, "seconds": 60 }] });

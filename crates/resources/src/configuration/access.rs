@@ -1,4 +1,4 @@
-//! What a configuration allows: parts of the API, secrets, and calls from other apps.
+//! Access rules of a `Configuration`: API allow and deny lists, secret scopes, and access control for calls from other apps.
 
 /// `api`: which parts of the API are served. With an allow list, only what it names; what the deny list names, never.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl SecretScope {
     }
 }
 
-/// Yes or no.
+/// Allow or deny.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Let it through.

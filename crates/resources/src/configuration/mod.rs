@@ -1,7 +1,7 @@
 //! Kind `Configuration`: how the runtime itself behaves.
 //!
 //! Several files may be given; each is read over the ones before it: what it says counts, field by field, lists as a whole.
-//! That is why nearly every field is optional here: absent must stay apart from a value that happens to be the default.
+//! That is why nearly every field is optional here: absent must stay distinct from a value that happens to be the default.
 //! Fields that this version has no use for are checked and not kept.
 
 mod access;

@@ -46,7 +46,7 @@ impl Configuration {
         if !head.name.is_empty() {
             self.head = head;
         }
-        self.origins.push(report.origin(fields.place()));
+        self.origins.push(report.origin(fields.position()));
         section(report, fields, "spec", |report, spec| self.read_spec(report, spec));
         self
     }
@@ -129,7 +129,7 @@ impl Configuration {
 fn idle(report: &mut Report, fields: &Fields<'_>, name: &str, what: &str) {
     if fields.has(name) {
         let message = format!("{} has no effect: this build has no {what}", fields.path_of(name));
-        report.note(codes::NO_EFFECT, fields.place_of(name), message);
+        report.note(codes::NO_EFFECT, fields.position_of(name), message);
     }
 }
 
@@ -172,7 +172,7 @@ fn read_api_rules(
 fn read_api_rule(report: &mut Report, mut fields: Fields<'_>) -> Vec<ApiRule> {
     let name = fields.required(report, "name");
     if !name.is_empty() && !API_NAMES.contains(&name.as_str()) {
-        let origin = report.origin(fields.place_of("name"));
+        let origin = report.origin(fields.position_of("name"));
         let message = format!("there is no part of the API called \"{name}\"");
         let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
         report.push(issue.meant(nearest(&name, API_NAMES)));
@@ -195,7 +195,7 @@ fn read_api_version(report: &mut Report, fields: &mut Fields<'_>) -> String {
     if !text.is_empty() && !API_VERSIONS.contains(&short.as_str()) {
         let (path, known) = (fields.path_of("version"), API_VERSIONS.join(", "));
         let message = format!("{path} must be one of {known}, not \"{text}\"");
-        report.error(codes::BAD_VALUE, fields.place_of("version"), message);
+        report.error(codes::BAD_VALUE, fields.position_of("version"), message);
     }
     short
 }
@@ -215,7 +215,7 @@ fn read_secret_scopes(report: &mut Report, fields: &mut Fields<'_>) -> Option<Ve
         if !names.insert(scope.store_name.clone()) {
             // Whichever of the two won, the other restriction would be lost: so it is an error.
             let message = format!("the store \"{}\" has two scopes", scope.store_name);
-            report.error(codes::DUPLICATE_NAME, entry.place(), message);
+            report.error(codes::DUPLICATE_NAME, entry.position(), message);
         }
         entry.finish(report);
         scopes.push(scope);
@@ -260,7 +260,7 @@ fn read_handlers(report: &mut Report, fields: &mut Fields<'_>) -> Option<Vec<Han
                 pair.finish(report);
             }
         });
-        let origin = report.origin(handler.place());
+        let origin = report.origin(handler.position());
         handler.finish(report);
         handlers.push(Handler { name, type_name, version, selector, origin });
     }

@@ -71,7 +71,7 @@ pub(super) fn read_tracing(report: &mut Report, fields: &mut Fields<'_>, tracing
     };
     if rate.is_some_and(|rate| !(0.0..=1.0).contains(&rate)) {
         let message = format!("{} must be between 0 and 1", fields.path_of("samplingRate"));
-        report.error(codes::BAD_VALUE, fields.place_of("samplingRate"), message);
+        report.error(codes::BAD_VALUE, fields.position_of("samplingRate"), message);
     }
     set(&mut tracing.sampling_rate, rate);
     set(&mut tracing.stdout, fields.switch(report, "stdout"));
@@ -102,7 +102,7 @@ fn read_headers(report: &mut Report, fields: &mut Fields<'_>) -> Option<BTreeMap
         let Some((name, value)) = pair else {
             // The part itself is not shown: what has lost its name may well be a secret.
             let message = format!("{} has a part without a name", fields.path_of("headers"));
-            let origin = report.origin(fields.place_of("headers"));
+            let origin = report.origin(fields.position_of("headers"));
             let issue = Issue::new(Severity::Error, codes::BAD_VALUE, origin, message);
             report.push(issue.remedy("Write name1=value1,name2=value2."));
             continue;
@@ -171,7 +171,7 @@ fn read_buckets(report: &mut Report, fields: &mut Fields<'_>) -> Option<Vec<f64>
     let buckets = parsed.ok().filter(ascending);
     if buckets.is_none() {
         let message = format!("{} must be ascending numbers above 0", fields.path_of(NAME));
-        report.error(codes::BAD_VALUE, fields.place_of(NAME), message);
+        report.error(codes::BAD_VALUE, fields.position_of(NAME), message);
     }
     buckets
 }

@@ -1,4 +1,4 @@
-//! What is wrong with resources only when they are seen together.
+//! Validation across resources: what is wrong only when they are seen together, such as duplicates and undefined policies.
 
 use super::{Body, Resource};
 use crate::{
@@ -30,9 +30,9 @@ fn check_subscriptions(resources: &[Resource], issues: &mut Vec<Issue>) {
         let earlier = seen.entry((pubsub, topic)).or_default();
         let (name, scopes) = (&resource.head().name, &resource.head().scopes);
         if let Some(first) = earlier.iter().find(|one| overlap(&one.head().scopes, scopes)) {
-            let (other, place) = (&first.head().name, &first.origin);
+            let (other, position) = (&first.head().name, &first.origin);
             let message = format!(
-                "the subscription {name} is not used: {other}, at {place}, has the topic {topic} of {pubsub}"
+                "the subscription {name} is not used: {other}, at {position}, has the topic {topic} of {pubsub}"
             );
             let origin = resource.origin.clone();
             let issue = Issue::new(Severity::Warning, codes::DUPLICATE_NAME, origin, message);

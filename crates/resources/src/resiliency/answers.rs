@@ -1,7 +1,7 @@
-//! What stands outside the attempts, or in their place: caches, fallbacks, and faults on purpose.
+//! Settings of cache, fallback and fault injection policies.
 
 use super::setting::{
-    ANY, COUNTS, Check, Given, HEADER, HEADERS_MAX, PERCENT, Setting, Settings, Slot, settings,
+    ANY, COUNTS, Check, Given, HEADER, HEADERS_MAX, PERCENT, Setting, SettingsTable, Slot, settings,
 };
 use crate::{codes, fields::Report};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -36,7 +36,7 @@ impl Default for CachePolicy {
     }
 }
 
-impl Settings for CachePolicy {
+impl SettingsTable for CachePolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// answers kept at most, over all targets that name the policy; what was asked for again stays longest
         "maxEntries" => |to| Slot::Whole(&mut to.settings.bounds.entries_max, COUNTS),
@@ -169,7 +169,7 @@ impl FallbackPolicy {
     }
 }
 
-impl Settings for FallbackPolicy {
+impl SettingsTable for FallbackPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// the last good answer (2xx) to the same `GET`, if it is no older. *The same* is everything that was asked, headers
         /// included, but for those of tracing, of conditions, and of who passed the call on; nothing with `no-store` or `Vary: *`
@@ -224,7 +224,7 @@ impl Settings for FallbackPolicy {
                  methods: all",
                 given.path(key)
             );
-            report.warn(codes::NO_EFFECT, given.place(key), message);
+            report.warn(codes::NO_EFFECT, given.position(key), message);
         }
         self.max_body = self.max_body.min(self.max_bytes);
         for method in &mut self.grpc_safe {
@@ -268,7 +268,7 @@ fn is_method(text: &str) -> bool {
     })
 }
 
-/// Faults on purpose.
+/// Fault injection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FaultPolicy {
     /// `enabled`.
@@ -309,7 +309,7 @@ fn all<T: Default>(fault: &mut Faulty<T>) -> &mut (f64, T) {
     fault.get_or_insert_with(|| (1.0, T::default()))
 }
 
-impl Settings for FaultPolicy {
+impl SettingsTable for FaultPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// without it nothing is done
         "enabled" => |to| Slot::Switch(&mut to.enabled),

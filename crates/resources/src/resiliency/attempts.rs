@@ -1,6 +1,6 @@
-//! What bounds and repeats attempts: timeouts, retries, hedges and circuit breakers.
+//! Settings of timeout, retry, hedge and circuit breaker policies.
 
-use super::setting::{ANY, COUNTS, Given, PERCENT, Setting, Settings, Slot, settings};
+use super::setting::{ANY, COUNTS, Given, PERCENT, Setting, SettingsTable, Slot, settings};
 use crate::{Origin, fields::Report};
 use outrigger_resilience::{
     AdaptiveTimeout, Backoff, BreakerSettings, BudgetSettings, HedgeSettings, Matching, Rates,
@@ -29,7 +29,7 @@ impl TimeoutPolicy {
     }
 }
 
-impl Settings for TimeoutPolicy {
+impl SettingsTable for TimeoutPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// how long one attempt may take
         "attempt" or "none" => |to| Slot::Span(to.attempt.get_or_insert_default()),
@@ -138,7 +138,7 @@ impl RetryPolicy {
     }
 }
 
-impl Settings for RetryPolicy {
+impl SettingsTable for RetryPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// how pauses grow
         "policy" => |to| Slot::word(&mut to.exponential, &[("constant", false), ("exponential", true)]),
@@ -195,7 +195,7 @@ impl Settings for RetryPolicy {
     }
 }
 
-impl Settings for HedgeSettings {
+impl SettingsTable for HedgeSettings {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// second copies, as a share of the calls; the copy is sent after what all but that share of the attempts take
         "maxExtraPercent" => |to| Slot::Percent(&mut to.max_extra, 0.1..=50.0),
@@ -228,7 +228,7 @@ impl BreakerPolicy {
     }
 }
 
-impl Settings for BreakerPolicy {
+impl SettingsTable for BreakerPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// probes while half open
         "maxRequests" => |to| Slot::Whole(&mut to.settings.max_requests, 0..=u32::MAX.into()),
@@ -266,7 +266,7 @@ impl Settings for BreakerPolicy {
         if self.settings.timeout.is_zero() {
             self.settings.timeout = BreakerSettings::default().timeout;
         }
-        self.origin = self.trip.is_some().then(|| report.origin(given.place("trip")));
+        self.origin = self.trip.is_some().then(|| report.origin(given.position("trip")));
         let Some(rates) = &mut self.rates else { return };
         let time = self.window_time.map(Window::Time);
         rates.window = self.window_calls.map(Window::Calls).or(time).unwrap_or(rates.window);

@@ -1,4 +1,4 @@
-//! The kinds of policies: how files and messages call them, and the names that stand in for a target that names none.
+//! The kinds of policies: their names in files and messages, and the default policy names for a target that names none.
 
 use super::{
     answers::{CachePolicy, FallbackPolicy, FaultPolicy},
@@ -35,7 +35,7 @@ pub enum PolicyKind {
     Cache,
     /// A fallback.
     Fallback,
-    /// Faults on purpose, which no default name stands for.
+    /// Injected faults, which no default name stands for.
     Fault,
 }
 
@@ -121,7 +121,7 @@ impl PolicySettings {
                     return None;
                 }
                 Value::Scalar(scalar) => {
-                    let attempt = read_duration(report, scalar, node.place, &path, UNIT)?;
+                    let attempt = read_duration(report, scalar, node.position, &path, UNIT)?;
                     let attempt = Some(attempt);
                     return Some(Self::Timeout(TimeoutPolicy { attempt, ..Default::default() }));
                 }
@@ -183,7 +183,7 @@ pub enum PolicyTarget {
     Actor,
     /// Use of a component.
     Component(ComponentBlock, Direction),
-    /// An app itself, whoever calls it; no default name stands for it.
+    /// An app itself, for all its callers; no default name stands for it.
     Inbound,
 }
 

@@ -1,4 +1,4 @@
-//! How many, and where to: rate limits, bulkheads, throttles and load balancers; for all callers together, or for each apart.
+//! Settings of rate limit, bulkhead, throttle and load balancer policies, for all callers together or per caller.
 //!
 //! ```yaml
 //! rateLimits:
@@ -7,11 +7,13 @@
 //!   cells: {maxConcurrent: 160, shards: {by: caller, count: 16, perKey: 4}}    a caller that fills its own leaves the others theirs
 //! ```
 
-use super::setting::{COUNTS, Given, NAME, PERCENT, Setting, Settings, Slot, accept, settings};
+use super::setting::{
+    COUNTS, Given, NAME, PERCENT, Setting, SettingsTable, Slot, accept, settings,
+};
 use crate::fields::{Fields, Report};
 use outrigger_resilience::{
-    Algorithm, BalanceSettings, BulkheadSettings, CellBulkheadSettings, LimitSettings,
-    OutlierSettings, Quota, Seats, ShareTerms, Strategy, ThrottleSettings,
+    Algorithm, BalanceSettings, BulkheadSettings, CellBulkheadSettings, Concurrency, LimitSettings,
+    OutlierSettings, Quota, ShareTerms, Strategy, ThrottleSettings,
 };
 use std::time::Duration;
 
@@ -41,7 +43,7 @@ impl BulkheadPolicy {
     }
 }
 
-impl Settings for BulkheadPolicy {
+impl SettingsTable for BulkheadPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// attempts under way at once
         "maxConcurrent" or "see `adaptive`" => |to| Slot::Whole(to.max_concurrent.get_or_insert_default(), COUNTS),
@@ -57,7 +59,7 @@ impl Settings for BulkheadPolicy {
         "maxQueue" => |to| Slot::Whole(&mut to.settings.queue_max, 0..=65_536),
         /// for how long, and no more than a tenth of what is left of the call
         "maxWait" => |to| Slot::Time(&mut to.settings.wait_max),
-        /// deals places and queue out in shards, of which each caller has a few
+        /// divides the limit and the queue into shards, of which each caller has a few
         "shards" or "none" => |to| Slot::mapping(to.shards()),
         /// who has shards of its own
         "shards.by" or "required" => |to| Slot::By(&mut to.shards().by),
@@ -68,7 +70,7 @@ impl Settings for BulkheadPolicy {
     };
 
     fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
-        given.apart(report, "adaptive", "maxConcurrent", "both say the same thing");
+        given.exclusive(report, "adaptive", "maxConcurrent", "both say the same thing");
         let LimitSettings { initial, min, max } = &mut self.adaptive;
         given.ordered(report, ("adaptive.min", *min), ("adaptive.max", *max));
         if !given.has("adaptive.max") {
@@ -77,14 +79,14 @@ impl Settings for BulkheadPolicy {
         *min = (*min).min(*max);
         *initial = (*initial).clamp(*min, *max);
         let fixed = self.max_concurrent;
-        self.settings.seats = fixed.map_or(Seats::Adaptive(self.adaptive), Seats::Fixed);
+        self.settings.seats =
+            fixed.map_or(Concurrency::Adaptive(self.adaptive), Concurrency::Fixed);
         let Some(ShardPolicy { shards, .. }) = &mut self.shards else { return };
         let (count, per_key) = (shards.cells, shards.hand);
         given.ordered(report, ("shards.perKey", per_key), ("shards.count", count as usize));
         let Some(all) = fixed else {
             if !given.has("maxConcurrent") {
-                let why =
-                    "needs maxConcurrent: seats are dealt out only where there is a number of them";
+                let why = "needs maxConcurrent: only a fixed limit can be divided into shards";
                 given.refuse(report, "shards", why);
             }
             return;
@@ -94,7 +96,7 @@ impl Settings for BulkheadPolicy {
             given.refuse(report, "maxConcurrent", &why);
         }
         shards.cell = BulkheadSettings {
-            seats: Seats::Fixed(all.div_ceil(count)),
+            seats: Concurrency::Fixed(all.div_ceil(count)),
             queue_max: self.settings.queue_max.div_ceil(count),
             ..self.settings
         };
@@ -151,7 +153,7 @@ impl RateLimitPolicy {
     }
 }
 
-impl Settings for RateLimitPolicy {
+impl SettingsTable for RateLimitPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// calls, whatever number of attempts each takes
         "calls" or "required" => |to| Slot::Whole(&mut to.calls, COUNTS),
@@ -185,10 +187,10 @@ impl Settings for RateLimitPolicy {
             return;
         }
         if self.by.is_some() {
-            given.apart(report, "by", "shared", "what is shared is one limit for all");
+            given.exclusive(report, "by", "shared", "what is shared is one limit for all");
         }
         if slides {
-            given.apart(report, "algorithm", "shared", "shares are counted as token buckets");
+            given.exclusive(report, "algorithm", "shared", "shares are counted as token buckets");
         }
         // Shares are counted in thousandths of a call a second; of less, nothing would be left to share.
         if given.has("calls") && self.period > Duration::from_secs(self.calls.into()) {
@@ -234,7 +236,7 @@ pub(super) fn read_by(
     Some(read)
 }
 
-impl Settings for ThrottleSettings {
+impl SettingsTable for ThrottleSettings {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// calls sent for each that the target accepts; beyond that they are refused here, with rising probability
         "multiplier" => |to| Slot::Number(&mut to.multiplier, 1.0..=100.0),
@@ -272,7 +274,7 @@ impl LoadBalancerPolicy {
     }
 }
 
-impl Settings for LoadBalancerPolicy {
+impl SettingsTable for LoadBalancerPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
         /// of two drawn at random, the one with the lower expected latency for the calls it has; the one with the fewest calls
         /// under way; each in turn; any; the one that the call's value of `stickyBy` belongs to

@@ -53,7 +53,7 @@ pub struct Policy {
 
 impl Resiliency {
     pub(crate) fn read(report: &mut Report, fields: &mut Fields<'_>, head: Head) -> Option<Self> {
-        let origin = report.origin(fields.place());
+        let origin = report.origin(fields.position());
         let Some(mut spec) = fields.object(report, "spec") else {
             fields.missing(report, "spec");
             return None;
@@ -69,10 +69,10 @@ impl Resiliency {
 fn policies(report: &mut Report, mut fields: Fields<'_>) -> BTreeMap<(PolicyKind, String), Policy> {
     let mut policies = BTreeMap::new();
     for kind in PolicyKind::all() {
-        let places = fields.places(kind.group());
+        let places = fields.key_positions(kind.group());
         let entries = fields.entries(report, kind.group()).unwrap_or_default();
-        for ((name, node, path), (_, place)) in entries.into_iter().zip(places) {
-            let origin = report.origin(place);
+        for ((name, node, path), (_, position)) in entries.into_iter().zip(places) {
+            let origin = report.origin(position);
             let settings = PolicySettings::read(report, kind, node, path);
             let policy = settings.map(|settings| Policy { settings, origin });
             policies.extend(policy.map(|policy| ((kind, name.to_owned()), policy)));

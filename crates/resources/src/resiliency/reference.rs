@@ -1,11 +1,11 @@
-//! What the settings of policies say of themselves: rows for the reference page, and the JSON Schema for editors.
+//! Generates the rows of the reference page and the JSON Schema for editors from the settings of policies.
 
 use super::{
     answers::{CachePolicy, FallbackPolicy, FaultPolicy},
     attempts::{BreakerPolicy, RetryPolicy, TimeoutPolicy},
     kind::PolicyKind,
     limits::{BulkheadPolicy, LoadBalancerPolicy, RateLimitPolicy},
-    setting::{REQUIRED, Settings},
+    setting::{REQUIRED, SettingsTable},
     targets::{APP_INBOUND, CACHE_SIZES, COMMON, OUTBOUND, SCOPES},
 };
 use outrigger_resilience::{HedgeSettings, ThrottleSettings};
@@ -43,7 +43,7 @@ pub fn policy_settings(kind: PolicyKind) -> Vec<SettingRow> {
     }
 }
 
-fn rows<T: Settings>() -> Vec<SettingRow> {
+fn rows<T: SettingsTable>() -> Vec<SettingRow> {
     let row = |setting: &super::setting::Setting<T>| {
         let mut settings = T::default();
         let slot = (setting.slot)(&mut settings);

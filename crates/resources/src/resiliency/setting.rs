@@ -6,7 +6,7 @@ use super::limits::{KeyBy, read_by};
 use crate::{
     codes,
     fields::{Fields, Report, alternatives},
-    yaml::Place,
+    yaml::Position,
 };
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
@@ -19,7 +19,7 @@ pub(super) const COUNTS: RangeInclusive<i64> = 1..=1_000_000;
 pub(super) const HEADERS_MAX: usize = 16;
 
 /// Settings that are read by rows.
-pub(super) trait Settings: Default + 'static {
+pub(super) trait SettingsTable: Default + 'static {
     const ROWS: &'static [Setting<Self>];
 
     /// Reports settings that do not fit together, and sets what follows from several of them.
@@ -260,7 +260,7 @@ pub(super) struct Given<'n> {
 }
 
 /// Reads the settings of a mapping.
-pub(super) fn read<T: Settings>(report: &mut Report, fields: Fields<'_>) -> T {
+pub(super) fn read<T: SettingsTable>(report: &mut Report, fields: Fields<'_>) -> T {
     let mut given = Given { fields, inner: Vec::new(), usable: Vec::new() };
     let mut settings = T::default();
     for row in T::ROWS {
@@ -315,9 +315,9 @@ impl Given<'_> {
         fields.path_of(name)
     }
 
-    pub(super) fn place(&self, key: &str) -> Place {
+    pub(super) fn position(&self, key: &str) -> Position {
         let (fields, name) = self.of(key);
-        fields.place_of(name)
+        fields.position_of(name)
     }
 
     /// Reports that a setting cannot be as it is.
@@ -330,12 +330,12 @@ impl Given<'_> {
     pub(super) fn idle(&self, report: &mut Report, key: &str, why: &str) {
         if self.has(key) {
             let message = format!("{} has no effect: {why}", self.path(key));
-            report.note(codes::NO_EFFECT, self.place(key), message);
+            report.note(codes::NO_EFFECT, self.position(key), message);
         }
     }
 
     /// Reports that one setting cannot be given beside another.
-    pub(super) fn apart(&self, report: &mut Report, key: &str, other: &str, why: &str) {
+    pub(super) fn exclusive(&self, report: &mut Report, key: &str, other: &str, why: &str) {
         if self.has(key) && self.has(other) {
             let why = format!("cannot stand beside {}: {why}", self.path(other));
             self.refuse(report, key, &why);
@@ -346,7 +346,7 @@ impl Given<'_> {
     pub(super) fn one_of(&self, report: &mut Report, keys: &[&str]) {
         for (index, key) in keys.iter().enumerate() {
             for other in &keys[..index] {
-                self.apart(report, key, other, "both say the same thing");
+                self.exclusive(report, key, other, "both say the same thing");
             }
         }
         self.some_of(report, keys);
@@ -377,7 +377,7 @@ impl Given<'_> {
 
 fn refuse(report: &mut Report, fields: &Fields<'_>, name: &str, why: &str) {
     let message = format!("{} {why}", fields.path_of(name));
-    report.error(codes::BAD_VALUE, fields.place_of(name), message);
+    report.error(codes::BAD_VALUE, fields.position_of(name), message);
 }
 
 /// The number, if it is in its range.
@@ -409,7 +409,7 @@ pub(super) fn accept(
     let bad = texts.iter().find(|text| !is_good(text));
     if let Some(bad) = bad {
         let message = format!("{}: \"{bad}\" {why}", fields.path_of(name));
-        report.error(codes::BAD_VALUE, fields.place_of(name), message);
+        report.error(codes::BAD_VALUE, fields.position_of(name), message);
     }
     bad.is_none()
 }
@@ -431,7 +431,7 @@ fn statuses(
     let refused = |bad| {
         let (path, from, to) = (fields.path_of(name), bounds.start(), bounds.end());
         let message = format!("{path}: \"{bad}\" is no code or range between {from} and {to}");
-        report.error(codes::BAD_STATUS_LIST, fields.place_of(name), message);
+        report.error(codes::BAD_STATUS_LIST, fields.position_of(name), message);
     };
     ranges.map_err(refused).ok()
 }
@@ -446,7 +446,7 @@ fn headers(
     let bad = all.iter().find(|(name, value)| !is_header_name(name) || !is_value(value));
     if let Some((bad, _)) = bad {
         let message = format!("{}.{bad} cannot stand in a header", fields.path_of(name));
-        report.error(codes::BAD_VALUE, fields.place_of(name), message);
+        report.error(codes::BAD_VALUE, fields.position_of(name), message);
     }
     if all.len() > HEADERS_MAX {
         refuse(report, fields, name, &format!("names more than {HEADERS_MAX} headers"));

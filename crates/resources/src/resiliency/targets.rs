@@ -1,4 +1,4 @@
-//! Who uses which policies, by the names under which they are defined.
+//! The `targets` of a `Resiliency` resource: which app, actor type or component uses which named policies.
 
 use super::kind::PolicyKind;
 use crate::{
@@ -47,7 +47,7 @@ pub struct PolicyNames {
 pub struct AppTarget {
     /// The policies.
     pub policies: PolicyNames,
-    /// `inbound`: policies of the app itself, whoever calls it; held where the app runs.
+    /// `inbound`: policies of the app itself, for all its callers; held where the app runs.
     pub inbound: Option<PolicyNames>,
     /// `circuitBreakerCacheSize`: breakers remembered (100).
     pub circuit_breaker_cache_size: u32,
@@ -93,7 +93,7 @@ impl PolicyNames {
     ) -> Self {
         let name = |kind: PolicyKind| Some((kind, fields.string(report, kind.key())?));
         let names = kinds.into_iter().filter_map(name).collect();
-        Self { names, origin: Some(report.origin(fields.place())) }
+        Self { names, origin: Some(report.origin(fields.position())) }
     }
 
     /// Those of a mapping below the target.

@@ -1,4 +1,4 @@
-//! What several apps cannot have in common: ports. Two apps of one id are two instances of it.
+//! Detects port conflicts between the apps of a run file. Two apps of one id are two instances of it.
 
 use super::App;
 use crate::{codes, fields::Report, issue::Issue};

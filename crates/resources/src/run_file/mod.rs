@@ -13,7 +13,7 @@ use crate::{
     fields::Report,
     issue::{Issue, Origin},
     load::{read_file, read_from, trees},
-    yaml::Place,
+    yaml::Position,
 };
 use paths::Paths;
 use std::{
@@ -109,7 +109,7 @@ pub fn parse(
         None => {
             if report.errors() == 0 {
                 let message = "the run file is empty";
-                report.error(crate::codes::NO_APPS, Place::default(), message);
+                report.error(crate::codes::NO_APPS, Position::default(), message);
             }
             None
         }

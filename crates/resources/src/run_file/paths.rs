@@ -1,4 +1,4 @@
-//! Where the paths of a run file lead.
+//! Resolves the relative paths of a run file.
 
 use std::path::{Component, Path, PathBuf};
 

@@ -6,7 +6,7 @@ use crate::{
     fields::{Fields, Report},
     issue::{Issue, Severity},
     spellings,
-    yaml::{Node, Place, Value},
+    yaml::{Node, Position, Value},
 };
 use std::{collections::BTreeMap, path::Path};
 
@@ -83,7 +83,7 @@ pub(super) fn run_file(report: &mut Report, root: &Node, paths: &Paths<'_>) -> O
             0 => "the run file has no version".to_owned(),
             other => format!("there is no version {other} of run files"),
         };
-        report.error(codes::RUN_FILE_VERSION, fields.place_of("version"), message);
+        report.error(codes::RUN_FILE_VERSION, fields.position_of("version"), message);
     }
     fields.text(report, "name");
     let common = fields.object(report, "common").map(|mut common| {
@@ -94,7 +94,7 @@ pub(super) fn run_file(report: &mut Report, root: &Node, paths: &Paths<'_>) -> O
     let common = common.unwrap_or_default();
     let entries = fields.objects(report, "apps").unwrap_or_default();
     if entries.is_empty() {
-        let origin = report.origin(fields.place_of("apps"));
+        let origin = report.origin(fields.position_of("apps"));
         let issue = Issue::error(codes::NO_APPS, origin, "the run file has no apps");
         report.push(fields.perhaps_misspelt(issue, "apps"));
     }
@@ -104,16 +104,16 @@ pub(super) fn run_file(report: &mut Report, root: &Node, paths: &Paths<'_>) -> O
     // An app without a command is one that is started elsewhere, which its port says.
     let is_something = |app: &App| !app.command.is_empty() || app.settings.contains_key("app.port");
     if report.errors() == 0 && !apps.iter().any(is_something) {
-        let place = fields.place_of("apps");
+        let position = fields.position_of("apps");
         let issue = Issue::error(
             codes::NO_APPS,
-            report.origin(place),
+            report.origin(position),
             "there is nothing to run: no app has a command",
         );
         report.push(issue.remedy("Give an app its command, or the appPort it listens on."));
     }
     fields.finish(report);
-    Some(RunFile { origin: report.origin(root.place), apps })
+    Some(RunFile { origin: report.origin(root.position), apps })
 }
 
 fn read_app(
@@ -125,7 +125,7 @@ fn read_app(
     let dir = fields.required(report, "appDirPath");
     let app_dir = paths.resolve(&paths.base, &dir);
     if !dir.is_empty() {
-        check_exists(report, fields.place_of("appDirPath"), paths, &app_dir);
+        check_exists(report, fields.position_of("appDirPath"), paths, &app_dir);
     }
     let folder = app_dir.file_name().map(|name| name.to_string_lossy().into_owned());
     let app_id = fields.string(report, "appID").or(folder).unwrap_or_default();
@@ -160,7 +160,7 @@ fn read_app(
         env,
         settings,
         app_log: own.app_log.or(common.app_log).unwrap_or(LogDestination::FileAndConsole),
-        origin: report.origin(fields.place()),
+        origin: report.origin(fields.position()),
     };
     finish(report, fields);
     app
@@ -172,17 +172,17 @@ fn finish(report: &mut Report, mut fields: Fields<'_>) {
         key.contains(|c: char| c.is_ascii_uppercase())
             && key.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
     };
-    while let Some((key, place)) = fields.stray(variable) {
+    while let Some((key, position)) = fields.stray(variable) {
         let message = format!("{} is not known and has no effect", fields.path_of(key));
         let issue =
-            Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, report.origin(place), message);
+            Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, report.origin(position), message);
         report.push(issue.remedy("Variables of the app belong below env: move it there."));
     }
     fields.finish(report);
 }
 
 fn read_command(report: &mut Report, fields: &mut Fields<'_>) -> Vec<String> {
-    let place = fields.place_of("command");
+    let position = fields.position_of("command");
     let sentence = match fields.get("command").map(|node| &node.value) {
         Some(Value::Scalar(scalar)) => scalar.text.contains(char::is_whitespace),
         _ => false,
@@ -190,17 +190,17 @@ fn read_command(report: &mut Report, fields: &mut Fields<'_>) -> Vec<String> {
     if sentence {
         let path = fields.path_of("command");
         let message = format!("{path} needs a list of words, not one text with blanks");
-        let issue = Issue::error(codes::WRONG_TYPE, report.origin(place), message);
+        let issue = Issue::error(codes::WRONG_TYPE, report.origin(position), message);
         report.push(issue.remedy("Write [\"python3\", \"app.py\"] instead of \"python3 app.py\"."));
     }
     let command = fields.texts(report, "command").unwrap_or_default();
     let misspelt = |key: &str| spellings::nearest(key, ["command"]).is_some();
     if command.is_empty()
-        && let Some((key, place)) = fields.stray(misspelt)
+        && let Some((key, position)) = fields.stray(misspelt)
     {
         // Going on would start the runtime beside an app that never comes.
         let message = format!("{} is not known, and the app has no command", fields.path_of(key));
-        let issue = Issue::error(codes::UNKNOWN_FIELD, report.origin(place), message);
+        let issue = Issue::error(codes::UNKNOWN_FIELD, report.origin(position), message);
         report.push(issue.remedy("Did you mean command?"));
     }
     command
@@ -224,7 +224,7 @@ fn read_shared(
                 continue;
             }
             let path = paths.resolve(base, &text);
-            check_exists(report, fields.place_of(name), paths, &path);
+            check_exists(report, fields.position_of(name), paths, &path);
             settings.entry(key).or_default().push(path.display().to_string());
         }
     }
@@ -283,13 +283,13 @@ fn size(
     spellings::size(text)
         .map_err(|bad| {
             let message = format!("{}: {bad}", fields.path_of(name));
-            report.error(codes::BAD_VALUE, fields.place_of(name), message);
+            report.error(codes::BAD_VALUE, fields.position_of(name), message);
         })
         .ok()
 }
 
-fn check_exists(report: &mut Report, place: Place, paths: &Paths<'_>, path: &Path) {
+fn check_exists(report: &mut Report, position: Position, paths: &Paths<'_>, path: &Path) {
     if !paths.exists(path) {
-        report.error(codes::NO_SUCH_PATH, place, format!("{} does not exist", path.display()));
+        report.error(codes::NO_SUCH_PATH, position, format!("{} does not exist", path.display()));
     }
 }

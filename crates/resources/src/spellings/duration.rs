@@ -141,12 +141,12 @@ impl Decimal<'_> {
     fn times(&self, unit: u128) -> Result<u128, &'static str> {
         let whole = if self.whole.is_empty() { Ok(0) } else { self.whole.parse::<u128>() };
         let mut total = whole.ok().and_then(|w| w.checked_mul(unit)).ok_or(TOO_LONG)?;
-        let mut place = unit;
+        let mut position = unit;
         for digit in self.fraction.bytes().take(20) {
             // Exact for seconds and below, whose digits end with the nanoseconds; hours lose a nanosecond or two.
-            let value = u128::from(digit - b'0') * place;
+            let value = u128::from(digit - b'0') * position;
             total = total.checked_add(value / 10).ok_or(TOO_LONG)?;
-            place /= 10;
+            position /= 10;
         }
         Ok(total)
     }

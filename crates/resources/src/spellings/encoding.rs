@@ -1,6 +1,6 @@
-//! Bytes as text: what editors and shells make of a file when they save it.
+//! Text decoding of files: UTF-8, UTF-16, and the byte order marks that editors and shells write.
 
-use crate::yaml::Place;
+use crate::yaml::Position;
 use std::borrow::Cow;
 
 /// Bytes that are no text in an encoding that can be recognised.
@@ -41,18 +41,18 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         (Ok(_), Some(zero)) => zero,
         (Err(error), _) => error.valid_up_to(),
     };
-    let Place { line, column } = place_after(bytes, text);
+    let Position { line, column } = position_after(bytes, text);
     Err(NotText { line, column })
 }
 
 /// Line and column of the byte at `end`.
-fn place_after(source: &[u8], end: usize) -> Place {
+fn position_after(source: &[u8], end: usize) -> Position {
     let before = &source[..end.min(source.len())];
     let line_start = before.iter().rposition(|b| *b == b'\n').map_or(0, |newline| newline + 1);
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX).saturating_add(1);
     let characters = String::from_utf8_lossy(&before[line_start..]).chars().count();
     let newlines = before.iter().filter(|b| **b == b'\n').count();
-    Place { line: count(newlines), column: count(characters) }
+    Position { line: count(newlines), column: count(characters) }
 }
 
 /// What a character is called that looks like a blank or like nothing, and is neither to a program.
@@ -68,8 +68,8 @@ pub(crate) fn hidden_character(c: char) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{NotText, place_after, text};
-    use crate::yaml::Place;
+    use super::{NotText, position_after, text};
+    use crate::yaml::Position;
 
     #[test]
     fn one_text_in_its_encodings() {
@@ -92,8 +92,8 @@ mod tests {
     }
 
     #[test]
-    fn places_of_bytes() {
-        assert_eq!(place_after(b"ab\nc\xff", 4), Place { line: 2, column: 2 });
-        assert_eq!(place_after(b"\xff", 0), Place { line: 1, column: 1 });
+    fn positions_of_bytes() {
+        assert_eq!(position_after(b"ab\nc\xff", 4), Position { line: 2, column: 2 });
+        assert_eq!(position_after(b"\xff", 0), Position { line: 1, column: 1 });
     }
 }

@@ -1,4 +1,5 @@
-//! How people write values, the same everywhere: in files, on command lines, in requests and in variables.
+//! Parsers for durations, sizes, booleans and other values, the same in files, on command lines, in requests and in
+//! variables.
 //!
 //! | value | read |
 //! |---|---|
@@ -22,7 +23,7 @@ pub use schedule::Schedule;
 pub use size::size;
 pub use typo::nearest;
 
-/// Text that is not what it should be, and why.
+/// Text that cannot be parsed as the expected value, and why.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{text}\" is not {wanted}: {reason}")]
 pub struct Misspelt {

@@ -1,4 +1,4 @@
-//! Times that come again, in the notation of cron.
+//! Recurring schedules in cron notation.
 //!
 //! | written | means |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | `*/15 * * * * *` | the same with seconds in front |
 //! | `@hourly`, `@daily`, `@midnight`, `@weekly`, `@monthly`, `@yearly` | at the beginning of each |
 //! | `@every 1h30m` | again and again after that time |
-//! | `CRON_TZ=Asia/Tokyo 0 6 * * *` | by the clocks of another place |
+//! | `CRON_TZ=Asia/Tokyo 0 6 * * *` | in another time zone |
 
 use super::duration;
 use croner::{Cron, parser::CronParser};
@@ -17,7 +17,7 @@ use std::{fmt, time::Duration};
 /// The shortest time between two.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// Times that come again.
+/// A recurring schedule.
 #[derive(Clone)]
 pub enum Schedule {
     /// After this time, again and again.

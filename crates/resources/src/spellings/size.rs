@@ -37,10 +37,10 @@ fn read(text: &str) -> Result<u64, &'static str> {
     const TOO_LARGE: &str = "it is too large";
     let whole: u64 = whole.parse().map_err(|_| TOO_LARGE)?;
     let mut total = u128::from(whole) * u128::from(unit);
-    let mut place = u128::from(unit);
+    let mut position = u128::from(unit);
     for digit in fraction.bytes() {
-        total += u128::from(digit - b'0') * place / 10;
-        place /= 10;
+        total += u128::from(digit - b'0') * position / 10;
+        position /= 10;
     }
     u64::try_from(total).map_err(|_| TOO_LARGE)
 }

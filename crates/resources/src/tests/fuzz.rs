@@ -1,7 +1,36 @@
 //! Any bytes at all: nothing panics, and time stays in proportion to size.
 
-use crate::fuzz_parse;
+use crate::{
+    Body, Configuration, Settings, Templates, check_together, parse, render, resolve, run_file,
+    type_catalog,
+};
 use proptest::prelude::{Strategy, any, prop, prop_oneof, proptest};
+
+/// Feeds bytes to every reader there is: whatever they are, it returns.
+fn fuzz_parse(bytes: &[u8]) {
+    let file = std::path::Path::new("fuzz.yaml");
+    let (mut resources, issues) = parse(file, bytes);
+    let together = check_together(&mut resources);
+    let env = |name: &str| Some(name.to_owned());
+    let mut configuration = Configuration::default();
+    let more = configuration.read_file(file, bytes, &env);
+    let (run_file, yet_more) = run_file::parse(file, bytes, &|_| true, None);
+    let text = String::from_utf8_lossy(bytes);
+    for issue in issues.iter().chain(&together).chain(&more).chain(&yet_more).take(20) {
+        std::hint::black_box(render(issue, &text));
+    }
+    for resource in &resources {
+        let Body::Component(component) = &resource.body else { continue };
+        std::hint::black_box(type_catalog::addresses(component));
+        let (mut values, _) = resolve(component, &|_, name, _| Ok(name.to_owned()), &env);
+        let templates =
+            Templates { app_id: "a", namespace: "n", pod_name: None, uuid: &|| "{uuid}".into() };
+        std::hint::black_box(templates.fill(component, &mut values).is_ok());
+        let settings = Settings::new(component, &values);
+        std::hint::black_box((settings.switch("a").is_ok(), settings.topic_scopes().is_ok()));
+    }
+    std::hint::black_box((configuration, run_file));
+}
 
 /// Text made of the pieces that mean something to the readers, so that it gets further than noise would.
 fn pieces() -> impl Strategy<Value = String> {
@@ -69,8 +98,8 @@ proptest! {
         let names = ["component-good.yaml", "configuration-good.yaml", "resiliency.yaml", "resiliency-policies.yaml",
             "subscription.yaml", "http-endpoint.yaml", "run-good.yaml", "aliases.yaml"];
         let mut bytes = super::read(names[case.index(names.len())]).into_bytes();
-        for (place, byte, how) in damage {
-            let at = place.index(bytes.len());
+        for (position, byte, how) in damage {
+            let at = position.index(bytes.len());
             match how {
                 0 => bytes[at] = byte,
                 1 => bytes.insert(at, byte),

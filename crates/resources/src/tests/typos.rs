@@ -115,7 +115,7 @@ fn a_misspelt_key_is_the_cause_of_what_is_missing() {
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: a}\nspec: {type: \
          state.in-memory, version: v1}\n";
     let run = "version: 1\napps: [{appDirPath: ., command: [a]}]\n";
-    for (source, key, typo, place) in [
+    for (source, key, typo, position) in [
         (subscription, "topic", "toipc", "6:3"),
         (subscription, "spec", "spce", "4:1"),
         (component, "apiVersion", "apiVesion", "1:1"),
@@ -128,7 +128,7 @@ fn a_misspelt_key_is_the_cause_of_what_is_missing() {
         let (_, _, issues) = parse(name, source.replacen(key, typo, 1).as_bytes());
         let told: Vec<String> = issues.iter().map(super::told).collect();
         let cause = |told: &String| {
-            told.starts_with(&format!("{place} "))
+            told.starts_with(&format!("{position} "))
                 && told.contains("but there is ")
                 && told.ends_with(&format!("{typo} -> Did you mean {key}?"))
         };
@@ -137,7 +137,7 @@ fn a_misspelt_key_is_the_cause_of_what_is_missing() {
 }
 
 #[test]
-fn slips_of_the_eye_are_named_with_their_place() {
+fn slips_of_the_eye_are_named_with_their_position() {
     let head = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: a}\n";
     for (source, line, part) in [
         ("apiVersion:\u{a0}dapr.io/v1alpha1\nkind: Component\n".to_owned(), 1, "a no-break space"),

@@ -153,8 +153,8 @@ mod tests {
             ("", ""),
         ] {
             let found = read(text, 1);
-            let told: Vec<String> = found.iter().map(HostPort::to_string).collect();
-            assert_eq!(told.join(" "), expected, "{text}");
+            let shown: Vec<String> = found.iter().map(HostPort::to_string).collect();
+            assert_eq!(shown.join(" "), expected, "{text}");
         }
     }
 

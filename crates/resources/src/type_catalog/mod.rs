@@ -1,7 +1,7 @@
 //! Component types: which block they belong to, who serves them, and where an outside system is to be found.
 //!
 //! The table knows the types people use so that three questions have an answer before anything is connected: is this a
-//! type at all, or a slip of the pen; does it need a system outside; and is that system supposed to run on this very
+//! type at all, or a typo; does it need a system outside; and is that system supposed to run on this very
 //! machine, so that a missing one may be replaced by what Outrigger brings along.
 
 mod address;

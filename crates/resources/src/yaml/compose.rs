@@ -1,10 +1,10 @@
-//! From parser events to trees, one per document.
+//! Builds one tree per YAML document from the parser's events.
 //!
 //! A document that cannot be read is reported and skipped: the parser resumes at the next document marker. Depth and
 //! size are checked while the tree grows, aliases by the size of what they repeat, so a file that would unfold into
 //! gigabytes is refused after a few kilobytes.
 
-use super::{DEPTH_MAX, DOCUMENTS_MAX, Entry, Node, Place, Scalar, VALUES_MAX, Value, mend};
+use super::{DEPTH_MAX, DOCUMENTS_MAX, Entry, Node, Position, Scalar, VALUES_MAX, Value, repair};
 use crate::{
     codes::{self, Code},
     spellings::hidden_character,
@@ -18,9 +18,9 @@ use std::{
 
 /// Something wrong with the text itself.
 #[derive(Debug)]
-pub(crate) struct Complaint {
+pub(crate) struct SyntaxError {
     pub(crate) code: &'static Code,
-    pub(crate) place: Place,
+    pub(crate) position: Position,
     pub(crate) message: String,
 }
 
@@ -28,28 +28,28 @@ pub(crate) struct Complaint {
 #[derive(Debug, Default)]
 pub(crate) struct Document {
     pub(crate) root: Option<Arc<Node>>,
-    pub(crate) complaints: Vec<Complaint>,
+    pub(crate) syntax_errors: Vec<SyntaxError>,
 }
 
 /// Replaces references in a scalar's text; gets the text and its place.
-pub(crate) type Expand<'a> = dyn FnMut(&str, Place) -> Option<String> + 'a;
+pub(crate) type Expand<'a> = dyn FnMut(&str, Position) -> Option<String> + 'a;
 
 /// All documents of a file. `expand` sees every scalar that is not a key, some of them more than once.
 pub(crate) fn documents(source: &str, expand: &mut Expand<'_>) -> Vec<Document> {
     let mut text = Cow::Borrowed(source);
-    for _ in 0..mend::ROUNDS_MAX {
+    for _ in 0..repair::ROUNDS_MAX {
         let line = match read(&text, expand, true) {
             Ok(documents) => return documents,
             Err(line) => line,
         };
-        let Some(indented) = mend::indented(&text, line) else { break };
+        let Some(indented) = repair::indented(&text, line) else { break };
         text = Cow::Owned(indented);
     }
     read(&text, expand, false).unwrap_or_default()
 }
 
-/// The documents, or the line of a quoted text that is not indented as the parser wants it, when that can be `mended`.
-fn read(source: &str, expand: &mut Expand<'_>, mended: bool) -> Result<Vec<Document>, usize> {
+/// The documents, or the line of a quoted text that is not indented as the parser wants it, when that can be `repairable`.
+fn read(source: &str, expand: &mut Expand<'_>, repairable: bool) -> Result<Vec<Document>, usize> {
     // Our own depth limit speaks in our own words, so the parser's must lie above it.
     let options = parser::options! {
         emit_comments: false,
@@ -58,7 +58,7 @@ fn read(source: &str, expand: &mut Expand<'_>, mended: bool) -> Result<Vec<Docum
     };
     let mut events = parser::Parser::new_from_str_with_options(source, options);
     let mut documents = Vec::new();
-    let mut growing: Option<Growing> = None;
+    let mut growing: Option<TreeBuilder> = None;
     // Looking for causes takes as long as reading, so the first failure of a file is explained, and no other.
     let mut explained = false;
     loop {
@@ -66,10 +66,10 @@ fn read(source: &str, expand: &mut Expand<'_>, mended: bool) -> Result<Vec<Docum
             None => break,
             Some(Ok((Event::DocumentStart(..), span))) => {
                 if documents.len() >= DOCUMENTS_MAX {
-                    documents.push(too_many(place(span.start.line(), span.start.col())));
+                    documents.push(too_many(position(span.start.line(), span.start.col())));
                     break;
                 }
-                growing = Some(Growing::default());
+                growing = Some(TreeBuilder::default());
                 continue;
             }
             Some(Ok((Event::DocumentEnd, _))) => {
@@ -82,19 +82,21 @@ fn read(source: &str, expand: &mut Expand<'_>, mended: bool) -> Result<Vec<Docum
             },
             Some(Err(error)) => {
                 use parser::ErrorKind::{InvalidQuotedScalarIndent, TabInIndentation};
-                if mended && matches!(error.kind(), InvalidQuotedScalarIndent | TabInIndentation) {
+                if repairable
+                    && matches!(error.kind(), InvalidQuotedScalarIndent | TabInIndentation)
+                {
                     return Err(error.marker().line());
                 }
                 Err(syntax(&error))
             }
         };
-        if let Err(mut complaint) = failure {
+        if let Err(mut syntax_error) = failure {
             if !std::mem::replace(&mut explained, true) {
-                complaint = mend::explained(source, complaint);
+                syntax_error = repair::explained(source, syntax_error);
             }
             let mut document = growing.take().unwrap_or_default().document;
             document.root = None;
-            document.complaints.push(complaint);
+            document.syntax_errors.push(syntax_error);
             documents.push(document);
             if !events.proceed_next_document().unwrap_or(false) {
                 break;
@@ -104,30 +106,30 @@ fn read(source: &str, expand: &mut Expand<'_>, mended: bool) -> Result<Vec<Docum
     Ok(documents)
 }
 
-fn too_many(place: Place) -> Document {
+fn too_many(position: Position) -> Document {
     let message = format!("the file holds more than {DOCUMENTS_MAX} documents");
-    let complaint = Complaint { code: codes::TOO_COMPLEX, place, message };
-    Document { root: None, complaints: vec![complaint] }
+    let syntax_error = SyntaxError { code: codes::TOO_COMPLEX, position, message };
+    Document { root: None, syntax_errors: vec![syntax_error] }
 }
 
-fn syntax(error: &parser::ScanError) -> Complaint {
+fn syntax(error: &parser::ScanError) -> SyntaxError {
     let mark = error.marker();
-    let place = place(mark.line(), mark.col());
+    let position = position(mark.line(), mark.col());
     let code = match error.kind() {
         parser::ErrorKind::RecursionLimitExceeded => codes::TOO_COMPLEX,
         _ => codes::SYNTAX,
     };
-    Complaint { code, place, message: error.info().to_owned() }
+    SyntaxError { code, position, message: error.info().to_owned() }
 }
 
-fn place(line: usize, column: usize) -> Place {
+fn position(line: usize, column: usize) -> Position {
     let small = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-    Place { line: small(line), column: small(column.saturating_add(1)) }
+    Position { line: small(line), column: small(column.saturating_add(1)) }
 }
 
 /// A tree being built.
 #[derive(Default)]
-struct Growing {
+struct TreeBuilder {
     document: Document,
     open: Vec<Open>,
     anchors: HashMap<usize, Arc<Node>>,
@@ -136,7 +138,7 @@ struct Growing {
 
 /// A list or map whose end has not come yet.
 struct Open {
-    place: Place,
+    position: Position,
     anchor: usize,
     content: Content,
 }
@@ -152,18 +154,18 @@ struct OpenMap {
     /// The keys of `entries`, so that a map of many keys does not take quadratic time.
     names: HashSet<String>,
     /// The key whose value comes next.
-    key: Option<(String, Place)>,
+    key: Option<(String, Position)>,
     merges: Vec<Arc<Node>>,
 }
 
-impl Growing {
+impl TreeBuilder {
     fn feed(
         &mut self,
         event: Event<'_>,
         span: Span,
         expand: &mut Expand<'_>,
-    ) -> Result<(), Complaint> {
-        let at = place(span.start.line(), span.start.col());
+    ) -> Result<(), SyntaxError> {
+        let at = position(span.start.line(), span.start.col());
         match event {
             Event::Scalar(text, style, anchor, tag) => {
                 let tag = self.tagged(tag.as_deref(), at);
@@ -172,18 +174,18 @@ impl Growing {
             }
             Event::SequenceStart(_, anchor, tag) => {
                 self.tagged(tag.as_deref(), at);
-                self.open(Open { place: at, anchor, content: Content::List(Vec::new()) })
+                self.open(Open { position: at, anchor, content: Content::List(Vec::new()) })
             }
             Event::MappingStart(_, anchor, tag) => {
                 self.tagged(tag.as_deref(), at);
-                self.open(Open { place: at, anchor, content: Content::Map(OpenMap::default()) })
+                self.open(Open { position: at, anchor, content: Content::Map(OpenMap::default()) })
             }
             Event::SequenceEnd | Event::MappingEnd => self.close(),
             Event::Alias(id) => {
                 let node = self.anchors.get(&id).cloned();
-                let node = node.ok_or_else(|| Complaint {
+                let node = node.ok_or_else(|| SyntaxError {
                     code: codes::KEY_NOT_TEXT,
-                    place: at,
+                    position: at,
                     message: "the alias stands inside the value it refers to".into(),
                 })?;
                 self.count(node.size, at)?;
@@ -195,7 +197,7 @@ impl Growing {
     }
 
     /// The core name of a tag; others are complained about and ignored.
-    fn tagged(&mut self, tag: Option<&parser::Tag>, at: Place) -> Option<String> {
+    fn tagged(&mut self, tag: Option<&parser::Tag>, at: Position) -> Option<String> {
         let tag = tag?;
         if let Some(core) = tag.core_suffix() {
             return Some(core.to_owned());
@@ -204,9 +206,9 @@ impl Growing {
         if tag.suffix().is_empty() {
             return Some("str".into());
         }
-        self.document.complaints.push(Complaint {
+        self.document.syntax_errors.push(SyntaxError {
             code: codes::TAG_IGNORED,
-            place: at,
+            position: at,
             message: format!("the tag {} is ignored", tag.original()),
         });
         None
@@ -217,16 +219,16 @@ impl Growing {
         text: Cow<'_, str>,
         plain: bool,
         anchor: usize,
-        at: Place,
+        at: Position,
         expand: &mut Expand<'_>,
-    ) -> Result<(), Complaint> {
+    ) -> Result<(), SyntaxError> {
         self.count(1, at)?;
         let ends = text.chars().next().into_iter().chain(text.chars().next_back());
         if let Some(hidden) = ends.filter(|_| plain).find_map(hidden_character) {
             let shown = text.trim_matches(|c| hidden_character(c).is_some());
             let message = format!("{hidden} stands beside \"{shown}\" and belongs to the text");
             let code = codes::HIDDEN_CHARACTER;
-            self.document.complaints.push(Complaint { code, place: at, message });
+            self.document.syntax_errors.push(SyntaxError { code, position: at, message });
         }
         if let Some(Open { content: Content::Map(OpenMap { key: key @ None, .. }), .. }) =
             self.open.last_mut()
@@ -243,20 +245,20 @@ impl Growing {
         self.add(node, at)
     }
 
-    fn open(&mut self, open: Open) -> Result<(), Complaint> {
+    fn open(&mut self, open: Open) -> Result<(), SyntaxError> {
         if let Some(Open { content: Content::Map(OpenMap { key: None, .. }), .. }) =
             self.open.last()
         {
-            return Err(key_not_text(open.place));
+            return Err(key_not_text(open.position));
         }
-        self.count(1, open.place)?;
-        self.check_depth(1, open.place)?;
+        self.count(1, open.position)?;
+        self.check_depth(1, open.position)?;
         self.open.push(open);
         Ok(())
     }
 
-    fn close(&mut self) -> Result<(), Complaint> {
-        let Some(Open { place, anchor, content }) = self.open.pop() else { return Ok(()) };
+    fn close(&mut self) -> Result<(), SyntaxError> {
+        let Some(Open { position, anchor, content }) = self.open.pop() else { return Ok(()) };
         let value = match content {
             Content::List(items) => Value::List(items),
             Content::Map(mut map) => {
@@ -266,13 +268,13 @@ impl Growing {
                 Value::Map(map.entries)
             }
         };
-        let node = Arc::new(Node::new(value, place));
+        let node = Arc::new(Node::new(value, position));
         self.remember(anchor, &node);
-        self.add(node, place)
+        self.add(node, position)
     }
 
     /// Puts a finished value where it belongs: into the open list or map, or at the root.
-    fn add(&mut self, node: Arc<Node>, at: Place) -> Result<(), Complaint> {
+    fn add(&mut self, node: Arc<Node>, at: Position) -> Result<(), SyntaxError> {
         let Some(open) = self.open.last_mut() else {
             self.document.root = (!node.is_null()).then_some(node);
             return Ok(());
@@ -284,7 +286,7 @@ impl Growing {
             }
             Content::Map(map) => map,
         };
-        let Some((name, key_place)) = map.key.take() else {
+        let Some((name, key_position)) = map.key.take() else {
             // An alias in the place of a key.
             let Value::Scalar(scalar) = &node.value else { return Err(key_not_text(at)) };
             map.key = Some((scalar.text.clone(), at));
@@ -295,20 +297,20 @@ impl Growing {
         } else if !map.names.insert(name.clone()) {
             let message = format!("the key \"{name}\" is given twice");
             let code = codes::DUPLICATE_KEY;
-            self.document.complaints.push(Complaint { code, place: key_place, message });
+            self.document.syntax_errors.push(SyntaxError { code, position: key_position, message });
         } else {
-            map.entries.push(Entry { key: name, key_place, node });
+            map.entries.push(Entry { key: name, key_position, node });
         }
         Ok(())
     }
 
     /// YAML 1.1's `<<`: the entries of a map, or of each map of a list, unless the key is there already.
-    fn merge(&mut self, into: &mut OpenMap, from: &Arc<Node>) -> Result<(), Complaint> {
+    fn merge(&mut self, into: &mut OpenMap, from: &Arc<Node>) -> Result<(), SyntaxError> {
         match &from.value {
             Value::Map(merged) => {
                 for entry in merged {
                     if into.names.insert(entry.key.clone()) {
-                        self.count(entry.node.size, from.place)?;
+                        self.count(entry.node.size, from.position)?;
                         into.entries.push(entry.clone());
                     }
                 }
@@ -317,9 +319,9 @@ impl Growing {
             Value::List(maps) if maps.iter().all(|m| matches!(m.value, Value::Map(_))) => {
                 maps.iter().try_for_each(|map| self.merge(into, map))
             }
-            _ => Err(Complaint {
+            _ => Err(SyntaxError {
                 code: codes::WRONG_TYPE,
-                place: from.place,
+                position: from.position,
                 message: format!("<< needs a mapping, not {}", from.describe()),
             }),
         }
@@ -331,25 +333,25 @@ impl Growing {
         }
     }
 
-    fn count(&mut self, more: usize, at: Place) -> Result<(), Complaint> {
+    fn count(&mut self, more: usize, at: Position) -> Result<(), SyntaxError> {
         self.values = self.values.saturating_add(more);
         if self.values > VALUES_MAX {
             let message = format!("the document unfolds into more than {VALUES_MAX} values");
-            return Err(Complaint { code: codes::TOO_COMPLEX, place: at, message });
+            return Err(SyntaxError { code: codes::TOO_COMPLEX, position: at, message });
         }
         Ok(())
     }
 
-    fn check_depth(&self, more: usize, at: Place) -> Result<(), Complaint> {
+    fn check_depth(&self, more: usize, at: Position) -> Result<(), SyntaxError> {
         if self.open.len() + more > DEPTH_MAX {
             let message = format!("the document nests more than {DEPTH_MAX} levels deep");
-            return Err(Complaint { code: codes::TOO_COMPLEX, place: at, message });
+            return Err(SyntaxError { code: codes::TOO_COMPLEX, position: at, message });
         }
         Ok(())
     }
 }
 
-fn key_not_text(place: Place) -> Complaint {
+fn key_not_text(position: Position) -> SyntaxError {
     let message = "a key must be text".into();
-    Complaint { code: codes::KEY_NOT_TEXT, place, message }
+    SyntaxError { code: codes::KEY_NOT_TEXT, position, message }
 }

@@ -1,4 +1,4 @@
-//! A document as a tree whose every value knows where it stands.
+//! A YAML document as a tree in which every value has its source position.
 //!
 //! Deserialising straight into structs would stop at the first mistake and forget where values came from. So documents
 //! become a small tree first, and readers walk it, taking what they can and reporting the rest. The tree is made by
@@ -8,7 +8,7 @@
 //! large, so that walking one recursively is safe and cheap.
 
 mod compose;
-mod mend;
+mod repair;
 mod scalar;
 
 pub(crate) use compose::documents;
@@ -25,7 +25,7 @@ pub(crate) const DOCUMENTS_MAX: usize = 10_000;
 
 /// A position in a file, from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     /// Line.
     pub(crate) line: u32,
     /// Column in characters.
@@ -36,7 +36,7 @@ pub(crate) struct Place {
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) value: Value,
-    pub(crate) place: Place,
+    pub(crate) position: Position,
     /// This value and all below it, aliases written out.
     size: usize,
     /// Levels below and including this one.
@@ -55,12 +55,12 @@ pub(crate) enum Value {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) key: String,
-    pub(crate) key_place: Place,
+    pub(crate) key_position: Position,
     pub(crate) node: Arc<Node>,
 }
 
 impl Node {
-    fn new(value: Value, place: Place) -> Self {
+    fn new(value: Value, position: Position) -> Self {
         let children: &mut dyn Iterator<Item = &Arc<Self>> = match &value {
             Value::Scalar(_) => &mut std::iter::empty(),
             Value::List(items) => &mut items.iter(),
@@ -69,7 +69,7 @@ impl Node {
         let (size, height) = children.fold((1_usize, 0), |(size, height), child| {
             (size.saturating_add(child.size), height.max(child.height))
         });
-        Self { value, place, size, height: height + 1 }
+        Self { value, position, size, height: height + 1 }
     }
 
     /// Whether there is nothing here: a null, or an empty plain scalar.

@@ -1,4 +1,4 @@
-//! Scalars keep their text; what type that text has is asked when it is needed.
+//! YAML scalars, which keep their text and are typed on demand.
 //!
 //! That is how `value: 1.10` can stay `1.10` for a password and still be a number for a sampling rate. Types follow
 //! YAML 1.1 where the reference does (`yes`, `on`), except that numbers with a leading zero are no numbers: some read

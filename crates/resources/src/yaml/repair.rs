@@ -1,7 +1,7 @@
-//! What people's programs do to YAML: quoted texts whose lines begin anywhere, which other readers take, and slips whose
-//! cause is not where a parser notices them.
+//! Tolerance for common YAML mistakes: re-indents multi-line quoted strings that other parsers accept, and explains syntax
+//! errors whose cause is not where the parser reports them.
 
-use super::{Place, compose::Complaint};
+use super::{Position, compose::SyntaxError};
 use crate::{codes, spellings::hidden_character};
 
 /// How often a file is read again with other indentation.
@@ -31,23 +31,23 @@ pub(super) fn indented(source: &str, line: usize) -> Option<String> {
 }
 
 /// The complaint with its cause, where that is one of those that a parser's words do not tell.
-pub(super) fn explained(source: &str, complaint: Complaint) -> Complaint {
-    let line = usize::try_from(complaint.place.line).unwrap_or(usize::MAX);
+pub(super) fn explained(source: &str, syntax_error: SyntaxError) -> SyntaxError {
+    let line = usize::try_from(syntax_error.position.line).unwrap_or(usize::MAX);
     let near = (1..).zip(source.lines()).skip(line.saturating_sub(3)).take(3);
     let mut lines: Vec<(u32, &str)> = near.collect();
-    lines.retain(|(number, _)| *number <= complaint.place.line);
+    lines.retain(|(number, _)| *number <= syntax_error.position.line);
     for (number, text) in lines.into_iter().rev() {
         if let Some((column, hidden)) = misplaced(text) {
             let message = format!("{hidden} stands where an ordinary blank has to");
-            let place = Place { line: number, column };
-            return Complaint { code: codes::HIDDEN_CHARACTER, place, message };
+            let position = Position { line: number, column };
+            return SyntaxError { code: codes::HIDDEN_CHARACTER, position, message };
         }
-        if number == complaint.place.line && text.contains("{{") {
+        if number == syntax_error.position.line && text.contains("{{") {
             let message = "{{ }} is a template that was not filled in".to_owned();
-            return Complaint { code: codes::UNFILLED, message, ..complaint };
+            return SyntaxError { code: codes::UNFILLED, message, ..syntax_error };
         }
     }
-    complaint
+    syntax_error
 }
 
 /// The first character that looks like a blank, in a place where a blank has a meaning.
