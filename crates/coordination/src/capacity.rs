@@ -1,4 +1,4 @@
-//! How many rows a store may have: they are counted now and then, not each time that some are added.
+//! Approximate limit on the rows of a store: they are counted periodically, not at every insert.
 
 use outrigger_keyspace::{Direction, KeyRange, Level, ReadError, Space};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Fences: work that happens only while something is owned.
+//! Fencing: conditions under which a commit happens only while a lock is held or a slot is owned.
 //!
 //! A lock's token and a slot's epoch are the same thing: the revision of the commit that gave it. So whatever rests on
 //! ownership rests on one condition, whether a user's state or a block of this runtime is protected.

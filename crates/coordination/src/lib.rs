@@ -1,4 +1,4 @@
-//! # Coordination: what processes that share a key space know of each other
+//! # Coordination: locks, sessions, groups, shared rate limits, and the registry of processes that share a key space
 //!
 //! ```text
 //!   process A --announce--> registry (rows in the key space) <--announce-- process B
@@ -18,7 +18,7 @@
 //! | `capacity.rs` | how many sessions and slots a store may have |
 //!
 //! **Registry.** A row says that a process *was* there, never that it still is. Whether it is, is asked of the process itself,
-//! by connecting to its socket; a process that finds no listener there removes exactly the row it read ([`Registry::bury`]). So
+//! by connecting to its socket; a process that finds no listener there removes exactly the row it read ([`Registry::remove_dead`]). So
 //! nothing is written while nothing changes, and a process that is merely slow or paused is never taken for dead: its silence
 //! makes it suspected ([`nodes`]), which sends its calls elsewhere and takes nothing away. Shares of limits are the exception:
 //! they are leases, because a share that is not used is a loss to all others.
@@ -52,7 +52,9 @@ pub use lock::{
     Mode, OWNER_BYTES_MAX, OutsideLocks, PARTIES_MAX, PERMITS_MAX, Passed, RESOURCE_BYTES_MAX,
     Released, TTL_MAX, WAIT_MAX, WAITING_MAX,
 };
-pub use registry::{App, Instance, Profile, ProfileError, Registry, RegistryError, Resident};
+pub use registry::{
+    App, Instance, Profile, ProfileError, RegisteredProcess, Registry, RegistryError,
+};
 pub use session::{
     Alive, RenewedSession, SESSION_NAME_BYTES_MAX, SESSION_TTL_MAX, SESSION_TTL_MIN, SESSIONS_MAX,
     Session, SessionError, SessionRenewer, SessionStatus, Sessions,

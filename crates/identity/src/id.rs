@@ -1,4 +1,4 @@
-//! An identity: a SPIFFE id of one shape, and the name that stands for an app in a TLS handshake.
+//! Workload identity: a SPIFFE id of one fixed shape, and the server name that stands for an app in a TLS handshake.
 //!
 //! SPIFFE ids are compared byte by byte, so everything that could be spelled in two ways (an upper-case trust domain, a
 //! percent sign, an empty segment, a query) is refused instead of being tidied up.

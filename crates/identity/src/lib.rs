@@ -1,4 +1,4 @@
-//! # Identity: who an app is, proved to other hosts
+//! # Identity: SPIFFE ids, a certificate authority, and mutual TLS between hosts
 //!
 //! ```text
 //!   Authority (roots and tokens, in a key space)

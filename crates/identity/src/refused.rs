@@ -1,4 +1,4 @@
-//! Why a proof of identity is not accepted. Every reason has a stable code, and says what to do.
+//! Authentication errors: why a certificate or a join token is refused. Every reason has a stable code, and says what to do.
 
 use outrigger_kernel::{Kind, Problem};
 
@@ -158,7 +158,7 @@ impl Refused {
         }
     }
 
-    /// [`Self::remedy`] for somebody who has only the code.
+    /// [`Self::remedy`] for a caller that has only the code.
     #[must_use]
     pub fn remedy_of(code: &str) -> Option<&'static str> {
         let text = String::new;

@@ -1,4 +1,4 @@
-//! Keys at rest: AES-256-GCM under a key that is kept beside the store and not in it.
+//! Encryption of private keys at rest: AES-256-GCM under a key that is kept beside the store and not in it.
 //!
 //! What is taken out of the store, such as a backup of it, then holds no usable key; a reader of both the store and the file
 //! of the seal has one. What a sealed key belongs to goes into the seal, so that one cannot be put in the place of
@@ -8,7 +8,7 @@ use crate::{Refused, signing::random};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use std::fmt;
 
-/// The key of the seal.
+/// The key that encrypts private keys at rest.
 #[derive(Clone)]
 pub struct SealKey([u8; 32]);
 

@@ -1,4 +1,4 @@
-//! What is written into certificates: roots, the signature of one root under the next, and leaves.
+//! X.509 certificate issuance: roots, cross-signatures between successive roots, and leaves.
 //!
 //! A root that follows another is signed by it as well. A leaf of the new root then carries that signature along, so
 //! that a host that does not have the new root yet trusts the leaf by the old one: hosts need not switch at the same time.

@@ -1,5 +1,5 @@
-//! What a person carries from the authority's host to one that joins: a secret for one use, and the fingerprint of the
-//! root to expect. One word, so that neither half is forgotten.
+//! Join tokens, carried from the authority's host to one that joins: a single-use secret, and the fingerprint of the root
+//! to expect. One word, so that neither half is forgotten.
 
 use crate::{Refused, signing::random};
 use aws_lc_rs::digest::{SHA256, digest};

@@ -1,4 +1,4 @@
-//! Checks a chain of certificates against the roots of a trust domain.
+//! Verifies a certificate chain against the roots of a trust domain.
 //!
 //! ```text
 //!   readable, exactly one URI, not an authority itself

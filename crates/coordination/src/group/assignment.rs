@@ -1,4 +1,4 @@
-//! Who should own what: the plan that every member computes for itself.
+//! Slot assignment: which member of a group should own which slot, computed by every member for itself.
 //!
 //! ```text
 //!   members, who owns what now --> plan --> who should own what

@@ -1,4 +1,4 @@
-//! The begin and the end of a group: the first member creates it, and one without members is removed.
+//! Creation and garbage collection of groups: the first member creates one, and one without members is removed.
 //!
 //! The rows of a group whose last member died are still there. So creating a group cleans up a few others,
 //! in turn, and there are never many more than were created within a day. All groups of a store have a bounded number of slots

@@ -1,4 +1,4 @@
-//! Why a group could not be joined or looked at. Each variant names what to change: the request, or the time it has.
+//! Errors of group operations. Each variant names what to change: the request, or the time it has.
 
 use super::{
     CAPACITY_MAX, DRAIN_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SLOTS_MAX,
@@ -54,7 +54,7 @@ pub enum GroupError {
     /// No group of that name was ever joined.
     #[error("there is no group {0:?}: it begins with its first member")]
     Unfounded(String),
-    /// The store did not do it.
+    /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
 }

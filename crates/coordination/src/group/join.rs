@@ -1,4 +1,4 @@
-//! Becoming a member and staying one: the one call that a member repeats.
+//! Joining a group and renewing the membership: the one call that a member repeats.
 //!
 //! It says what the member works on; the answer says how that differs from what it owns. So nothing is lost with an answer that
 //! is, and what a member no longer works on needs no call of its own to be released.
@@ -31,7 +31,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// A member that waits looks no later than this, whatever happens.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
 
-/// What a member says, each time.
+/// The request that a member sends with each join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joining {
     /// The group.
@@ -105,7 +105,7 @@ impl Joining {
 }
 
 /// What a look came to.
-struct Looked {
+struct Reconciled {
     assignment: Assignment,
     /// When there may be something to do though nothing changes.
     next: Option<Wall>,
@@ -137,7 +137,7 @@ impl Groups {
             let (world, mut session, mut wait) =
                 (self.space.world(), joining.session.clone(), wait);
             loop {
-                let answer = self.take_part(joining, session.as_deref(), wait, deadline).await;
+                let answer = self.join_as(joining, session.as_deref(), wait, deadline).await;
                 if deadline.expired(world.mono()) {
                     return answer;
                 }
@@ -159,8 +159,8 @@ impl Groups {
         let Some(session) = joining.session.as_ref().filter(|_| busy) else {
             return persist.await;
         };
-        let told = self.sessions.while_relied_on(session, persist).await;
-        told.unwrap_or_else(|| {
+        let confirmed = self.sessions.while_relied_on(session, persist).await;
+        confirmed.unwrap_or_else(|| {
             tracing::warn!(
                 group = joining.group,
                 member = joining.member,
@@ -172,7 +172,7 @@ impl Groups {
     }
 
     /// [`Groups::join`] as the member of `session`, however long it takes.
-    async fn take_part(
+    async fn join_as(
         &self,
         joining: &Joining,
         session: Option<&str>,
@@ -194,7 +194,7 @@ impl Groups {
         world.sleep(GATHER.min(until.remaining(world.mono()))).await;
         let mut reminded = false;
         loop {
-            let Looked { assignment, next, changed } =
+            let Reconciled { assignment, next, changed } =
                 match self.look(joining, &session, &mut since, deadline).await {
                     Err(GroupError::Over) => {
                         session = self.enrol(joining, Some(&session), &mut since, deadline).await?;
@@ -212,7 +212,7 @@ impl Groups {
             let pause = pause.clamp(Duration::from_millis(1), longest);
             reminded = to_drain;
             let pause = until.earliest(Deadline::after(world, pause));
-            let _told = within(world, pause, Watch::any(&mut changes)).await;
+            let _changed = within(world, pause, Watch::any(&mut changes)).await;
             since = world.mono();
             world.sleep(GATHER.min(until.remaining(since))).await;
         }
@@ -351,7 +351,7 @@ impl Groups {
         session: &str,
         since: &mut Mono,
         deadline: Deadline,
-    ) -> Result<Looked, GroupError> {
+    ) -> Result<Reconciled, GroupError> {
         let mut changed = false;
         loop {
             let view = self.view(&joining.group, *since, deadline).await?;
@@ -363,9 +363,9 @@ impl Groups {
             if changes.is_empty() {
                 let mut assignment = look.assignment();
                 assignment.drain.retain(|owned| !joining.draining.contains(&owned.slot));
-                return Ok(Looked { assignment, next: look.next(), changed });
+                return Ok(Reconciled { assignment, next: look.next(), changed });
             }
-            changed |= self.carry_out(&joining.group, state, me, &changes, deadline).await?;
+            changed |= self.commit_changes(&joining.group, state, me, &changes, deadline).await?;
             *since = self.space.world().mono();
             self.space.world().sleep(GATHER).await;
             if deadline.expired(self.space.world().mono()) {
@@ -375,7 +375,7 @@ impl Groups {
     }
 
     /// Commits a turn if what it was decided on is still so; answers whether it was.
-    async fn carry_out(
+    async fn commit_changes(
         &self,
         group: &str,
         state: &GroupState,

@@ -3,7 +3,7 @@
 //! | number | key | value |
 //! |---|---|---|
 //! | `0x0330` | store, group | [`GroupRow`]: since when its members are the same |
-//! | `0x0331` | store, group, member | [`MemberRow`]: what a member brings, and the session it hangs on |
+//! | `0x0331` | store, group, member | [`MemberRow`]: what a member brings, and the session it depends on |
 //! | `0x0332` | store, group, slot | [`SlotRow`]: a slot's range, its owner and its epoch |
 //!
 //! Nothing here is written while nothing changes hands: whether a member lives is its session's business.

@@ -1,4 +1,4 @@
-//! Giving up slots, leaving, and changing how many slots there are.
+//! Releasing slots, leaving a group, and resizing it.
 
 use super::{
     GroupError, Groups, ROWS_MAX, check_name, check_slots,

@@ -1,4 +1,4 @@
-//! Which keys are a slot's: ranges of the hash space, split and merged.
+//! Hash range partitioning: maps keys to the slots of a group, and splits and merges ranges.
 //!
 //! A key's hash is its CRC-32 (the one of zip files and of every language's standard library), and each slot has a range of
 //! those 2^32 numbers. A group of `n` slots begins with equal ranges, numbered from 0, so that a key's slot is
@@ -18,7 +18,7 @@ pub(super) struct Extent {
     pub(super) joins: bool,
 }
 
-/// What makes a key's place in the hash space.
+/// What makes a key's position in the hash space.
 pub(super) fn hash(key: &[u8]) -> u32 {
     !key.iter().fold(u32::MAX, |crc, byte| CRC[usize::from(crc as u8 ^ byte)] ^ (crc >> 8))
 }

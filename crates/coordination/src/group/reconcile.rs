@@ -1,4 +1,4 @@
-//! What a member does when it looks at its group: the pure part.
+//! Reconciliation of a group, as a pure function: which slots a member takes, drains or releases.
 //!
 //! ```text
 //!            planned for me                 planned for another
@@ -51,7 +51,11 @@ impl<'a> Reconciler<'a> {
         let settled = self.state.now >= self.state.settled_at;
         for (whole, planned) in self.wholes.iter().zip(self.plan) {
             let mine = *planned == self.me;
-            if settled && mine && whole.len() > 1 && whole.clone().all(|at| self.is_at_hand(at)) {
+            if settled
+                && mine
+                && whole.len() > 1
+                && whole.clone().all(|at| self.is_mine_or_free(at))
+            {
                 self.merge(whole, &mut changes);
                 continue;
             }
@@ -69,7 +73,7 @@ impl<'a> Reconciler<'a> {
     }
 
     /// Whether the slot is mine, or free to be.
-    fn is_at_hand(&self, at: usize) -> bool {
+    fn is_mine_or_free(&self, at: usize) -> bool {
         let slot = &self.state.slots[at];
         slot.is_free() || slot.owner == Some(self.me) && slot.drains_until().is_none()
     }

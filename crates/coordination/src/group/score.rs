@@ -1,4 +1,4 @@
-//! Who suits a slot best: rendezvous hashing, weighted by capacity.
+//! Rendezvous hashing, weighted by capacity: ranks the members of a group for each slot.
 //!
 //! Every member draws a number for every slot, and the best draw wins. A draw depends on the names of group, member and slot
 //! and on nothing else, so all compute the same, and a member that comes or goes changes no other's.

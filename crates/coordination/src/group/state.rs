@@ -1,4 +1,4 @@
-//! A group as it stands at one revision: who lives, who owns what, who should.
+//! The state of a group at one revision: live members, current owners and planned owners.
 
 use super::{
     GroupError, Groups, MEMBERS_MAX, ROWS_MAX,
@@ -143,7 +143,7 @@ impl GroupState {
         Ok(())
     }
 
-    /// The member that hangs on `session`.
+    /// The member that depends on `session`.
     pub(super) fn member(&self, session: &str) -> Option<usize> {
         self.members.iter().position(|member| member.row.session == session)
     }
@@ -175,7 +175,7 @@ impl GroupState {
 }
 
 impl Groups {
-    /// The group as it stands.
+    /// The group as it is now.
     pub(super) async fn state(
         &self,
         group: &str,

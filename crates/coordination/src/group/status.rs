@@ -1,4 +1,4 @@
-//! Looking at a group from outside: who owns what, where a key belongs, and whether an epoch still counts.
+//! Status queries of a group: slot owners, the slot of a key, and whether an epoch is still valid.
 
 use super::{
     COMMIT_WITHIN, GroupError, Groups, Owned, check_name, keys::SLOTS, ranges, state::GroupState,
@@ -6,7 +6,7 @@ use super::{
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{TransactError, Tx};
 
-/// A slot as it stands.
+/// The status of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotStatus {
     /// The slot; its epoch is its last owner's where it has none.
@@ -15,7 +15,7 @@ pub struct SlotStatus {
     pub member: Option<String>,
 }
 
-/// A member as it stands.
+/// The status of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
     /// Its name.
@@ -30,10 +30,10 @@ pub struct MemberStatus {
     pub expires_at: Wall,
 }
 
-/// A group as it stands.
+/// The status of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// Grows with every change of hands.
+    /// Grows with every change of ownership.
     pub revision: u64,
     /// By name.
     pub members: Vec<MemberStatus>,
@@ -72,7 +72,7 @@ impl GroupStatus {
 }
 
 impl Groups {
-    /// The group as it stands.
+    /// The group as it is now.
     ///
     /// # Errors
     /// [`GroupError::Unfounded`] when there is none; when the store cannot be read, or the name is none.

@@ -1,4 +1,4 @@
-//! A group as it was read last: one read serves all members of this process that look at the same time.
+//! A shared snapshot of a group: one read serves all members of this process that reconcile at the same time.
 //!
 //! Every change of a group has all its members look again. Were each to read and to plan for itself, a group of twice as many
 //! members would cost four times as much. So each waits a moment ([`GATHER`]) before it looks, and takes what another one has

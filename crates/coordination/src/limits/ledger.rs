@@ -1,4 +1,4 @@
-//! The ledgers in the key space: shares renewed and given back, each step one transaction.
+//! The stored ledgers of shared rate limits: shares are renewed and released, each step in one transaction.
 
 use super::{
     LimitName,
@@ -29,7 +29,7 @@ impl<T: Into<StoreFault>> From<T> for LedgerError {
 
 /// One node's wish for a share.
 #[derive(Clone, Debug)]
-pub(super) struct Wish {
+pub(super) struct ShareRequest {
     pub(super) name: LimitName,
     pub(super) node: u64,
     pub(super) demand_milli: u64,
@@ -50,18 +50,18 @@ impl Ledgers {
     /// Renews all shares at once, and answers what is granted, in the same order.
     pub(super) async fn renew(
         &self,
-        wishes: &[Wish],
+        requests: &[ShareRequest],
         deadline: Deadline,
     ) -> Result<Vec<Grant>, LedgerError> {
         let body = async |tx: Tx| {
             // Calls are waiting for this, whatever else the store has no room for; and it is small.
             tx.making_room();
-            let mut grants = Vec::with_capacity(wishes.len());
-            for wish in wishes {
-                let mut ledger = read(&tx, &wish.name).await?;
+            let mut grants = Vec::with_capacity(requests.len());
+            for request in requests {
+                let mut ledger = read(&tx, &request.name).await?;
                 let at = self.space.now();
-                grants.push(ledger.renew(wish.node, wish.demand_milli, &wish.terms, at));
-                write(&tx, &wish.name, &ledger, at.plus(wish.terms.lease));
+                grants.push(ledger.renew(request.node, request.demand_milli, &request.terms, at));
+                write(&tx, &request.name, &ledger, at.plus(request.terms.lease));
             }
             Ok(grants)
         };

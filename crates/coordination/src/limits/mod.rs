@@ -12,9 +12,10 @@
 //!
 //! **The error bound.** In any time `w`, all processes together admit at most `rate * w + burst`, and one call more for
 //! each process, as long as each of their renewals is answered within the half lease that is left of the old one. A share
-//! that was taken away without its holder hearing of it (the answer was lost) counts twice for half a second at most. A process
-//! that dies gives its share back when its lease ends, one that leaves at once. While the key space cannot be reached,
-//! every process goes on with its last share, so the sum stays what it was; a process that never had one admits nothing.
+//! that was taken away without its holder's knowledge (the answer was lost) counts twice for half a second at most. A
+//! process that dies gives its share back when its lease ends, one that leaves at once. While the key space cannot be
+//! reached, every process goes on with its last share, so the sum stays what it was; a process that never had one admits
+//! nothing.
 //!
 //! Rows are written relaxed: a crash of the machine that loses them ends their holders, too.
 
@@ -23,7 +24,7 @@ mod ledger;
 #[cfg(test)]
 mod tests;
 
-use ledger::{LedgerError, Ledgers, Wish};
+use ledger::{LedgerError, Ledgers, ShareRequest};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Durability, Space, StoreFault};
 use outrigger_resilience::{Grant, OnLoss, ShareHolder, ShareTerms};
@@ -40,7 +41,7 @@ const RELEASED_WITHIN: Duration = Duration::from_secs(1);
 /// The shortest pause between two looks.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// A share that no other process wants a part of.
-const FOR_GOOD: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 /// What a shared limit is called.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,14 +62,14 @@ pub struct SharedLimits {
 
 #[derive(Default)]
 struct Kept {
-    holders: Vec<Held>,
+    holders: Vec<HeldShare>,
     /// Whether a task renews them.
     tended: bool,
     closed: bool,
 }
 
 #[derive(Clone)]
-struct Held {
+struct HeldShare {
     name: LimitName,
     /// By what the ledger knows this holder. Random: two holders of one process are two.
     node: u64,
@@ -94,20 +95,24 @@ impl SharedLimits {
     #[must_use]
     pub fn holder(self: &Arc<Self>, name: LimitName, terms: ShareTerms) -> Arc<ShareHolder> {
         let mut kept = self.kept();
-        let known = |held: &&Held| held.name == name && *held.holder.terms() == terms;
+        let known = |held: &&HeldShare| held.name == name && *held.holder.terms() == terms;
         if let Some(held) = kept.holders.iter().find(known) {
             return Arc::clone(&held.holder);
         }
         let holder = Arc::new(ShareHolder::new(terms, OnLoss::LastShare));
         if self.ledgers.is_none() {
-            let whole = Grant { share_milli: terms.rate_milli, lease: FOR_GOOD };
+            let whole = Grant { share_milli: terms.rate_milli, lease: FOREVER };
             let now = self.world.mono();
             holder.granted(whole, now, now);
         }
-        kept.holders.push(Held { name, node: self.world.random(), holder: Arc::clone(&holder) });
+        kept.holders.push(HeldShare {
+            name,
+            node: self.world.random(),
+            holder: Arc::clone(&holder),
+        });
         if self.ledgers.is_some() && !kept.tended && !kept.closed {
             kept.tended = true;
-            let task = tend(Arc::downgrade(self), Arc::clone(&self.world));
+            let task = renew_until_idle(Arc::downgrade(self), Arc::clone(&self.world));
             drop(self.world.spawn("shared limits", Box::pin(task)));
         }
         holder
@@ -123,7 +128,7 @@ impl SharedLimits {
         self.release(&all).await;
     }
 
-    async fn release(&self, held: &[Held]) {
+    async fn release(&self, held: &[HeldShare]) {
         let Some(ledgers) = self.ledgers.as_ref().filter(|_| !held.is_empty()) else { return };
         let shares: Vec<_> = held.iter().map(|held| (held.name.clone(), held.node)).collect();
         let deadline = Deadline::after(&*self.world, RELEASED_WITHIN);
@@ -135,24 +140,25 @@ impl SharedLimits {
     }
 
     /// Renews what is due; answers how long nothing will be.
-    async fn look(&self, ledgers: &Ledgers) -> Result<Duration, LedgerError> {
+    async fn renew_due(&self, ledgers: &Ledgers) -> Result<Duration, LedgerError> {
         let asked_at = self.world.mono();
         let mut due = Vec::new();
         for held in &self.kept().holders {
             if let Some(demand_milli) = held.holder.renewal(asked_at) {
-                let wish = Wish {
+                let request = ShareRequest {
                     name: held.name.clone(),
                     node: held.node,
                     demand_milli,
                     terms: *held.holder.terms(),
                 };
-                due.push((wish, Arc::clone(&held.holder)));
+                due.push((request, Arc::clone(&held.holder)));
             }
         }
         if !due.is_empty() {
-            let wishes: Vec<Wish> = due.iter().map(|(wish, _)| wish.clone()).collect();
+            let requests: Vec<ShareRequest> =
+                due.iter().map(|(request, _)| request.clone()).collect();
             let deadline = Deadline::after(&*self.world, RENEWED_WITHIN);
-            let grants = within(&*self.world, deadline, ledgers.renew(&wishes, deadline)).await;
+            let grants = within(&*self.world, deadline, ledgers.renew(&requests, deadline)).await;
             let grants = grants.unwrap_or(Err(StoreFault::Elapsed.into()))?;
             let now = self.world.mono();
             for ((_, holder), grant) in due.iter().zip(grants) {
@@ -169,9 +175,9 @@ impl SharedLimits {
     }
 
     /// Those that are not used any more: only this list still has them.
-    fn abandoned(&self) -> Vec<Held> {
+    fn abandoned(&self) -> Vec<HeldShare> {
         let mut kept = self.kept();
-        let gone = |held: &Held| Arc::strong_count(&held.holder) == 1;
+        let gone = |held: &HeldShare| Arc::strong_count(&held.holder) == 1;
         let (gone, used) = std::mem::take(&mut kept.holders).into_iter().partition(gone);
         kept.holders = used;
         gone
@@ -198,7 +204,7 @@ impl fmt::Debug for SharedLimits {
 }
 
 /// Renews the shares of `limits`, as long as there are any.
-async fn tend(limits: std::sync::Weak<SharedLimits>, world: Arc<dyn World>) {
+async fn renew_until_idle(limits: std::sync::Weak<SharedLimits>, world: Arc<dyn World>) {
     let mut lost = false;
     loop {
         let pause = {
@@ -208,7 +214,7 @@ async fn tend(limits: std::sync::Weak<SharedLimits>, world: Arc<dyn World>) {
             if limits.idle() {
                 return;
             }
-            match limits.look(ledgers).await {
+            match limits.renew_due(ledgers).await {
                 Ok(pause) => {
                     if std::mem::take(&mut lost) {
                         tracing::info!("shares of limits are renewed again");

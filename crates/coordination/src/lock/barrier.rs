@@ -23,21 +23,21 @@ use std::{sync::Arc, time::Duration};
 /// How long those who waited can read that they may go on. They do so at once, unless they are asleep.
 const PASSED_FOR: Duration = Duration::from_secs(5 * 60);
 
-/// That all have arrived.
+/// The result of passing a barrier: all parties have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passed {
     /// The same for all who go on together, and greater than that of all who did before.
     pub generation: u64,
-    /// As which of them this one had arrived, from 0: exactly one of them is the first, for work that one has to do for all.
+    /// Its position in the order of arrival, from 0: exactly one of them is the first, for work that one has to do for all.
     pub place: u32,
 }
 
-/// A barrier as it stands.
+/// The status of a barrier.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BarrierStatus {
     /// For how many it is; 0 while none waits.
     pub parties: u32,
-    /// The parties that wait, in the order of coming.
+    /// The parties that wait, in the order of arrival.
     pub arrived: Vec<String>,
 }
 
@@ -114,7 +114,7 @@ impl Locks {
         outcome?.ok_or(LockError::TimedOut)
     }
 
-    /// A barrier as it stands.
+    /// A barrier as it is now.
     ///
     /// # Errors
     /// When the store cannot be read, or the name is none.

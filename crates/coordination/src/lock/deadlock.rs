@@ -1,4 +1,5 @@
-//! Deadlocks: an owner that would wait for a lock whose holder waits, directly or through others, for one of its own.
+//! Deadlock detection: finds an owner that would wait for a lock whose holder waits, directly or through others, for one
+//! of its own.
 
 use super::{
     LockError, Locks, Mode,

@@ -1,4 +1,4 @@
-//! Why a lock was refused, or could not be asked for. Each variant names what to change: the request, the wait, the store.
+//! Errors of lock operations. Each variant names what to change: the request, the wait, the store.
 
 use super::{
     HOLDERS_MAX, OWNER_BYTES_MAX, PARTIES_MAX, PERMITS_MAX, RESOURCE_BYTES_MAX, TTL_MAX,
@@ -44,7 +44,7 @@ pub enum LockError {
     /// What only our own locks can do was asked of another system's.
     #[error("it is in another system, which has no {0}")]
     Elsewhere(&'static str),
-    /// The store did not do it. Where that is uncertain, a lock may have been granted, and is released when its lifetime ends.
+    /// The store failed. Where that is uncertain, a lock may have been granted, and is released when its lifetime ends.
     #[error(transparent)]
     Store(StoreFault),
 }

@@ -2,9 +2,9 @@
 //!
 //! | number | key | value |
 //! |---|---|---|
-//! | `0x0315` | store, barrier, stamp | [`ArrivalRow`]: a party that waits at a barrier, in the order of coming |
+//! | `0x0315` | store, barrier, stamp | [`ArrivalRow`]: a party that waits at a barrier, in the order of arrival |
 //! | `0x0317` | store, resource, 0, grant or 0 | [`HolderRow`]: a holder of the lock |
-//! | `0x0317` | store, resource, 1, stamp | [`WaiterRow`]: an entry of its queue, in the order of coming |
+//! | `0x0317` | store, resource, 1, stamp | [`WaiterRow`]: an entry of its queue, in the order of arrival |
 //! | `0x0318` | store, owner, resource, grant | [`OwnedRow`]: what an owner waits for |
 //! | `0x0319` | store, session, resource, grant | [`OwnedRow`]: what is held under a session |
 //! | `0x031a` | store, barrier, arrival | [`PassedRow`]: that a party may go on |

@@ -28,9 +28,10 @@
 //! every holder's is greater than those of all before it; what the lock protects refuses a token smaller than the
 //! greatest it has seen. (Holders that share a lock, granted by one commit, have one token.)
 //!
-//! **Fairness.** The queue is served in the order of coming, and no request passes it; exclusive requests are not starved by
-//! shared ones. Passing the lock on is one commit, and wakes only the new holder. A process that dies in the queue is skipped when its
-//! entry expires; one that dies as a holder is replaced when the lifetime ends, by any process with a request in the queue.
+//! **Fairness.** The queue is served in the order of arrival, and no request passes it; exclusive requests are not starved
+//! by shared ones. Passing the lock on is one commit, and wakes only the new holder. A process that dies in the queue is
+//! skipped when its entry expires; one that dies as a holder is replaced when the lifetime ends, by any process with a
+//! request in the queue.
 //!
 //! **Owners** are what the user says they are: one thread of work each. Two requests of one owner exclude each other unless
 //! the lock is asked for as reentrant. An owner that waits for a lock whose holder waits for one of its own is refused at

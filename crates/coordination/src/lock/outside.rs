@@ -1,4 +1,5 @@
-//! Locks of other systems, such as Redis: what a connector offers, and one type for them and for our own.
+//! Locks in external systems, such as Redis: the trait that connectors implement, and one type for external and embedded
+//! locks.
 //!
 //! They are plain locks with a lifetime. What more our own can do (sharing, queues, sessions, fencing tokens) is refused, see
 //! [`LockError::Elsewhere`]. Waiting for one means to try again and again, in no order.

@@ -1,4 +1,4 @@
-//! What a transaction knows of one lock, and what follows from it.
+//! The state of one lock within a transaction: its holders, granting it, and passing it to the next in its queue.
 
 use super::{
     HOLDERS_MAX, LockError, Locks, Mode,

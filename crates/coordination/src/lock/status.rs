@@ -29,7 +29,7 @@ pub struct Holder {
     pub expires_at: Wall,
 }
 
-/// A lock as it stands.
+/// The status of a lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockStatus {
     /// Its holders, by their tokens.
@@ -39,7 +39,7 @@ pub struct LockStatus {
 }
 
 impl Locks {
-    /// A lock as it stands, with at most `waiting` entries of its queue.
+    /// A lock as it is now, with at most `waiting` entries of its queue.
     ///
     /// # Errors
     /// When the store cannot be read, or the name is none.

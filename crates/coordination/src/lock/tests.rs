@@ -344,7 +344,7 @@ async fn a_queue_without_a_task_is_served_by_the_next_request() {
     );
     pending.end();
     f.world.sleep(11 * SECOND).await;
-    // Free, and it was its turn; the next one does not wait for its patience, but for the lifetime it asked for.
+    // Free, and it was its turn; the next one does not wait for its deadline, but for the lifetime it asked for.
     assert!(f.try_acquire(&request("r", "b")).await.is_none());
     assert_eq!(f.holders("r").await, ["dead"]);
     f.world.sleep(10 * SECOND).await;
@@ -487,10 +487,9 @@ async fn live(world: Arc<SimWorld>, locks: Locks, life: Life, turns: Turns) {
         &format!("o{} at r{}", life.owner, life.resource),
         ms(life.ttl_ms),
     );
-    let patience = life.hangs_up_after_ms.map_or(MINUTE, ms);
+    let wait = life.hangs_up_after_ms.map_or(MINUTE, ms);
     let waiting = locks.acquire(&request, Deadline::after(&*world, MINUTE));
-    let given =
-        outrigger_kernel::within(&*world, Deadline::after(&*world, patience), waiting).await;
+    let given = outrigger_kernel::within(&*world, Deadline::after(&*world, wait), waiting).await;
     let Ok(given) = given else { return };
     let held = given.unwrap();
     let from = locks.space.now().0;
@@ -515,7 +514,7 @@ proptest! {
             let f = fixture();
             let turns = Turns::default();
             let mut tasks = Vec::new();
-            let patient = lives.iter().filter(|life| life.hangs_up_after_ms.is_none()).count();
+            let staying = lives.iter().filter(|life| life.hangs_up_after_ms.is_none()).count();
             for life in lives {
                 let (world, locks, turns) = (Arc::clone(&f.world), f.locks.clone(), Arc::clone(&turns));
                 #[expect(clippy::disallowed_methods, reason = "a test's own task")]
@@ -533,7 +532,7 @@ proptest! {
                     assert!(token < next && until <= from, "{turns:?}");
                 }
             }
-            assert!(served >= patient);
+            assert!(served >= staying);
             // When all is done, nothing is left.
             for resource in ["r0", "r1"] {
                 f.world.sleep(2 * SECOND).await;

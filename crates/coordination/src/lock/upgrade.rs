@@ -1,4 +1,4 @@
-//! Upgrades: from holding a lock together with others to holding it alone.
+//! Lock upgrades: from a shared to an exclusive hold.
 //!
 //! An owner that shares a lock and asks for it alone (as reentrant) would wait for itself in the queue. So it has the lock alone as
 //! soon as no other holds it, before the whole queue, which waits for what it holds already. Two that want this of each other are a

@@ -1,4 +1,4 @@
-//! Is a node there? Judged by when it was heard, as a level that grows with its silence.
+//! Failure detector (phi accrual or timeout): a level of suspicion that grows with the time since a node's last heartbeat.
 //!
 //! ```text
 //!   heartbeats   |    |    |    |         .....silence.....
@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Two ways to judge, behind one interface. **Accrual** (N. Hayashibara et al., "The phi accrual failure detector", 2004)
-//! compares a silence with the rhythm so far: `phi` is the number of nines that say that it is no chance. **Time-out**
-//! asks whether a silence is longer than a limit: easy to explain, deaf to the rhythm.
+//! compares a silence with the intervals so far: `phi` is the number of nines that say that it is no chance. **Time-out**
+//! asks whether a silence is longer than a limit: easy to explain, blind to the usual intervals.
 //!
 //! Either is a guess. It is good enough to send traffic elsewhere, which is undone at once when the guess was wrong, and
 //! never a proof that a node is dead.
@@ -15,23 +15,23 @@
 use outrigger_kernel::Mono;
 use std::{collections::VecDeque, time::Duration};
 
-/// How a node's silence is judged.
+/// The kind of failure detector.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Detection {
-    /// By the rhythm of its heartbeats so far.
+    /// Phi accrual: by the intervals between its heartbeats so far.
     Accrual(Accrual),
-    /// Suspected after this much silence.
+    /// Suspected after this long without a heartbeat.
     TimeOut(Duration),
 }
 
-/// How the rhythm of heartbeats is judged.
+/// The settings of the phi accrual detector.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Accrual {
     /// How often a node means to be heard; what is believed until its rhythm is known.
     pub interval: Duration,
     /// How much longer than usual a silence may be before it counts: heartbeats that are lost, pauses that happen.
     pub pause: Duration,
-    /// The least deviation that is believed: a rhythm like clockwork must not make a hair's breadth suspicious.
+    /// The least deviation that is believed: very regular heartbeats must not make a tiny delay suspicious.
     pub deviation_min: Duration,
     /// From which `phi` on a node is suspected. At 8, chance alone would do so once in 100 million heartbeats.
     pub threshold: f64,
@@ -48,7 +48,7 @@ impl Accrual {
 /// Gaps between heartbeats that are remembered: at one a second, the last three minutes.
 const GAPS_MAX: usize = 200;
 
-/// Judges one node.
+/// The failure detector for one node.
 #[derive(Clone, Debug)]
 pub struct Detector {
     detection: Detection,
@@ -80,7 +80,7 @@ impl Detector {
     /// It was heard.
     pub fn heard(&mut self, now: Mono) {
         if let Detection::Accrual(Accrual { interval, pause, .. }) = self.detection {
-            // A rhythm that has changed is learned; one outage does not stretch the patience for the next.
+            // A rhythm that has changed is learned; one outage does not stretch the tolerance for the next.
             let bearable = micros(interval + pause);
             self.learn(micros(now.since(self.last) / self.rarer).min(bearable));
         }
@@ -100,7 +100,7 @@ impl Detector {
         self.last = self.last.max(now);
     }
 
-    /// How long it has been silent.
+    /// The time since its last heartbeat.
     #[must_use]
     pub fn silence(&self, now: Mono) -> Duration {
         now.since(self.last)

@@ -1,6 +1,6 @@
 //! A heartbeat: one small message from each node to each other one, which also answers the other's last.
 //!
-//! The answer costs nothing more, and gives both sides two things: the four times that say how far their clocks are apart
+//! The answer costs nothing more, and gives both nodes two things: the four times that say how far their clocks are apart
 //! ([`super::skew`]), and whether they are heard at all ([`super::self_check`]).
 
 use outrigger_kernel::Wall;
@@ -34,7 +34,9 @@ impl Heartbeat {
     #[must_use]
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let fits = bytes.len() <= HEARTBEAT_BYTES_MAX;
-        fits.then(|| Self::decode(bytes).ok()).flatten().filter(|beat| !beat.from.is_empty())
+        fits.then(|| Self::decode(bytes).ok())
+            .flatten()
+            .filter(|heartbeat| !heartbeat.from.is_empty())
     }
 
     /// As it travels.

@@ -1,4 +1,4 @@
-//! Nodes: which of those that share a key space can be heard, and how far their clocks are apart.
+//! Node membership: failure detection by heartbeats, and clock skew, among the nodes that share a key space.
 //!
 //! ```text
 //!   registry --who is there--> Membership --heartbeat for each--> (the binary's sockets) --> the others
@@ -8,7 +8,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `detector.rs` | [`Detector`]: is this silence usual? By rhythm (phi accrual) or by a time-out |
+//! | `detector.rs` | [`Detector`]: the failure detector, by phi accrual or by a timeout |
 //! | `self_check.rs` | [`NodeFault`]: what a node knows to be wrong with itself |
 //! | `skew.rs` | [`Skew`]: how far another clock is from ours |
 //! | `heartbeat.rs` | [`Heartbeat`]: what travels |
@@ -42,12 +42,12 @@ pub const SENT_PER_INTERVAL_MAX: usize = 16;
 pub struct HeartbeatSettings {
     /// How often a node is heard.
     pub interval: Duration,
-    /// How its silence is judged.
+    /// Which failure detector is used.
     pub detection: Detection,
 }
 
 impl Default for HeartbeatSettings {
-    /// Once a second, judged by the rhythm.
+    /// Once a second, with the phi accrual detector.
     fn default() -> Self {
         let interval = Duration::from_secs(1);
         Self { interval, detection: Detection::Accrual(Accrual::every(interval)) }
@@ -59,7 +59,7 @@ impl Default for HeartbeatSettings {
 pub struct NodeStatus {
     /// Its name.
     pub id: String,
-    /// Which of its lives it is in.
+    /// Its incarnation number, which grows with each start.
     pub incarnation: u64,
     /// Whether it is suspected of being away.
     pub suspected: bool,
@@ -152,12 +152,12 @@ impl Membership {
                 self.peers.insert(id.to_owned(), known.unwrap_or_else(new));
             }
         }
-        let turns = self.turns();
-        self.peers.values_mut().for_each(|peer| peer.detector.expect_rarer(turns, now));
+        let rounds = self.rounds();
+        self.peers.values_mut().for_each(|peer| peer.detector.expect_rarer(rounds, now));
     }
 
-    /// In how many turns the others are sent a heartbeat, some at each interval.
-    fn turns(&self) -> u32 {
+    /// In how many rounds the others are sent a heartbeat, some at each interval.
+    fn rounds(&self) -> u32 {
         u32::try_from(self.peers.len().div_ceil(SENT_PER_INTERVAL_MAX)).unwrap_or(u32::MAX).max(1)
     }
 
@@ -173,7 +173,7 @@ impl Membership {
         let late = |peer: &Peer| {
             !peer.suspected && peer.detector.silence(now) > self.settings.interval * 5 / 4
         };
-        let part = if self.turns() == 1 && self.peers.values().any(late) { 4 } else { 1 };
+        let part = if self.rounds() == 1 && self.peers.values().any(late) { 4 } else { 1 };
         self.settings.interval / part
     }
 
@@ -182,45 +182,50 @@ impl Membership {
     pub fn heartbeats(&mut self, wall: Wall) -> Vec<(String, Heartbeat)> {
         let to = |(id, peer): (&String, &Peer)| {
             let (heard, came) = peer.last.unwrap_or_default();
-            let beat = Heartbeat {
+            let heartbeat = Heartbeat {
                 from: self.id.clone(),
                 incarnation: self.incarnation,
                 sent: wall.0,
                 heard: heard.0,
                 came: came.0,
             };
-            (id.clone(), beat)
+            (id.clone(), heartbeat)
         };
-        let (turns, turn) = (self.turns() as usize, self.sent);
+        let (rounds, round) = (self.rounds() as usize, self.sent);
         self.sent = self.sent.wrapping_add(1);
-        self.peers.iter().skip(turn % turns).step_by(turns).map(to).collect()
+        self.peers.iter().skip(round % rounds).step_by(rounds).map(to).collect()
     }
 
     /// A heartbeat has come. One of an unknown node, or of an earlier incarnation, says nothing.
-    pub fn hear(&mut self, beat: &Heartbeat, wall: Wall, now: Mono) -> Option<SuspicionChange> {
-        let turns = self.turns();
-        let peer = self.peers.get_mut(&beat.from)?;
-        if beat.incarnation != peer.incarnation {
+    pub fn hear(
+        &mut self,
+        heartbeat: &Heartbeat,
+        wall: Wall,
+        now: Mono,
+    ) -> Option<SuspicionChange> {
+        let rounds = self.rounds();
+        let peer = self.peers.get_mut(&heartbeat.from)?;
+        if heartbeat.incarnation != peer.incarnation {
             return None;
         }
         let silence = peer.detector.silence(now);
         peer.detector.heard(now);
-        peer.last = Some((Wall(beat.sent), wall));
-        if let Some((sent, came)) = beat.answers() {
-            peer.exchanges.learn(Exchange { sent, came, left: Wall(beat.sent), back: wall });
+        peer.last = Some((Wall(heartbeat.sent), wall));
+        if let Some((sent, came)) = heartbeat.answers() {
+            peer.exchanges.learn(Exchange { sent, came, left: Wall(heartbeat.sent), back: wall });
             // A node that goes on answering the same old heartbeat hears nothing new.
-            if wall.since(sent) < self.settings.interval * 3 * turns {
+            if wall.since(sent) < self.settings.interval * 3 * rounds {
                 self.heard_by = now;
             }
         }
         let again = std::mem::take(&mut peer.suspected);
-        again.then(|| SuspicionChange { id: beat.from.clone(), suspected: false, silence })
+        again.then(|| SuspicionChange { id: heartbeat.from.clone(), suspected: false, silence })
     }
 
     /// Looks at itself first, then at the others: a node that was away itself suspects no other. Answers which are suspected from
     /// now on.
     pub fn judge(&mut self, wall: Wall, now: Mono) -> Vec<SuspicionChange> {
-        let fault = self.clock_check.beat(wall, now);
+        let fault = self.clock_check.check(wall, now);
         match fault {
             Some(NodeFault::Paused(_)) => {
                 self.peers.values_mut().for_each(|peer| peer.detector.excuse(now));
@@ -236,17 +241,17 @@ impl Membership {
             fault.is_some_and(|fault| self.fault.is_none_or(|old| old.name() != fault.name()));
         self.faults += u64::from(new);
         self.fault = fault;
-        let mut turns = Vec::new();
+        let mut changes = Vec::new();
         for (id, peer) in &mut self.peers {
             if !peer.suspected && peer.detector.is_suspect(now) {
                 peer.suspected = true;
                 peer.suspicions += 1;
                 self.suspicions += 1;
                 let silence = peer.detector.silence(now);
-                turns.push(SuspicionChange { id: id.clone(), suspected: true, silence });
+                changes.push(SuspicionChange { id: id.clone(), suspected: true, silence });
             }
         }
-        turns
+        changes
     }
 
     /// Whether others speak and none of them hears this node, or all of several fell silent at once. With one other node
@@ -255,7 +260,7 @@ impl Membership {
         let since = now.since(self.heard_by);
         let speaks = |peer: &Peer| !peer.suspected && peer.last.is_some();
         let others = self.peers.len() > 1 || self.peers.values().any(speaks);
-        (others && since > self.settings.interval * 4 * self.turns())
+        (others && since > self.settings.interval * 4 * self.rounds())
             .then_some(NodeFault::Unheard(since))
     }
 

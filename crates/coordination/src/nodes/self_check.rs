@@ -1,8 +1,9 @@
-//! Self-suspicion: a node that was away knows it before it acts.
+//! Self-checks of a node: it detects its own pauses, clock jumps and isolation before it acts.
 //!
 //! A process that was stopped for ten seconds wakes up believing that no time has passed. The others have sent its traffic
 //! elsewhere by then, perhaps its leases have ended, and seen from inside it is *they* who were silent. So a node looks at
-//! itself first, at every beat of its own: did I sleep longer than I wanted, did my clock jump, does any other node hear me?
+//! itself first, at each of its own heartbeats: did I sleep longer than I wanted, did my clock jump, does any other node
+//! hear me?
 
 use outrigger_kernel::{Mono, Wall};
 use std::time::Duration;
@@ -30,14 +31,14 @@ impl NodeFault {
     }
 }
 
-/// Compares the two clocks of this node from beat to beat.
+/// Compares the two clocks of this node from one check to the next.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockCheck {
     interval: Duration,
     last: Option<(Mono, Wall)>,
 }
 
-/// A clock that is slewed moves by 0.05 %; one that moves so far from one beat to the next was set.
+/// A clock that is slewed moves by 0.05 %; one that moves so far from one check to the next was set.
 const JUMP_MIN: i64 = 250;
 
 impl ClockCheck {
@@ -47,8 +48,8 @@ impl ClockCheck {
         Self { interval, last: None }
     }
 
-    /// Looks. A pause is more than one interval longer than meant.
-    pub fn beat(&mut self, wall: Wall, now: Mono) -> Option<NodeFault> {
+    /// Compares the clocks. A pause is more than one interval longer than meant.
+    pub fn check(&mut self, wall: Wall, now: Mono) -> Option<NodeFault> {
         let (then, wall_then) = self.last.replace((now, wall))?;
         let passed = now.since(then);
         let by_wall = i64::try_from(wall.0).ok()?.checked_sub(i64::try_from(wall_then.0).ok()?)?;

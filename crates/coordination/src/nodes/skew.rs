@@ -1,8 +1,8 @@
-//! How far the clocks of other nodes are from ours, from four times of one exchange.
+//! Clock skew estimation: the offset of another node's clock, from the four timestamps of one round trip.
 //!
 //! ```text
 //!   ours    sent ------------------------ back          offset = ((came - sent) + (left - back)) / 2
-//!                 \                     /               trip   = (back - sent) - (left - came)
+//!                 \                     /               rtt    = (back - sent) - (left - came)
 //!   theirs         came ------------ left
 //! ```
 //!

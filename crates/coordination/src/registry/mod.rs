@@ -54,7 +54,7 @@ pub struct App {
 
 /// A process with its apps, as the registry has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resident {
+pub struct RegisteredProcess {
     /// The process.
     pub instance: Instance,
     /// Grows with every process that comes, and when one comes back that was taken out: of two that claim a name, the later
@@ -62,14 +62,14 @@ pub struct Resident {
     pub incarnation: u64,
     /// Its apps, by namespace and id.
     pub apps: Vec<App>,
-    /// The revision of its row: what [`Registry::bury`] compares.
+    /// The revision of its row: what [`Registry::remove_dead`] compares.
     pub revision: u64,
 }
 
 /// Why the registry could not be read or changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
-    /// The store did not do it.
+    /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
     /// More rows than a machine can have processes and apps.
@@ -152,7 +152,7 @@ impl Registry {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub async fn bury(&self, dead: &Resident) -> Result<bool, RegistryError> {
+    pub async fn remove_dead(&self, dead: &RegisteredProcess) -> Result<bool, RegistryError> {
         let id = &dead.instance.id;
         let body = async |tx: Tx| {
             let row = tx.get(&INSTANCES, &(id.clone(),)).await?;
@@ -169,26 +169,26 @@ impl Registry {
     ///
     /// # Errors
     /// When the store cannot be read, or holds more than any machine could.
-    pub async fn residents(&self) -> Result<Vec<Resident>, RegistryError> {
+    pub async fn processes(&self) -> Result<Vec<RegisteredProcess>, RegistryError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
-        let mut residents = BTreeMap::new();
+        let mut processes = BTreeMap::new();
         for entry in rows(&*snapshot, INSTANCES.range(&())).await? {
             let (id,) = INSTANCES.decode_key(&entry.key)?;
             let row = INSTANCES.decode(entry.value.bytes)?;
             let InstanceRow { pid, address, since_ms, version, incarnation } = row;
             let instance = Instance { id: id.clone(), pid, address, since_ms, version };
             let revision = entry.value.revision;
-            let resident = Resident { instance, incarnation, apps: Vec::new(), revision };
-            residents.insert(id, resident);
+            let process = RegisteredProcess { instance, incarnation, apps: Vec::new(), revision };
+            processes.insert(id, process);
         }
         for entry in rows(&*snapshot, APPS.range(&())).await? {
             let (instance, namespace, id) = APPS.decode_key(&entry.key)?;
             let row = APPS.decode(entry.value.bytes)?;
-            if let Some(resident) = residents.get_mut(&instance) {
-                resident.apps.push(row.into_app(namespace, id));
+            if let Some(process) = processes.get_mut(&instance) {
+                process.apps.push(row.into_app(namespace, id));
             }
         }
-        Ok(residents.into_values().collect())
+        Ok(processes.into_values().collect())
     }
 
     /// Tells when processes come, go, or change what they host.

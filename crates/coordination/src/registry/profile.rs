@@ -1,4 +1,4 @@
-//! What an app says of itself to those who call it: how much it can take, where it stands, whether it is ready.
+//! The metadata that an app publishes to its callers: weight, zone, version and readiness.
 //!
 //! Settings say it first, and the app itself may say otherwise while it runs, entry by entry. Entries whose names begin with
 //! `outrigger.` mean something to callers and are checked; all others are the app's own words and only passed on.
@@ -30,7 +30,7 @@ const CAPABILITY: &str = "ready.";
 pub struct Profile {
     /// Its share of the calls in relation to other instances.
     pub weight: u32,
-    /// Where it stands; empty where it is not said.
+    /// Its zone; empty if it has none.
     pub zone: String,
     /// Its version; empty where it is not said.
     pub version: String,
@@ -38,7 +38,7 @@ pub struct Profile {
     pub ready: bool,
     /// What it does not do at the moment, though it is ready.
     pub unready: BTreeSet<String>,
-    /// Its own words.
+    /// The app's own entries.
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -81,7 +81,7 @@ pub enum ProfileError {
 }
 
 impl Profile {
-    /// Takes in one more entry.
+    /// Sets one entry.
     ///
     /// # Errors
     /// [`ProfileError`], and nothing has changed.

@@ -28,16 +28,16 @@ async fn what_is_announced_is_listed_and_replaced_whole() {
     let apps = [app("orders", Some("http")), app("shop", None)];
     registry.announce(&one, &apps).await.unwrap();
     registry.announce(&two, &[app("orders", Some("grpc"))]).await.unwrap();
-    let all = registry.residents().await.unwrap();
+    let all = registry.processes().await.unwrap();
     assert_eq!(all.iter().map(|r| &r.instance).collect::<Vec<_>>(), [&one, &two]);
     assert_eq!(all[0].apps, apps);
     assert_eq!(all[1].apps, [app("orders", Some("grpc"))]);
 
     registry.announce(&one, &[app("shop", Some("http"))]).await.unwrap();
-    assert_eq!(registry.residents().await.unwrap()[0].apps, [app("shop", Some("http"))]);
+    assert_eq!(registry.processes().await.unwrap()[0].apps, [app("shop", Some("http"))]);
 
     registry.withdraw("a").await.unwrap();
-    let left = registry.residents().await.unwrap();
+    let left = registry.processes().await.unwrap();
     assert_eq!(left.len(), 1);
     assert_eq!(left[0].instance, two);
 }
@@ -47,24 +47,24 @@ async fn saying_the_same_again_writes_nothing() {
     let registry = registry();
     let apps = [app("orders", Some("http"))];
     registry.announce(&instance("a", 1), &apps).await.unwrap();
-    let before = registry.residents().await.unwrap();
+    let before = registry.processes().await.unwrap();
     registry.announce(&instance("a", 1), &apps).await.unwrap();
-    assert_eq!(registry.residents().await.unwrap(), before);
+    assert_eq!(registry.processes().await.unwrap(), before);
 }
 
 #[tokio::test]
 async fn the_dead_are_removed_once_and_no_other_is() {
     let registry = registry();
     registry.announce(&instance("a", 1), &[app("orders", Some("http"))]).await.unwrap();
-    let seen = registry.residents().await.unwrap().remove(0);
+    let seen = registry.processes().await.unwrap().remove(0);
     // It says something new after it was looked at, so it is not dead.
     registry.announce(&Instance { pid: 9, ..instance("a", 1) }, &[]).await.unwrap();
-    assert!(!registry.bury(&seen).await.unwrap());
-    let seen = registry.residents().await.unwrap().remove(0);
+    assert!(!registry.remove_dead(&seen).await.unwrap());
+    let seen = registry.processes().await.unwrap().remove(0);
     registry.announce(&seen.instance, &[app("orders", Some("http"))]).await.unwrap();
-    assert!(registry.bury(&seen).await.unwrap());
-    assert!(!registry.bury(&seen).await.unwrap());
-    assert!(registry.residents().await.unwrap().is_empty());
+    assert!(registry.remove_dead(&seen).await.unwrap());
+    assert!(!registry.remove_dead(&seen).await.unwrap());
+    assert!(registry.processes().await.unwrap().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,14 +93,14 @@ async fn incarnations_grow_with_every_start() {
     let registry = registry();
     for (id, expected) in [("a", 1), ("b", 2), ("a", 1), ("c", 3)] {
         registry.announce(&instance(id, 1), &[]).await.unwrap();
-        let all = registry.residents().await.unwrap();
-        let found = all.iter().find(|resident| resident.instance.id == id);
+        let all = registry.processes().await.unwrap();
+        let found = all.iter().find(|process| process.instance.id == id);
         assert_eq!(found.unwrap().incarnation, expected, "{id}");
     }
     // One that was taken out and is there after all lives again.
     registry.withdraw("a").await.unwrap();
     registry.announce(&instance("a", 1), &[]).await.unwrap();
-    assert_eq!(registry.residents().await.unwrap()[0].incarnation, 4);
+    assert_eq!(registry.processes().await.unwrap()[0].incarnation, 4);
 }
 
 #[tokio::test]
@@ -119,5 +119,5 @@ async fn what_an_app_says_of_itself_is_what_others_read() {
         orders.profile.say(entry, value).unwrap();
     }
     registry.announce(&instance("a", 1), std::slice::from_ref(&orders)).await.unwrap();
-    assert_eq!(registry.residents().await.unwrap()[0].apps, [orders]);
+    assert_eq!(registry.processes().await.unwrap()[0].apps, [orders]);
 }

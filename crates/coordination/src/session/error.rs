@@ -1,4 +1,4 @@
-//! Why a session was not opened, renewed or read. Each variant names what to change: the request, the number of sessions, the
+//! Errors of session operations. Each variant names what to change: the request, the number of sessions, the
 //! store.
 
 use super::{SESSION_NAME_BYTES_MAX, SESSION_TTL_MAX, SESSION_TTL_MIN, SESSIONS_MAX};
@@ -21,7 +21,7 @@ pub enum SessionError {
     /// It has ended, or never was. It does not come back: open another one.
     #[error("the session is over")]
     Gone,
-    /// The store did not do it. Where that is uncertain, what was to be opened may be, and ends by itself.
+    /// The store failed. Where that is uncertain, what was to be opened may be, and ends by itself.
     #[error(transparent)]
     Store(StoreFault),
 }

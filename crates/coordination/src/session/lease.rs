@@ -1,4 +1,4 @@
-//! How long a session may be relied on by those who hang on it: the store decides when it ends, and they have to know before.
+//! The local lease of a session: how long its users may rely on it, since they must stop before the store ends it.
 //!
 //! ```text
 //!   asked (own clock) --- 1/3: time to renew --- 9/10: not to be relied on any more | 10/10: others see its end

@@ -33,7 +33,7 @@ pub struct Alive {
     pub expires_at: Wall,
 }
 
-/// A session as it stands.
+/// The status of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionStatus {
     /// What its owner calls it.
@@ -109,7 +109,7 @@ impl Sessions {
         let mut renewed: Vec<Option<Alive>> = Vec::with_capacity(ids.len());
         for some in ids.chunks(RENEWED_PER_COMMIT) {
             let body = async |tx: Tx| {
-                // Small, and all that hangs on the sessions would be lost with them: a full store takes it, too.
+                // Small, and all that depends on the sessions would be lost with them: a full store takes it, too.
                 tx.making_room();
                 let mut all = Vec::with_capacity(some.len());
                 for id in some {
@@ -139,7 +139,7 @@ impl Sessions {
         Ok(Some((ttl, Alive { token, expires_at })))
     }
 
-    /// Ends the session, and with it all that hangs on it. Answers whether it lived until then.
+    /// Ends the session, and with it all that depends on it. Answers whether it lived until then.
     ///
     /// # Errors
     /// When the store could not be read or written.

@@ -1,4 +1,4 @@
-//! Sessions: one lease that many things hang on.
+//! Sessions: one lease that many locks and memberships depend on.
 //!
 //! ```text
 //!   open --> ALIVE --renew (relaxed: no flush of its own)--> ALIVE
@@ -9,15 +9,15 @@
 //! | file | what |
 //! |---|---|
 //! | `lifecycle.rs` | [`Sessions::open`], [`Sessions::renew`], [`Sessions::close`], [`Sessions::read`], ... |
-//! | `lease.rs` | how long a session may be relied on, and what is left of that in a process that suspicions itself |
+//! | `lease.rs` | how long a session may be relied on, and what is left of that in a process that suspects itself |
 //! | `renewal.rs` | [`SessionRenewer`]: renews the sessions of a process, and tells their owners in time when one must be taken for lost |
 //! | `keys.rs`, `records.rs` | the layout |
 //!
 //! **How to bind a record to a session.** Write the session's id into the record. A transaction that uses the record asks
-//! [`Sessions::read`] for the session in the same transaction: `None` means that the record is void and may be removed:
-//! it, and `Some` makes the commit conditional on the session living until then. So ending a session ends everything that
-//! hangs on it, by one commit or by none at all, and nothing has to be renewed but the session. What is left to do then is tidying
-//! up, not correctness.
+//! [`Sessions::read`] for the session in the same transaction: `None` means that the record is void and may be removed,
+//! and `Some` makes the commit conditional on the session living until then. So ending a session ends everything that
+//! depends on it, by one commit or by none at all, and nothing has to be renewed but the session. What is left to do then is
+//! tidying up, not correctness.
 //!
 //! **The token** of a session is the revision of the commit that opened it: a later session's is greater, and it never changes.
 //!

@@ -1,4 +1,4 @@
-//! Keeping the sessions of one process alive, and knowing when one must be taken for lost.
+//! Background renewal of the sessions of one process, and detection of those that must be considered lost.
 //!
 //! One task renews all of them, as many as are nearly due by one commit; how long each may be relied on is in `lease.rs`. What was
 //! lost once stays so, even if a late heartbeat should still get through: its owner has been told.
@@ -66,7 +66,7 @@ impl SessionRenewer {
     ) -> Result<RenewedSession, SessionError> {
         let session = Arc::new(self.0.sessions.open(name, ttl, deadline).await?);
         self.0.work().kept.push(Arc::clone(&session));
-        self.0.see_to(self.0.lease(&session).map_or(Mono::default(), |lease| lease.due()));
+        self.0.schedule(self.0.lease(&session).map_or(Mono::default(), |lease| lease.due()));
         Ok(RenewedSession { renewer: Arc::clone(&self.0), session, closed: false })
     }
 }
@@ -86,7 +86,7 @@ impl Shared {
     }
 
     /// Has the task look at the sessions at `due`.
-    fn see_to(self: &Arc<Self>, due: Mono) {
+    fn schedule(self: &Arc<Self>, due: Mono) {
         let mut work = self.work();
         match work.task.take() {
             Some((task, next)) if next <= due => work.task = Some((task, next)),
@@ -104,7 +104,7 @@ impl Shared {
 
     /// Renews what is due, and what nearly is along with it. Answers when to look again; `None` when there is nothing left to
     /// keep.
-    async fn look(&self) -> Option<Mono> {
+    async fn renew_due(&self) -> Option<Mono> {
         let asked_at = self.world().mono();
         let due: Vec<(Arc<Session>, Lease)> = {
             let mut work = self.work();
@@ -146,7 +146,7 @@ impl Shared {
     }
 }
 
-/// Renews from `next` on, or as soon as this process suspicions itself, until there are no sessions left or they are dropped
+/// Renews from `next` on, or as soon as this process suspects itself, until there are no sessions left or they are dropped
 /// for.
 async fn renew_when_due(
     shared: Weak<Shared>,
@@ -157,7 +157,7 @@ async fn renew_when_due(
     loop {
         let _doubted = within(&*world, Deadline(next), suspicions.changed()).await;
         let Some(shared) = shared.upgrade() else { return };
-        match shared.look().await {
+        match shared.renew_due().await {
             Some(then) => next = then,
             None => return,
         }
@@ -165,7 +165,7 @@ async fn renew_when_due(
 }
 
 impl RenewedSession {
-    /// Its id, to be written into what hangs on it.
+    /// Its id, to be written into what depends on it.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.session.id
@@ -205,7 +205,7 @@ impl RenewedSession {
         }
     }
 
-    /// Ends it, and all that hangs on it. Answers whether it lived until then.
+    /// Ends it, and all that depends on it. Answers whether it lived until then.
     ///
     /// # Errors
     /// When the store could not be read or written. It ends by itself then, since it is not renewed any more.

@@ -1,5 +1,5 @@
-//! The authority of a trust domain: its roots and the tokens it has given, in a key space, so that every process that
-//! shares the space is the same authority.
+//! The certificate authority (CA) of a trust domain: its roots and join tokens are in a key space, so that every process
+//! that shares the space is the same authority.
 //!
 //! ```text
 //!   init --> root 1 signs ------- rotate ----------> root 1 is trusted ---- longest leaf's life ---> gone
@@ -242,25 +242,25 @@ impl Authority {
         Ok(key.answered(answer, namespace, app_id)?)
     }
 
-    /// Answers a host that wants a certificate: for the secret of a token, or for `proven`, the identity that the connection proves.
+    /// Answers a host that wants a certificate: for the secret of a token, or for `authenticated`, the identity that the connection proves.
     ///
     /// # Errors
     /// [`AuthorityError::Refused`] when neither is good for what is asked.
     pub async fn enrol(
         &self,
         request: &EnrolRequest,
-        proven: Option<&Identity>,
+        authenticated: Option<&Identity>,
     ) -> Result<EnrolAnswer, AuthorityError> {
         let ttl = self.settings.leaf_ttl;
         if !request.secret.is_empty() {
             return self.sign(request, Some(token_key(&request.secret)), ttl).await;
         }
-        let proven = proven.ok_or(Refused::NoProof)?;
-        if proven.is_app(&request.namespace, &request.app_id) {
+        let authenticated = authenticated.ok_or(Refused::NoProof)?;
+        if authenticated.is_app(&request.namespace, &request.app_id) {
             return self.sign(request, None, ttl).await;
         }
         let asked = format!("{}/{}", request.namespace, request.app_id);
-        Err(Refused::OtherIdentity { expected: asked, found: proven.to_string() }.into())
+        Err(Refused::OtherIdentity { expected: asked, found: authenticated.to_string() }.into())
     }
 
     /// Signs what is requested, and uses up the token `token` in the commit that lets the signature out.

@@ -1,4 +1,4 @@
-//! The roots of an authority, as one transaction reads them.
+//! The root certificates of the certificate authority, as one transaction reads them.
 
 use super::{AuthorityError, keys::ROOTS, records::RootRow};
 use crate::{Refused, fingerprint, trust::times_of};

@@ -1,6 +1,6 @@
 //! Handshakes in which client and server must prove themselves to each other.
 
-use super::{HOUR, House};
+use super::{Fixture, HOUR};
 use crate::{Identity, joining, peer};
 use outrigger_kernel::Wall;
 use rustls::{
@@ -42,8 +42,8 @@ async fn shake(
 
 #[tokio::test]
 async fn both_ends_prove_themselves() {
-    let house = House::new("public").await;
-    let (shop, bank) = (house.workload("shop").await, house.workload("bank").await);
+    let fixture = Fixture::new("public").await;
+    let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);
     let shown = shake(bank.server().unwrap(), shop.calling("", "bank").unwrap()).await.unwrap();
     let (who, until) = shown.unwrap();
     assert_eq!(who, shop.identity());
@@ -52,35 +52,37 @@ async fn both_ends_prove_themselves() {
 
 #[tokio::test]
 async fn a_caller_refuses_another_app_than_it_asked_for() {
-    let house = House::new("public").await;
-    let (shop, bank) = (house.workload("shop").await, house.workload("bank").await);
+    let fixture = Fixture::new("public").await;
+    let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);
     for (namespace, app) in [("", "bonk"), ("prod", "bank"), ("", "Bank")] {
-        let told = shake(bank.server().unwrap(), shop.calling(namespace, app).unwrap()).await;
-        assert!(told.unwrap_err().contains("ERR_IDENTITY_SOMEBODY_ELSE"));
+        let outcome = shake(bank.server().unwrap(), shop.calling(namespace, app).unwrap()).await;
+        assert!(outcome.unwrap_err().contains("ERR_IDENTITY_SOMEBODY_ELSE"));
     }
 }
 
 #[tokio::test]
 async fn certificates_of_another_authority_are_refused_by_both_ends() {
-    let (house, other) = (House::new("public").await, House::new("public").await);
-    let (shop, bank) = (other.workload("shop").await, house.workload("bank").await);
-    let told = shake(bank.server().unwrap(), shop.calling("", "bank").unwrap()).await.unwrap_err();
-    assert!(told.contains("ERR_IDENTITY_UNTRUSTED"), "{told}");
-    let joining = joining(&house.authority.token("", "shop").await.unwrap(), house.world.clone());
-    let told = shake(bank.server().unwrap(), joining.unwrap()).await.unwrap_err();
-    assert!(told.contains("ERR_IDENTITY_OTHER_ROOT"), "an app is no authority: {told}");
+    let (fixture, other) = (Fixture::new("public").await, Fixture::new("public").await);
+    let (shop, bank) = (other.workload("shop").await, fixture.workload("bank").await);
+    let outcome =
+        shake(bank.server().unwrap(), shop.calling("", "bank").unwrap()).await.unwrap_err();
+    assert!(outcome.contains("ERR_IDENTITY_UNTRUSTED"), "{outcome}");
+    let joining =
+        joining(&fixture.authority.token("", "shop").await.unwrap(), fixture.world.clone());
+    let outcome = shake(bank.server().unwrap(), joining.unwrap()).await.unwrap_err();
+    assert!(outcome.contains("ERR_IDENTITY_OTHER_ROOT"), "an app is no authority: {outcome}");
 }
 
 #[tokio::test]
 async fn an_app_without_a_certificate_is_not_served() {
-    let house = House::new("public").await;
-    let bank = house.workload("bank").await;
-    let mut anonymous = house.workload("shop").await.calling("", "bank").unwrap();
+    let fixture = Fixture::new("public").await;
+    let bank = fixture.workload("bank").await;
+    let mut anonymous = fixture.workload("shop").await.calling("", "bank").unwrap();
     anonymous.client_auth_cert_resolver = Arc::new(
         rustls::client::AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&bank.current().key)),
     );
-    let told = shake(bank.server().unwrap(), anonymous).await.unwrap_err();
-    assert!(!told.is_empty());
+    let outcome = shake(bank.server().unwrap(), anonymous).await.unwrap_err();
+    assert!(!outcome.is_empty());
     // And without any at all.
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let roots = Arc::new({
@@ -96,8 +98,8 @@ async fn an_app_without_a_certificate_is_not_served() {
         .with_no_client_auth();
     config.dangerous().set_certificate_verifier(Arc::new(TrustsAll));
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let told = shake(bank.server().unwrap(), config).await.unwrap_err();
-    assert!(told.contains("no certificates"), "{told}");
+    let outcome = shake(bank.server().unwrap(), config).await.unwrap_err();
+    assert!(outcome.contains("no certificates"), "{outcome}");
 }
 
 /// A caller that trusts every certificate.
@@ -141,41 +143,41 @@ impl rustls::client::danger::ServerCertVerifier for TrustsAll {
 
 #[tokio::test]
 async fn an_authority_is_known_by_the_root_in_the_token() {
-    let (house, other) = (House::new("public").await, House::new("public").await);
-    let token = house.authority.token("", "shop").await.unwrap();
-    let (server, _) = house.authority.server().await.unwrap();
-    let config = || joining(&token, house.world.clone()).unwrap();
+    let (fixture, other) = (Fixture::new("public").await, Fixture::new("public").await);
+    let token = fixture.authority.token("", "shop").await.unwrap();
+    let (server, _) = fixture.authority.server().await.unwrap();
+    let config = || joining(&token, fixture.world.clone()).unwrap();
     assert_eq!(shake(server, config()).await.unwrap(), None);
     let (stranger, _) = other.authority.server().await.unwrap();
-    let told = shake(stranger, config()).await.unwrap_err();
-    assert!(told.contains("ERR_IDENTITY_OTHER_ROOT"), "{told}");
+    let outcome = shake(stranger, config()).await.unwrap_err();
+    assert!(outcome.contains("ERR_IDENTITY_OTHER_ROOT"), "{outcome}");
     // Also when the root has been followed by another since.
-    house.authority.rotate().await.unwrap();
-    let (server, _) = house.authority.server().await.unwrap();
+    fixture.authority.rotate().await.unwrap();
+    let (server, _) = fixture.authority.server().await.unwrap();
     assert_eq!(shake(server.clone(), config()).await.unwrap(), None);
     // Who has a certificate of the one before renews with it, and proves itself by it.
-    let shop = house.workload("shop").await;
+    let shop = fixture.workload("shop").await;
     let shown = shake(server, shop.renewing().unwrap()).await.unwrap();
     assert_eq!(shown.unwrap().0, shop.identity());
-    let bank = house.workload("bank").await;
-    let told = shake(bank.server().unwrap(), shop.renewing().unwrap()).await.unwrap_err();
-    assert!(told.contains("ERR_IDENTITY_SOMEBODY_ELSE"), "an app is no authority: {told}");
+    let bank = fixture.workload("bank").await;
+    let outcome = shake(bank.server().unwrap(), shop.renewing().unwrap()).await.unwrap_err();
+    assert!(outcome.contains("ERR_IDENTITY_SOMEBODY_ELSE"), "an app is no authority: {outcome}");
 }
 
 #[tokio::test]
 async fn a_new_certificate_is_used_from_the_next_connection_on() {
-    let house = House::new("public").await;
-    let (shop, bank) = (house.workload("shop").await, house.workload("bank").await);
+    let fixture = Fixture::new("public").await;
+    let (shop, bank) = (fixture.workload("shop").await, fixture.workload("bank").await);
     let (server, client) = (bank.server().unwrap(), shop.calling("", "bank").unwrap());
-    house.pass(HOUR * 20);
-    house.authority.rotate().await.unwrap();
-    shop.replace(house.authority.issue("", "shop").await.unwrap()).unwrap();
+    fixture.pass(HOUR * 20);
+    fixture.authority.rotate().await.unwrap();
+    shop.replace(fixture.authority.issue("", "shop").await.unwrap()).unwrap();
     // One knows of the new root, the other does not.
     let shown = shake(server.clone(), client.clone()).await.unwrap().unwrap();
     assert_eq!(shown.1, shop.expires());
-    house.pass(HOUR * 5);
-    let told = shake(server.clone(), client.clone()).await.unwrap_err();
-    assert!(told.contains("ERR_IDENTITY_EXPIRED"), "{told}");
-    bank.replace(house.authority.issue("", "bank").await.unwrap()).unwrap();
+    fixture.pass(HOUR * 5);
+    let outcome = shake(server.clone(), client.clone()).await.unwrap_err();
+    assert!(outcome.contains("ERR_IDENTITY_EXPIRED"), "{outcome}");
+    bank.replace(fixture.authority.issue("", "bank").await.unwrap()).unwrap();
     shake(server, client).await.unwrap();
 }

@@ -19,14 +19,14 @@ use std::{sync::Arc, time::Duration};
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
 /// A host with an authority.
-struct House {
+struct Fixture {
     world: Arc<SimWorld>,
     space: Space,
     seal: SealKey,
     authority: Authority,
 }
 
-impl House {
+impl Fixture {
     async fn new(trust_domain: &str) -> Self {
         let world = SimWorld::new(1);
         // A certificate cannot say a time before 1950, and the allowance for clocks looks back.

@@ -1,6 +1,6 @@
 //! Every certificate, token and request that must be refused, with its code.
 
-use super::{HOUR, House, named, written};
+use super::{Fixture, HOUR, named, written};
 use crate::{
     Credentials, EnrolRequest, JoinToken, KeyRequest, Trust, Usage, Workload,
     signing::{self, RootKey, Span},
@@ -198,28 +198,28 @@ fn what_an_app_cannot_use_is_refused_before_it_is_used() {
 
 #[tokio::test]
 async fn tokens_and_requests_that_get_nothing() {
-    let house = House::new("public").await;
-    let token = async || house.authority.token("", "shop").await.unwrap();
+    let fixture = Fixture::new("public").await;
+    let token = async || fixture.authority.token("", "shop").await.unwrap();
     let first = token().await;
-    let told = async |secret: &[u8], namespace: &str, app: &str| {
-        house.join(secret, namespace, app).await.err().unwrap_or_default()
+    let outcome = async |secret: &[u8], namespace: &str, app: &str| {
+        fixture.join(secret, namespace, app).await.err().unwrap_or_default()
     };
-    assert_eq!(told(first.secret(), "", "shop").await, "");
-    assert_eq!(told(first.secret(), "", "shop").await, "ERR_IDENTITY_TOKEN_USED");
-    assert_eq!(told(&[7; 32], "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
+    assert_eq!(outcome(first.secret(), "", "shop").await, "");
+    assert_eq!(outcome(first.secret(), "", "shop").await, "ERR_IDENTITY_TOKEN_USED");
+    assert_eq!(outcome(&[7; 32], "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
     let second = token().await;
-    assert_eq!(told(&second.secret()[..31], "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
-    assert_eq!(told(second.root(), "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
-    assert_eq!(told(second.secret(), "", "bank").await, "ERR_IDENTITY_TOKEN_FOR_ANOTHER");
-    assert_eq!(told(second.secret(), "prod", "shop").await, "ERR_IDENTITY_TOKEN_FOR_ANOTHER");
-    assert_eq!(told(&[], "", "shop").await, "ERR_IDENTITY_NO_PROOF");
+    assert_eq!(outcome(&second.secret()[..31], "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
+    assert_eq!(outcome(second.root(), "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
+    assert_eq!(outcome(second.secret(), "", "bank").await, "ERR_IDENTITY_TOKEN_FOR_ANOTHER");
+    assert_eq!(outcome(second.secret(), "prod", "shop").await, "ERR_IDENTITY_TOKEN_FOR_ANOTHER");
+    assert_eq!(outcome(&[], "", "shop").await, "ERR_IDENTITY_NO_PROOF");
     // What was refused has not used it up.
-    assert_eq!(told(second.secret(), "default", "shop").await, "");
+    assert_eq!(outcome(second.secret(), "default", "shop").await, "");
     let late = token().await;
-    house.pass(Duration::from_secs(15 * 60));
-    assert_eq!(told(late.secret(), "", "shop").await, "ERR_IDENTITY_TOKEN_EXPIRED");
+    fixture.pass(Duration::from_secs(15 * 60));
+    assert_eq!(outcome(late.secret(), "", "shop").await, "ERR_IDENTITY_TOKEN_EXPIRED");
     assert_eq!(
-        house.authority.token("", "a b").await.unwrap_err().to_string(),
+        fixture.authority.token("", "a b").await.unwrap_err().to_string(),
         "\"a b\" cannot be part of an identity: it is made of letters, digits, '-', '_' and '.'"
     );
     assert_eq!(
@@ -227,11 +227,11 @@ async fn tokens_and_requests_that_get_nothing() {
         "ERR_IDENTITY_NOT_A_TOKEN"
     );
 
-    let shop = house.workload("shop").await.identity();
+    let shop = fixture.workload("shop").await.identity();
     let ask = async |key_request: Vec<u8>, app: &str| {
         let request =
             EnrolRequest { key_request, app_id: app.to_owned(), ..EnrolRequest::default() };
-        let answer = house.authority.enrol(&request, Some(&shop)).await;
+        let answer = fixture.authority.enrol(&request, Some(&shop)).await;
         answer.err().map(|error| super::code(&error)).unwrap_or_default()
     };
     let key = KeyRequest::new().unwrap();

@@ -74,18 +74,18 @@ async fn a_party_that_leaves_is_not_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crowd_that_comes_at_once_passes_as_one() {
+async fn many_parties_that_come_at_once_pass_as_one() {
     let f = fixture();
-    let mut crowd = Vec::new();
+    let mut arrivals = Vec::new();
     for party in 0..60 {
         let (locks, deadline) = (f.locks.clone(), f.within(60 * SECOND));
         let arriving =
             async move { locks.arrive("b", &format!("p{party}"), 20, deadline).await.unwrap() };
         #[expect(clippy::disallowed_methods, reason = "a test's own task")]
-        crowd.push(tokio::spawn(arriving));
+        arrivals.push(tokio::spawn(arriving));
     }
     let mut generations = std::collections::BTreeMap::<u64, Vec<u32>>::new();
-    for one in crowd {
+    for one in arrivals {
         let passed = one.await.unwrap();
         generations.entry(passed.generation).or_default().push(passed.place);
     }
@@ -104,7 +104,7 @@ async fn a_party_counts_while_it_waits_and_not_once_killed() {
         async move { locks.arrive("b", party, 3, deadline).await }
     };
     #[expect(clippy::disallowed_methods, reason = "a test's own task")]
-    let patient = tokio::spawn(arrive("patient"));
+    let waiting = tokio::spawn(arrive("waiting"));
     let mut killed = Box::pin(arrive("killed"));
     while f.arrived().await.len() < 2 {
         tokio::select! {
@@ -116,8 +116,8 @@ async fn a_party_counts_while_it_waits_and_not_once_killed() {
     // It neither renews its arrival nor takes it back.
     std::mem::forget(killed);
     f.world.sleep(30 * MINUTE).await;
-    assert_eq!(f.arrived().await, ["patient"]);
+    assert_eq!(f.arrived().await, ["waiting"]);
     let (one, other) = tokio::join!(arrive("one"), arrive("other"));
-    assert_eq!(patient.await.unwrap().unwrap().place, 0);
+    assert_eq!(waiting.await.unwrap().unwrap().place, 0);
     assert_eq!((one.unwrap().place, other.unwrap().place), (1, 2));
 }

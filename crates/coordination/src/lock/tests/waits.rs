@@ -41,7 +41,8 @@ async fn an_entry_lasts_while_its_request_waits_and_else_a_minute() {
     pending.end();
     let (locks, deadline) = (f.locks.clone(), hours(3));
     #[expect(clippy::disallowed_methods, reason = "a test's own task")]
-    let patient = tokio::spawn(async move { locks.acquire(&request("r", "b"), deadline).await });
+    let still_waiting =
+        tokio::spawn(async move { locks.acquire(&request("r", "b"), deadline).await });
     while f.waiting("r").await != ["dead", "b"] {
         tokio::task::yield_now().await;
     }
@@ -51,7 +52,7 @@ async fn an_entry_lasts_while_its_request_waits_and_else_a_minute() {
     assert_eq!(c.await.unwrap(), Err(LockError::TimedOut));
     f.world.sleep(60 * MINUTE).await;
     assert_eq!(f.waiting("r").await, ["b"]);
-    patient.await.unwrap().unwrap();
+    still_waiting.await.unwrap().unwrap();
 }
 
 /// The holder must still have the lock after a power cut; the queue is gone then.

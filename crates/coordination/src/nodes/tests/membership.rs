@@ -19,7 +19,7 @@ struct Node {
     stopped: bool,
     mute: bool,
     inbox: Vec<Heartbeat>,
-    turns: Vec<SuspicionChange>,
+    changes: Vec<SuspicionChange>,
 }
 
 impl World {
@@ -30,8 +30,8 @@ impl World {
             let all = names.iter().zip(1..).map(|(name, incarnation)| (&**name, incarnation));
             membership.follow(all, Mono(0));
             let look_at = index as u64 * 130;
-            let (inbox, turns) = (Vec::new(), Vec::new());
-            Node { membership, ahead: *ahead, look_at, stopped: false, mute: false, inbox, turns }
+            let (inbox, changes) = (Vec::new(), Vec::new());
+            Node { membership, ahead: *ahead, look_at, stopped: false, mute: false, inbox, changes }
         };
         Self { now: 0, nodes: ahead.iter().enumerate().map(node).collect() }
     }
@@ -45,33 +45,33 @@ impl World {
                 let mono = Mono(self.now * 1_000_000);
                 let wall = Wall((1_000_000 + self.now).saturating_add_signed(node.ahead));
                 if self.now >= node.look_at {
-                    node.turns.extend(node.membership.judge(wall, mono));
+                    node.changes.extend(node.membership.judge(wall, mono));
                 }
-                for beat in std::mem::take(&mut node.inbox) {
-                    node.turns.extend(node.membership.hear(&beat, wall, mono));
+                for heartbeat in std::mem::take(&mut node.inbox) {
+                    node.changes.extend(node.membership.hear(&heartbeat, wall, mono));
                 }
                 if self.now >= node.look_at {
-                    let beats = node.membership.heartbeats(wall);
-                    sent.extend(beats.into_iter().filter(|_| !node.mute));
+                    let outgoing = node.membership.heartbeats(wall);
+                    sent.extend(outgoing.into_iter().filter(|_| !node.mute));
                     let pause = node.membership.next_look(mono).as_millis();
                     node.look_at = self.now + u64::try_from(pause).unwrap();
                 }
             }
-            for (to, beat) in sent {
+            for (to, heartbeat) in sent {
                 let to: usize = to[1..].parse().unwrap();
-                let beat = Heartbeat::read(&beat.write()).unwrap();
+                let heartbeat = Heartbeat::read(&heartbeat.write()).unwrap();
                 let inbox = &mut self.nodes[to].inbox;
                 // As much as the kernel keeps for a process that does not read.
                 if inbox.len() < 10 {
-                    inbox.push(beat);
+                    inbox.push(heartbeat);
                 }
             }
         }
     }
 
-    fn turns(&mut self, node: usize) -> Vec<(String, bool)> {
-        let turns = std::mem::take(&mut self.nodes[node].turns);
-        turns.into_iter().map(|turn| (turn.id, turn.suspected)).collect()
+    fn changes(&mut self, node: usize) -> Vec<(String, bool)> {
+        let changes = std::mem::take(&mut self.nodes[node].changes);
+        changes.into_iter().map(|turn| (turn.id, turn.suspected)).collect()
     }
 }
 
@@ -81,18 +81,18 @@ const SECOND: Duration = Duration::from_secs(1);
 fn a_stopped_node_is_suspected_within_three_seconds_and_comes_back_by_itself() {
     let mut world = World::new(&[0, 0, 0]);
     world.run(SECOND * 60);
-    assert!((0..3).all(|node| world.turns(node).is_empty()), "no node was away");
+    assert!((0..3).all(|node| world.changes(node).is_empty()), "no node was away");
     world.nodes[2].stopped = true;
     world.run(SECOND * 3);
-    assert_eq!(world.turns(0), [("n2".to_owned(), true)]);
-    assert_eq!(world.turns(1), [("n2".to_owned(), true)]);
+    assert_eq!(world.changes(0), [("n2".to_owned(), true)]);
+    assert_eq!(world.changes(1), [("n2".to_owned(), true)]);
     world.run(SECOND * 30);
     world.nodes[2].stopped = false;
     world.run(SECOND * 2);
-    assert_eq!(world.turns(0), [("n2".to_owned(), false)]);
-    assert_eq!(world.turns(1), [("n2".to_owned(), false)]);
+    assert_eq!(world.changes(0), [("n2".to_owned(), false)]);
+    assert_eq!(world.changes(1), [("n2".to_owned(), false)]);
     // It was away itself, so it suspects no other.
-    assert_eq!(world.turns(2), []);
+    assert_eq!(world.changes(2), []);
     assert_eq!(world.nodes[2].membership.faults(), 1);
     assert_eq!(world.nodes[0].membership.faults(), 0);
     world.run(SECOND * 10);
@@ -120,7 +120,7 @@ fn a_node_that_is_not_heard_knows_it() {
     let fault = world.nodes[1].membership.fault();
     assert!(matches!(fault, Some(NodeFault::Unheard(_))), "{fault:?}");
     assert_eq!(world.nodes[0].membership.fault(), None, "others hear that one");
-    assert_eq!(world.turns(1), [], "it hears the others well");
+    assert_eq!(world.changes(1), [], "it hears the others well");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn clocks_that_differ_are_measured_by_all() {
 #[test]
 fn heartbeats_of_strangers_and_of_earlier_lives_say_nothing() {
     let mut membership = Membership::new("a", HeartbeatSettings::default());
-    let beat = |from: &str, incarnation| Heartbeat {
+    let heartbeat = |from: &str, incarnation| Heartbeat {
         from: from.to_owned(),
         incarnation,
         ..Heartbeat::default()
@@ -157,10 +157,10 @@ fn heartbeats_of_strangers_and_of_earlier_lives_say_nothing() {
         1,
         "one without heartbeats is not judged"
     );
-    for stranger in [beat("b", 4), beat("c", 1), beat("old", 0), beat("a", 1)] {
+    for stranger in [heartbeat("b", 4), heartbeat("c", 1), heartbeat("old", 0), heartbeat("a", 1)] {
         assert_eq!(membership.hear(&stranger, Wall(60_000), later), None);
     }
-    assert!(membership.hear(&beat("b", 5), Wall(60_000), later).is_some());
+    assert!(membership.hear(&heartbeat("b", 5), Wall(60_000), later).is_some());
     assert_eq!(Heartbeat::read(b"not one"), None);
     assert_eq!(Heartbeat::read(&[0; 4096]), None);
     membership.follow([("a", 1)], later);
@@ -172,11 +172,11 @@ fn many_nodes_cost_each_of_them_no_more_than_a_few() {
     let mut world = World::new(&[0; 50]);
     assert_eq!(world.nodes[0].membership.heartbeats(Wall(1_000_000)).len(), 13);
     world.run(SECOND * 60);
-    assert!((0..50).all(|node| world.turns(node).is_empty()), "no node was away");
+    assert!((0..50).all(|node| world.changes(node).is_empty()), "no node was away");
     assert!(world.nodes.iter().all(|node| node.membership.faults() == 0));
     world.nodes[7].stopped = true;
     world.run(SECOND * 12);
-    assert_eq!(world.turns(0), [("n7".to_owned(), true)]);
+    assert_eq!(world.changes(0), [("n7".to_owned(), true)]);
     // Most leave: the rest hear each other every second again, and suspect no other meanwhile.
     let left: Vec<String> = (0..5).map(|index| format!("n{index}")).collect();
     for node in &mut world.nodes[..5] {
@@ -185,5 +185,5 @@ fn many_nodes_cost_each_of_them_no_more_than_a_few() {
     }
     world.nodes.truncate(5);
     world.run(SECOND * 20);
-    assert!((0..5).all(|node| world.turns(node).iter().all(|(id, _)| id == "n7")));
+    assert!((0..5).all(|node| world.changes(node).iter().all(|(id, _)| id == "n7")));
 }

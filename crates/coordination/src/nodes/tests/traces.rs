@@ -1,8 +1,8 @@
 //! How honest the detectors are: on the same trace of node-days, with 1 % of the heartbeats lost and a pause of half a second
 //! to four seconds every hour, how often is a live node suspected, and how soon is a dead one?
 //!
-//! Of the false suspicions those count apart that hit a node that was running: a node that is paused answers no call either, so
-//! to send its traffic elsewhere is right.
+//! Of the false suspicions those are counted separately that hit a node that was running: a node that is paused answers no
+//! call either, so to send its traffic elsewhere is right.
 
 use crate::nodes::{Accrual, Detection, Detector};
 use outrigger_kernel::Mono;
@@ -81,12 +81,12 @@ fn detectors_on_the_same_trace() {
         Detection::Accrual(Accrual { pause, ..Accrual::every(interval) })
     };
     let time_out = |seconds| Detection::TimeOut(Duration::from_secs(seconds));
-    // Two heartbeats lost in a row are what a patience of one costs, nine times a day; a Unix socket loses none.
+    // Two heartbeats lost in a row are what a tolerance of one costs, nine times a day; a Unix socket loses none.
     // Most and fewest false suspicions a day, most of a running node, and the time until a death shows.
     let expected = [
         ("accrual, no pause", accrual(0), 500.0..1_000.0, 1_000.0, 1.0..1.6),
         ("accrual, the default", accrual(1_000), 15.0..30.0, 12.0, 1.8..2.6),
-        ("accrual, patient", accrual(3_500), 0.0..0.2, 0.1, 4.2..5.0),
+        ("accrual, tolerant", accrual(3_500), 0.0..0.2, 0.1, 4.2..5.0),
         ("time-out of 2 s", time_out(2), 300.0..1_000.0, 1_000.0, 1.5..1.6),
         ("time-out of 3 s", time_out(3), 10.0..30.0, 12.0, 2.5..2.6),
         ("time-out of 5 s", time_out(5), 0.0..0.2, 0.1, 4.5..4.6),
@@ -105,8 +105,8 @@ fn a_rhythm_that_changes_is_learned() {
         Detector::new(Detection::Accrual(Accrual::every(Duration::from_secs(1))), Mono(0));
     let second = 1_000_000_000;
     let mut suspected = 0;
-    for beat in 1..=100 {
-        let now = Mono(beat * 2 * second);
+    for heartbeat in 1..=100 {
+        let now = Mono(heartbeat * 2 * second);
         suspected += u64::from(detector.is_suspect(now));
         detector.heard(now);
     }
