@@ -44,12 +44,12 @@ func (stateStore) Get(ctx context.Context, r *pb.GetRequest) (*pb.GetResponse, e
 
 func (stateStore) Set(ctx context.Context, r *pb.SetRequest) (*pb.SetResponse, error) {
 	set := toSet(r)
-	return &pb.SetResponse{}, told(of[state.Store](ctx).Set(ctx, &set))
+	return &pb.SetResponse{}, toStatus(of[state.Store](ctx).Set(ctx, &set))
 }
 
 func (stateStore) Delete(ctx context.Context, r *pb.DeleteRequest) (*pb.DeleteResponse, error) {
 	remove := toDelete(r)
-	return &pb.DeleteResponse{}, told(of[state.Store](ctx).Delete(ctx, &remove))
+	return &pb.DeleteResponse{}, toStatus(of[state.Store](ctx).Delete(ctx, &remove))
 }
 
 func (stateStore) Transact(ctx context.Context, r *pb.TransactionalStateRequest) (*pb.TransactionalStateResponse, error) {
@@ -61,7 +61,7 @@ func (stateStore) Transact(ctx context.Context, r *pb.TransactionalStateRequest)
 			all.Operations = append(all.Operations, toDelete(one.GetDelete()))
 		}
 	}
-	return &pb.TransactionalStateResponse{}, told(of[state.TransactionalStore](ctx).Multi(ctx, all))
+	return &pb.TransactionalStateResponse{}, toStatus(of[state.TransactionalStore](ctx).Multi(ctx, all))
 }
 
 var concurrency = map[pb.StateOptions_StateConcurrency]string{
@@ -87,8 +87,8 @@ func toDelete(r *pb.DeleteRequest) state.DeleteRequest {
 	return remove
 }
 
-// An etag that does not fit is told in the way of the protocol; other errors are told as they are.
-func told(err error) error {
+// An etag that does not fit is reported as the protocol demands; other errors are returned as they are.
+func toStatus(err error) error {
 	var etag *state.ETagError
 	if !errors.As(err, &etag) {
 		return err

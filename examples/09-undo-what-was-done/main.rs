@@ -60,9 +60,9 @@ async fn main() -> Result<()> {
     let trip = ScheduleOptions::new().with_input("a trip to Oslo");
     let instance = client.schedule_workflow("order", trip).await?;
     let output = FetchOptions::new().with_fetch_payloads(true);
-    let patience = Some(Duration::from_secs(30));
+    let timeout = Some(Duration::from_secs(30));
     let state =
-        client.wait_for_workflow_completion_with_options(&instance, output, patience).await?;
+        client.wait_for_workflow_completion_with_options(&instance, output, timeout).await?;
     println!("{}", state.serialized_output.unwrap_or_default());
     worker.shutdown().await
 }

@@ -7,7 +7,7 @@ use outrigger_connectors::postgres::Server;
 use outrigger_engine_postgres::{Connect, OpenError, Postgres as Engine, Replication, Standby};
 use outrigger_kernel::{TokioWorld, Wall, World};
 use outrigger_keyspace::{
-    CommitError, CommitId, KeyRange, KeySpace, Level, Transaction, Write, exam::Examiner,
+    CommitError, CommitId, KeyRange, KeySpace, Level, Transaction, Write, conformance::Suite,
 };
 use outrigger_tests::{Start, eventually, servers::Postgres};
 use std::sync::{
@@ -33,8 +33,8 @@ async fn open(connect: &Connect, name: &str) -> Result<Arc<Engine>, OpenError> {
     Engine::open(Arc::clone(connect), name, TokioWorld::new()).await
 }
 
-fn examiner() -> Examiner {
-    Examiner::new(TokioWorld::new(), |world: Arc<dyn World>| async {
+fn suite() -> Suite {
+    Suite::new(TokioWorld::new(), |world: Arc<dyn World>| async {
         let connect = schema(Postgres::shared().unwrap()).unwrap();
         Engine::open(connect, "exam", world).await.unwrap() as Arc<dyn KeySpace>
     })
@@ -42,17 +42,17 @@ fn examiner() -> Examiner {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_exercise() {
-    examiner().sit().await;
+    suite().run_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn it_behaves_as_the_model() {
-    examiner().property(6).await;
+    suite().property(6).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn it_is_strictly_serializable() {
-    examiner().histories(2).await;
+    suite().histories(2).await;
 }
 
 /// What an earlier version has written opens whole.
@@ -149,11 +149,11 @@ async fn a_killed_server_loses_nothing_directly_or_behind_pgbouncer() -> Result<
 async fn it_is_strictly_serializable_behind_pgbouncer() -> Result<()> {
     let server = Postgres::shared()?;
     let (_pgbouncer, port) = server.pgbouncer()?;
-    let examiner = Examiner::new(TokioWorld::new(), move |world: Arc<dyn World>| async move {
+    let suite = Suite::new(TokioWorld::new(), move |world: Arc<dyn World>| async move {
         let url = format!("postgres://postgres@127.0.0.1:{port}/{}", server.database().unwrap().0);
         Engine::open(to(&url).unwrap(), "exam", world).await.unwrap() as Arc<dyn KeySpace>
     });
-    examiner.histories(1).await;
+    suite.histories(1).await;
     Ok(())
 }
 

@@ -53,9 +53,9 @@ impl Member {
         let mut command = Command::new(tools::binary()?);
         command.env_clear().env("HOME", self.data.path());
         let output = command.args(arguments).arg("--data-dir").arg(self.data.path()).output()?;
-        let told = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        ensure!(output.status.success(), "{told}\n{}", String::from_utf8_lossy(&output.stderr));
-        Ok(told)
+        let printed = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        ensure!(output.status.success(), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+        Ok(printed)
     }
 }
 

@@ -242,7 +242,7 @@ impl Node {
     /// `GET path` on the HTTP API.
     ///
     /// # Errors
-    /// When nobody answers.
+    /// When the node does not answer.
     pub fn get(&self, path: &str) -> Result<http::Response> {
         http::send(self.ports.http, "GET", path, &[], b"")
     }
@@ -250,7 +250,7 @@ impl Node {
     /// `POST path` with a JSON body on the HTTP API.
     ///
     /// # Errors
-    /// When nobody answers.
+    /// When the node does not answer.
     pub fn post(&self, path: &str, body: &Value) -> Result<http::Response> {
         let headers = [("content-type", "application/json")];
         http::send(self.ports.http, "POST", path, &headers, body.to_string().as_bytes())
@@ -259,7 +259,7 @@ impl Node {
     /// Any request on the HTTP API.
     ///
     /// # Errors
-    /// When nobody answers.
+    /// When the node does not answer.
     pub fn send(
         &self,
         method: &str,
@@ -270,7 +270,7 @@ impl Node {
         http::send(self.ports.http, method, path, headers, body)
     }
 
-    /// Ends it as a power cut would: SIGKILL, nothing is flushed, nobody says goodbye.
+    /// Ends it as a power cut would: SIGKILL, nothing is flushed, no connection is closed in order.
     ///
     /// # Errors
     /// When it had ended already.

@@ -13,7 +13,7 @@ const COUNT: u16 = 20_000;
 
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
-/// A port that nobody listens on and that this process has not handed out before.
+/// A port that no process listens on and that this process has not handed out before.
 ///
 /// # Panics
 /// When every port of the range is taken.

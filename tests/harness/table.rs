@@ -1,7 +1,7 @@
 //! The tables of `docs/reference/connectors.md`: what each system can do, as its tests have seen it.
 //!
 //! A suite tries the same things on every system and notes what came of each. [`Table::check`] compares that with the
-//! page, so that a difference is either mended or documented:
+//! page, so that a difference is either fixed or documented:
 //!
 //! ```text
 //! let mut table = Table::of("State");

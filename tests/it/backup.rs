@@ -1,4 +1,4 @@
-//! Backup, restore and verification, as somebody does them who runs a service.
+//! Backup, restore and verification, as an operator does them.
 
 use anyhow::{Result, ensure};
 use outrigger_tests::{Folder, Node, Start, tools};
@@ -14,7 +14,7 @@ fn outrigger(arguments: &[&str]) -> Result<Output> {
 }
 
 /// What the command says on stdout, as JSON.
-fn told(arguments: &[&str]) -> Result<Value> {
+fn json_output(arguments: &[&str]) -> Result<Value> {
     let output = outrigger(&[arguments, &["-o", "json"]].concat())?;
     let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.success(), "{arguments:?} failed:\n{complaint}");
@@ -56,10 +56,10 @@ fn a_backup_is_taken_beside_a_running_service_and_restored_to_any_point() -> Res
     for i in 0..20 {
         save(&node, &format!("k{i}"), i)?;
     }
-    let first = told(&["backup", &backup, "--data-dir", &data])?;
+    let first = json_output(&["backup", &backup, "--data-dir", &data])?;
     save(&node, "k0", 100)?;
     save(&node, "late", 1)?;
-    let second = told(&["backup", &backup, "--data-dir", &data])?;
+    let second = json_output(&["backup", &backup, "--data-dir", &data])?;
     ensure!(second["revision"].as_u64() > first["revision"].as_u64(), "{first} then {second}");
     ensure!(fs::metadata(folder.join("backup/plans-000002"))?.len() < 1_000, "it is incremental");
     save(&node, "later", 1)?;
@@ -67,15 +67,15 @@ fn a_backup_is_taken_beside_a_running_service_and_restored_to_any_point() -> Res
     // The data is in use: it is the backup that is verified.
     let report = refused(&["verify", "--data-dir", &data], 1)?;
     ensure!(report.contains("outrigger backup"), "no remedy in\n{report}");
-    let verified = told(&["verify", &backup])?;
+    let verified = json_output(&["verify", &backup])?;
     ensure!(verified["kind"] == "backup" && verified["revision"] == second["revision"]);
     node.kill()?;
 
     let revision = first["revision"].to_string();
     let (whole, earlier) = (path("whole"), path("earlier"));
-    told(&["restore", &backup, "--data-dir", &whole])?;
-    told(&["restore", &backup, "--data-dir", &earlier, "--revision", &revision])?;
-    told(&["verify", &whole])?;
+    json_output(&["restore", &backup, "--data-dir", &whole])?;
+    json_output(&["restore", &backup, "--data-dir", &earlier, "--revision", &revision])?;
+    json_output(&["verify", &whole])?;
     let node = start(whole.as_ref())?;
     ensure!((read(&node, "k0")?, read(&node, "late")?) == (Some(100), Some(1)));
     ensure!(read(&node, "later")?.is_none(), "it was saved after the backup");
@@ -95,7 +95,7 @@ fn what_cannot_be_done_is_told_and_leaves_nothing() -> Result<()> {
     ensure!(!folder.join("data").exists() && !folder.join("backup").exists());
     let node = start(data.as_ref())?;
     save(&node, "k", 1)?;
-    told(&["backup", &backup, "--data-dir", &data])?;
+    json_output(&["backup", &backup, "--data-dir", &data])?;
 
     let report = refused(&["restore", &backup, "--data-dir", &data], 1)?;
     ensure!(report.contains("not empty"), "{report}");

@@ -103,8 +103,9 @@ fn the_app_calls_a_folder_and_a_service() -> Result<()> {
     let busy = call("web", &json!({ "operation": "get" }))?;
     ensure!(busy.status == 500 && busy.code() == "ERR_INVOKE_OUTPUT_BINDING", "{busy:?}");
     ensure!(busy.header("metadata.statuscode") == Some("503"), "{busy:?}");
-    let told = call("web", &json!({ "operation": "get", "metadata": { "errorIfNot2XX": false } }))?;
-    ensure!(told.status == 200 && told.text() == "busy", "{told:?}");
+    let reply =
+        call("web", &json!({ "operation": "get", "metadata": { "errorIfNot2XX": false } }))?;
+    ensure!(reply.status == 200 && reply.text() == "busy", "{reply:?}");
 
     for (name, asked, said) in [
         ("files", json!({ "operation": "burn" }), "supported operations:create get list delete"),

@@ -7,11 +7,11 @@ use outrigger_tests::{Folder, Node, Start, components::COMPONENTS, patience, por
 use std::{ffi::OsStr, time::Duration};
 
 /// A program with an interpreter may need a while to come up on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn run(app_id: &str, protocol: &str, command: &[&OsStr], checks: &[&str]) -> Result<()> {
     let mut node = start(app_id, protocol, command)?.launch()?;
-    let status = node.wait(PATIENCE)?;
+    let status = node.wait(TIMEOUT)?;
     verify(&node, status.code(), checks)
 }
 
@@ -74,7 +74,7 @@ fn python_workflows() -> Result<()> {
     let command = [python.as_os_str(), app.as_os_str()];
     let start = Start::run("python-workflows", &command);
     let mut node = start.environment("PYTHONDONTWRITEBYTECODE", "1").launch()?;
-    let status = node.wait(PATIENCE)?;
+    let status = node.wait(TIMEOUT)?;
     verify(&node, status.code(), &checks.each_ref().map(String::as_str))
 }
 
@@ -103,7 +103,7 @@ fn javascript_and_go_workflows() -> Result<()> {
     }
     let several = Start::run_file(&folder.write("dapr.yaml", &file)?).launch()?;
     let checks = ["chain", "everything", "continue_as_new", "retries", "steered"];
-    patience::within(PATIENCE, "the workflows of both apps", || {
+    patience::within(TIMEOUT, "the workflows of both apps", || {
         let log = several.log();
         let passed = |app: &str, check: &str| {
             log.lines().any(|line| line.contains(app) && line.contains(&format!("{check} ok")))
@@ -128,7 +128,7 @@ fn python_openfeature() -> Result<()> {
     let start =
         Start::run("python-openfeature", &command).environment("PYTHONDONTWRITEBYTECODE", "1");
     let mut node = start.launch()?;
-    let status = node.wait(PATIENCE)?;
+    let status = node.wait(TIMEOUT)?;
     verify(&node, status.code(), &checks)
 }
 
@@ -154,7 +154,7 @@ fn javascript(protocol: &str) -> Result<()> {
     let command = [node.as_os_str(), app.as_os_str(), OsStr::new(protocol)];
     let mut node =
         start(&app_id, protocol, &command)?.environment("NODE_PATH", modules).launch()?;
-    let status = node.wait(PATIENCE)?;
+    let status = node.wait(TIMEOUT)?;
     verify(&node, status.code(), &JAVASCRIPT)
 }
 
@@ -181,7 +181,7 @@ fn rust_grpc() -> Result<()> {
 fn rust_workflows() -> Result<()> {
     let app = tools::rust_app()?.with_file_name("undo-what-was-done");
     let mut node = Start::run("rust-workflows", &[app.as_os_str()]).launch()?;
-    let status = node.wait(PATIENCE)?;
+    let status = node.wait(TIMEOUT)?;
     let readme = tools::root().join("examples/09-undo-what-was-done/README.md");
     let readme = std::fs::read_to_string(readme)?;
     let promised = readme.split("```").nth(1).unwrap_or_default().lines().skip(2);
@@ -233,7 +233,7 @@ fn languages_call_each_other() -> Result<()> {
     let file = folder.write("dapr.yaml", &file)?;
     let mut several = Start::run_file(&file).flag("--components", "embedded").launch()?;
     several.ports.http = http;
-    patience::within(PATIENCE, "every program to reach its peer", || {
+    patience::within(TIMEOUT, "every program to reach its peer", || {
         let log = several.log();
         let reached = log.matches("check invoke.peer ok").count();
         let failed = log.lines().any(|line| line.contains(" FAILED: "));

@@ -40,10 +40,10 @@ fn a_change_at_one_runtime_is_told_to_the_app_beside_another() -> Result<()> {
     for n in 1..=10 {
         let clock = Stopwatch::start();
         apply(&writer, &json!([{ "key": "a/b", "value": n.to_string() }]))?;
-        let told = app.wait_for(path, n).pop().context("nothing was told")?;
+        let update = app.wait_for(path, n).pop().context("nothing was told")?;
         slowest = slowest.max(clock.elapsed());
         let item = json!({ "value": n.to_string(), "version": (n + 1).to_string() });
-        ensure!(told == json!({ "id": id, "items": { "a/b": item } }), "{told}");
+        ensure!(update == json!({ "id": id, "items": { "a/b": item } }), "{update}");
     }
     // Generous: other tests run beside this one.
     ensure!(slowest < Duration::from_secs(2), "a change took {slowest:?}");
@@ -89,7 +89,7 @@ fn what_is_wrong_changes_nothing_and_says_so() -> Result<()> {
     Ok(())
 }
 
-/// The app answers under a variant that fails; nobody reports anything.
+/// The app answers under a variant that fails; no client reports anything.
 #[test]
 fn a_roll_out_whose_calls_fail_stops_itself() -> Result<()> {
     let data = Folder::new("flags-outcomes")?;

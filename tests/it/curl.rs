@@ -56,7 +56,7 @@ fn state_publish_subscribe_invoke() -> Result<()> {
 
     let called = curl(&["-d", r#"{"name":"ada"}"#, &at("/v1.0/invoke/curl/method/hello")])?;
     ensure!(called == r#"hello, "ada""#, "called {called}");
-    // HTTP/2 without TLS, as the reference serves it.
+    // HTTP/2 without TLS, as Dapr serves it.
     let prior = curl(&["--http2-prior-knowledge", &at("/v1.0/state/statestore/k")])?;
     ensure!(prior == r#"{"v":1}"#, "over HTTP/2 read {prior}");
     node.assert_calm();

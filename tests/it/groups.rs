@@ -36,8 +36,8 @@ impl Drop for Worker {
 
 /// How many slots each member has, by name.
 fn shares(node: &Node) -> Vec<(String, u64)> {
-    let told = node.get(GROUP).map(|answer| answer.json()).unwrap_or_default();
-    let members = told["members"].as_array().cloned().unwrap_or_default();
+    let reply = node.get(GROUP).map(|answer| answer.json()).unwrap_or_default();
+    let members = reply["members"].as_array().cloned().unwrap_or_default();
     let share = |member: &Value| {
         (
             member["member"].as_str().unwrap_or_default().to_owned(),
@@ -55,10 +55,10 @@ fn wait_for(node: &Node, expected: &[(&str, u64)]) {
 
 /// The first slot of `member`.
 fn slot_of(node: &Node, member: &str) -> Result<Value> {
-    let told = node.get(GROUP)?.json();
-    let slots = told["slots"].as_array().cloned().unwrap_or_default();
+    let reply = node.get(GROUP)?.json();
+    let slots = reply["slots"].as_array().cloned().unwrap_or_default();
     let own = slots.into_iter().find(|slot| slot["member"] == member);
-    own.ok_or_else(|| anyhow::anyhow!("{member} has nothing: {told}"))
+    own.ok_or_else(|| anyhow::anyhow!("{member} has nothing: {reply}"))
 }
 
 #[test]
@@ -123,14 +123,14 @@ fn members_of_two_runtimes_share_and_hand_over() -> Result<()> {
     let second = std::thread::scope(|scope| -> Result<Value> {
         let coming = scope.spawn(|| join(&other, json!({ "member": "b" })));
         let asked = json!({ "member": "a", "session": a["session"], "running": a["start"] });
-        let told = join(&one, asked)?.json();
-        ensure!(told["drain"].as_array().map(Vec::len) == Some(1), "{told}");
-        let release = json!({ "session": a["session"], "slot": told["drain"][0]["slot"] });
+        let reply = join(&one, asked)?.json();
+        ensure!(reply["drain"].as_array().map(Vec::len) == Some(1), "{reply}");
+        let release = json!({ "session": a["session"], "slot": reply["drain"][0]["slot"] });
         let released = one.post(&format!("{GROUP}/release"), &release)?.json();
         ensure!(released["released"] == true, "{released}");
         let b = coming.join().map_err(|_| anyhow::anyhow!("the second one panicked"))??.json();
-        ensure!(b["start"][0]["slot"] == told["drain"][0]["slot"], "{b}");
-        ensure!(b["start"][0]["epoch"].as_u64() > told["drain"][0]["epoch"].as_u64(), "{b}");
+        ensure!(b["start"][0]["slot"] == reply["drain"][0]["slot"], "{b}");
+        ensure!(b["start"][0]["epoch"].as_u64() > reply["drain"][0]["epoch"].as_u64(), "{b}");
         Ok(b)
     })?;
 

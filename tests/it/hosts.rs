@@ -35,12 +35,12 @@ impl Host {
         Ok(command.env_remove("OUTRIGGER_JOIN_TOKEN").output()?)
     }
 
-    pub(super) fn told(&self, arguments: &[&str]) -> Result<String> {
+    pub(super) fn ca_output(&self, arguments: &[&str]) -> Result<String> {
         let output = self.ca(arguments)?;
-        let told = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        let printed = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "ca {arguments:?}: {error}");
-        Ok(told)
+        Ok(printed)
     }
 
     /// A runtime of this host that knows where the apps of others are.
@@ -91,7 +91,7 @@ fn call(node: &Node, path: &str) -> Result<Response> {
     node.send("GET", path, &[], b"")
 }
 
-/// Lets the caller `a` in, at one path, and nobody else.
+/// Lets the caller `a` in, at one path, and no other.
 const ACCESS: &str = "\
 apiVersion: dapr.io/v1alpha1
 kind: Configuration
@@ -126,7 +126,7 @@ fn apps_of_two_hosts_call_each_other_and_an_access_list_knows_who_calls() -> Res
     let served = app("b")?;
     let b = north.configured("b", ACCESS)?.app_port(served.port).switch("--enable-mtls").ready()?;
     let join = |host: &Host, app: &str| -> Result<Node> {
-        let token = north.told(&["token", "--app-id", app, "-o", "name"])?;
+        let token = north.ca_output(&["token", "--app-id", app, "-o", "name"])?;
         let start = host.start(app, &[("b", &north)])?;
         start.flag("--ca", &north.address()).flag("--join-token", &token).ready()
     };
@@ -168,7 +168,7 @@ fn what_does_not_prove_itself_does_not_get_in() -> Result<()> {
         (Host::new("proof-n")?, Host::new("proof-s")?, Host::new("proof-w")?);
     let served = app("b")?;
     let b = north.start("b", &[])?.app_port(served.port).switch("--enable-mtls").ready()?;
-    let token = north.told(&["token", "--app-id", "a", "-o", "name"])?;
+    let token = north.ca_output(&["token", "--app-id", "a", "-o", "name"])?;
     let refused = |host: &Host, flags: &[(&str, &str)], code: &str| -> Result<()> {
         let mut start = host.start("a", &[("b", &north)])?;
         for (flag, value) in flags {
@@ -181,16 +181,16 @@ fn what_does_not_prove_itself_does_not_get_in() -> Result<()> {
         Ok(())
     };
     let ca = north.address();
-    let joined = south.told(&["join", "--ca", &ca, "--token", &token, "--app-id", "a"])?;
+    let joined = south.ca_output(&["join", "--ca", &ca, "--token", &token, "--app-id", "a"])?;
     ensure!(joined.contains("spiffe://public/ns/default/a"), "{joined}");
     refused(&west, &[("--ca", &ca), ("--join-token", &token)], "ERR_IDENTITY_TOKEN_USED")?;
     refused(&west, &[("--ca", &ca), ("--join-token", &token[1..])], "ERR_IDENTITY_NOT_A_TOKEN")?;
     refused(&west, &[("--ca", &ca)], "has not joined")?;
-    let other = north.told(&["token", "--app-id", "other", "-o", "name"])?;
+    let other = north.ca_output(&["token", "--app-id", "other", "-o", "name"])?;
     refused(&west, &[("--ca", &ca), ("--join-token", &other)], "ERR_IDENTITY_TOKEN_FOR_ANOTHER")?;
     // Another authority with the same name is another one.
-    west.told(&["init"])?;
-    let foreign = west.told(&["token", "--app-id", "a", "-o", "name"])?;
+    west.ca_output(&["init"])?;
+    let foreign = west.ca_output(&["token", "--app-id", "a", "-o", "name"])?;
     refused(
         &south,
         &[("--ca", &ca.replace("127.0.0.1", "localhost")), ("--join-token", &foreign)],
@@ -213,10 +213,10 @@ fn what_does_not_prove_itself_does_not_get_in() -> Result<()> {
 fn files_of_another_authority_are_taken_and_followed() -> Result<()> {
     let (north, south) = (Host::new("files-n")?, Host::new("files-s")?);
     let served = app("b")?;
-    north.told(&["init", "--trust-domain", "prod.example.com"])?;
+    north.ca_output(&["init", "--trust-domain", "prod.example.com"])?;
     let folders = [north.data.join("for-a"), north.data.join("for-b")];
     let issue = |app: &str, folder: &Path| {
-        north.told(&["issue", "--app-id", app, "--out", &folder.display().to_string()])
+        north.ca_output(&["issue", "--app-id", app, "--out", &folder.display().to_string()])
     };
     issue("a", &folders[0])?;
     issue("b", &folders[1])?;
@@ -228,16 +228,16 @@ fn files_of_another_authority_are_taken_and_followed() -> Result<()> {
     let mode = fs::metadata(folders[0].join("tls.key"))?;
     ensure!(std::os::unix::fs::PermissionsExt::mode(&mode.permissions()) & 0o077 == 0, "{mode:?}");
     // New ones of a new root; the root before is retired, so only who has followed is believed.
-    let before = north.told(&["show", "-o", "name"])?;
-    north.told(&["rotate"])?;
-    north.told(&["retire", &before])?;
+    let before = north.ca_output(&["show", "-o", "name"])?;
+    north.ca_output(&["rotate"])?;
+    north.ca_output(&["retire", &before])?;
     issue("b", &folders[1])?;
     issue("a", &folders[0])?;
     let new = |node: &Node| node.log().contains("has a new certificate").then_some(());
     eventually("the callee has its new certificate", || new(&b));
     eventually("the caller has its new certificate", || new(&a));
     gets_through(&a);
-    let bundle = north.told(&["export"])?;
+    let bundle = north.ca_output(&["export"])?;
     ensure!(bundle.matches("BEGIN CERTIFICATE").count() == 1, "{bundle}");
     Ok(())
 }
@@ -249,7 +249,7 @@ fn nothing_fails_while_certificates_and_roots_change() -> Result<()> {
     let served = app("b")?;
     let short = |start: Start| start.flag("--certificate-ttl", "10s").flag("--clock-skew", "1s");
     let b = short(north.start("b", &[])?.app_port(served.port)).switch("--enable-mtls").ready()?;
-    let token = north.told(&["token", "--app-id", "a", "-o", "name"])?;
+    let token = north.ca_output(&["token", "--app-id", "a", "-o", "name"])?;
     let a = south.start("a", &[("b", &north)])?.flag("--ca", &north.address());
     let a = a.flag("--join-token", &token).ready()?;
     let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
@@ -270,11 +270,11 @@ fn nothing_fails_while_certificates_and_roots_change() -> Result<()> {
         })
         .collect::<std::io::Result<_>>()?;
     let roots = |count: usize| {
-        let told = north.told(&["show", "-o", "name"]).ok()?;
-        (told.lines().count() >= count).then_some(())
+        let printed = north.ca_output(&["show", "-o", "name"]).ok()?;
+        (printed.lines().count() >= count).then_some(())
     };
     for round in 0..3 {
-        north.told(&["rotate"])?;
+        north.ca_output(&["rotate"])?;
         eventually("the new root", || roots(round.min(1) + 1));
         let (renewed, log) = (|log: &str| log.matches("has a new certificate").count(), || a.log());
         let before = renewed(&log());
@@ -308,9 +308,9 @@ fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
             None => start.ready(),
         }
     };
-    let token = || north.told(&["token", "--app-id", "a", "-o", "name"]);
+    let token = || north.ca_output(&["token", "--app-id", "a", "-o", "name"]);
     let signing = || -> Result<String> {
-        let roots: Value = serde_json::from_str(&north.told(&["show", "-o", "json"])?)?;
+        let roots: Value = serde_json::from_str(&north.ca_output(&["show", "-o", "json"])?)?;
         let roots = roots.as_array().context("no roots")?;
         let signing = roots.iter().find(|root| root["state"] == "signs");
         Ok(signing.and_then(|root| root["fingerprint"].as_str()).context("none signs")?.to_owned())
@@ -320,20 +320,20 @@ fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
     };
     drop(start(Some(&token()?))?);
     let stolen = signing()?;
-    north.told(&["rotate"])?;
+    north.ca_output(&["rotate"])?;
     let a = start(None)?;
     renewed(&a);
-    let trusted = south.told(&["show", "-o", "json"])?;
+    let trusted = south.ca_output(&["show", "-o", "json"])?;
     ensure!(trusted.contains(&signing()?) && trusted.contains(&stolen), "{trusted}");
-    north.told(&["retire", &stolen])?;
+    north.ca_output(&["retire", &stolen])?;
     drop(a);
     let a = start(None)?;
     gets_through(&a);
     // Away while the only root that it knows is retired.
     drop(a);
     let stolen = signing()?;
-    north.told(&["rotate"])?;
-    north.told(&["retire", &stolen])?;
+    north.ca_output(&["rotate"])?;
+    north.ca_output(&["retire", &stolen])?;
     let locked_out = start(None)?;
     eventually("a call that is refused for its root", || {
         let refused = call(&locked_out, "/v1.0/invoke/b/method/x").ok()?;
@@ -342,7 +342,7 @@ fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
     drop(locked_out);
     let a = start(Some(&token()?))?;
     gets_through(&a);
-    ensure!(!south.told(&["show", "-o", "json"])?.contains(&stolen));
+    ensure!(!south.ca_output(&["show", "-o", "json"])?.contains(&stolen));
     [&a, &b].into_iter().for_each(Node::assert_calm);
     Ok(())
 }
@@ -369,7 +369,7 @@ fn grpc_goes_from_host_to_host() -> Result<()> {
     };
     let peer =
         start(&north, "peer", &[])?.environment("STAY", "1").switch("--enable-mtls").ready()?;
-    let token = north.told(&["token", "--app-id", "caller", "-o", "name"])?;
+    let token = north.ca_output(&["token", "--app-id", "caller", "-o", "name"])?;
     let mut caller = start(&south, "caller", &[("peer", &north)])?
         .environment("CALLED_APP_ID", "peer")
         .flag("--ca", &north.address())
@@ -392,20 +392,20 @@ fn grpc_goes_from_host_to_host() -> Result<()> {
 fn the_authority_is_kept_from_the_command_line() -> Result<()> {
     let north = Host::new("ca")?;
     let missing = north.ca(&["show"])?;
-    let told = String::from_utf8_lossy(&missing.stderr).into_owned();
-    ensure!(missing.status.code() == Some(3) && told.contains("OUTR-0034"), "{told}");
-    north.told(&["init"])?;
-    let first: Value = serde_json::from_str(&north.told(&["show", "-o", "json"])?)?;
+    let printed = String::from_utf8_lossy(&missing.stderr).into_owned();
+    ensure!(missing.status.code() == Some(3) && printed.contains("OUTR-0034"), "{printed}");
+    north.ca_output(&["init"])?;
+    let first: Value = serde_json::from_str(&north.ca_output(&["show", "-o", "json"])?)?;
     ensure!(first[0]["state"] == "signs" && first[0]["trustDomain"] == "public", "{first}");
-    north.told(&["init", "--trust-domain", "other"])?;
-    let rotated: Value = serde_json::from_str(&north.told(&["rotate", "-o", "json"])?)?;
+    north.ca_output(&["init", "--trust-domain", "other"])?;
+    let rotated: Value = serde_json::from_str(&north.ca_output(&["rotate", "-o", "json"])?)?;
     ensure!(rotated[0]["fingerprint"] == first[0]["fingerprint"], "{rotated}");
     ensure!(rotated[0]["state"] == "trusted" && rotated[1]["state"] == "signs", "{rotated}");
-    ensure!(north.told(&["export"])?.matches("BEGIN CERTIFICATE").count() == 2);
+    ensure!(north.ca_output(&["export"])?.matches("BEGIN CERTIFICATE").count() == 2);
     for wrong in [&["retire", "00000000"][..], &["token", "--app-id", "a/b"], &["retire", "ff"]] {
         let output = north.ca(wrong)?;
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(!output.status.success() && told.contains("OUTR-0034"), "{wrong:?}: {told}");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        ensure!(!output.status.success() && printed.contains("OUTR-0034"), "{wrong:?}: {printed}");
     }
     // The store alone, as a backup holds it, signs nothing.
     let backup = north.data.join("backup");
@@ -419,13 +419,13 @@ fn the_authority_is_kept_from_the_command_line() -> Result<()> {
     run(&["backup".as_ref(), backup.as_os_str(), folder, north.data.path().as_os_str()])?;
     run(&["restore".as_ref(), backup.as_os_str(), folder, restored.data.path().as_os_str()])?;
     ensure!(!restored.data.join("identity.seal").exists());
-    restored.told(&["show"])?;
+    restored.ca_output(&["show"])?;
     let sealed = restored.ca(&["issue", "--app-id", "a", "--out", "x"])?;
-    let told = String::from_utf8_lossy(&sealed.stderr).into_owned();
-    ensure!(!sealed.status.success() && told.contains("sealed"), "{told}");
+    let printed = String::from_utf8_lossy(&sealed.stderr).into_owned();
+    ensure!(!sealed.status.success() && printed.contains("sealed"), "{printed}");
     fs::copy(north.data.join("identity.seal"), restored.data.join("identity.seal"))?;
     let out = restored.data.join("x");
-    restored.told(&["issue", "--app-id", "a", "--out", &out.display().to_string()])?;
+    restored.ca_output(&["issue", "--app-id", "a", "--out", &out.display().to_string()])?;
     ensure!(out.join("tls.crt").exists());
     Ok(())
 }

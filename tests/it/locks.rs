@@ -76,7 +76,7 @@ fn a_lock_passes_from_one_runtime_to_the_next_in_line() -> Result<()> {
     let second = thread::scope(|scope| -> Result<Value> {
         let in_line = scope.spawn(|| take(&other, "b", &json!({ "waitInSeconds": 30 })));
         eventually("b in line", || (waiting(&one) == ["b"]).then_some(()));
-        // Nobody passes the line.
+        // No waiter jumps the queue.
         ensure!(take(&one, "c", &json!({ "waitInSeconds": 0.05 }))?["success"] == false);
         ensure!(release(&one, "a")? == 0);
         in_line.join().map_err(|_| anyhow::anyhow!("the one in line panicked"))?
@@ -84,7 +84,7 @@ fn a_lock_passes_from_one_runtime_to_the_next_in_line() -> Result<()> {
     ensure!(second["success"] == true, "{second}");
     ensure!(second["fencingToken"].as_u64() > first["fencingToken"].as_u64(), "{second}");
 
-    // Who follows it from afar sees it change hands.
+    // A client that watches it sees it change hands.
     let seen = |after: &Value| -> Result<Value> {
         let path = format!("/v1.0-alpha1/lock/locks/job?after={after}&waitInSeconds=20");
         Ok(other.get(&path)?.json()["holders"][0]["fencingToken"].clone())
@@ -231,8 +231,8 @@ fn a_barrier_opens_for_all_at_once() -> Result<()> {
 fn a_command_runs_under_a_lock_and_ends_with_it() -> Result<()> {
     let node = sidecar("commands", &Folder::new("locks-commands")?)?;
     let which = ["locks", "job"];
-    let told = said(&node, &["lock", "take", "locks", "job", "--owner", "a", "--ttl", "60"])?;
-    let first: u64 = told.trim().parse().context(told)?;
+    let printed = said(&node, &["lock", "take", "locks", "job", "--owner", "a", "--ttl", "60"])?;
+    let first: u64 = printed.trim().parse().context(printed)?;
     let refused = run(&node, &["lock", "take", "locks", "job", "--owner", "b"])?;
     ensure!(refused.status.code() == Some(4), "ended with {}", refused.status);
     let status = said(&node, &["lock", "status", "locks", "job"])?;

@@ -1,5 +1,5 @@
 //! Processes that share a data folder hear of each other: one that is silent gets no calls, one that says how much it takes
-//! gets that much, and everybody can see it.
+//! gets that much, and every process can see it.
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
@@ -90,7 +90,7 @@ fn weights_zones_and_readiness_hold() -> Result<()> {
     });
     ensure!(answers(&caller, 10)? == BTreeMap::from([("near".to_owned(), 10)]));
 
-    // What it says itself holds from then on; whoever waits is told.
+    // What it says itself holds from then on; waiting clients are notified.
     let before = caller.get("/v1.0-alpha1/registry")?.json()["revision"].clone();
     ensure!(say(&one, "outrigger.ready", "false")? == 204);
     let change = caller.get(&format!("/v1.0-alpha1/registry?after={before}&waitInSeconds=10"))?;

@@ -42,7 +42,7 @@ fn outside(port: u16) -> String {
     ["sharded", "crowded"].iter().map(endpoint).collect::<Vec<_>>().join("---\n")
 }
 
-/// Which share of the calls of a hundred tenants fails while one has as many calls hanging as there are seats.
+/// Which share of the calls of a hundred tenants fails while one has as many calls hanging as the bulkhead has permits.
 fn lost(node: &Node, app: &App, target: &str) -> Result<f64> {
     let port = node.ports.http;
     let hang = format!("/v1.0/invoke/{target}/method/hang/{target}");
@@ -54,7 +54,7 @@ fn lost(node: &Node, app: &App, target: &str) -> Result<f64> {
     let noisy = noisy.collect::<std::io::Result<Vec<_>>>()?;
     let hanging = |path: &str| app.seen().iter().filter(|seen| seen.path == path).count();
     let path = format!("/hang/{target}");
-    // Those that found no seat were answered at once.
+    // Those that got no permit were answered at once.
     eventually("all calls of the noisy one", || {
         let refused = noisy.iter().filter(|call| call.is_finished()).count();
         (refused + hanging(&path) == 20).then_some(())
@@ -154,7 +154,7 @@ fn a_session_stays_with_its_instance_and_moves_only_when_that_is_gone() -> Resul
 }
 
 #[test]
-fn what_waits_for_a_seat_until_its_time_is_over_does_not_reach_the_app() -> Result<()> {
+fn a_call_that_times_out_in_the_bulkhead_queue_does_not_reach_the_app() -> Result<()> {
     const ONE: &str = "\
 apiVersion: dapr.io/v1alpha1
 kind: Resiliency
@@ -187,7 +187,7 @@ spec:
     gate.store(true, Ordering::Release);
     let slow = slow.join().map_err(|_| anyhow::anyhow!("the caller panicked"))??;
     ensure!(slow.status == 200 && call("after", "10000")?.status == 200, "{slow:?}");
-    ensure!(!seen("/late"), "the app was asked for what nobody waits for");
+    ensure!(!seen("/late"), "the app was asked for what no caller waits for");
     node.assert_calm();
     Ok(())
 }

@@ -103,8 +103,8 @@ fn policy(node: &Node, words: &[&str]) -> Result<Value> {
     command.arg("policy").args(words).args(["-o", "json"]);
     command.args(["--dapr-http-port", &node.ports.http.to_string()]);
     let output = command.env_clear().env("HOME", node.home.path()).output()?;
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.success(), "{words:?}: {told}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(output.status.success(), "{words:?}: {stderr}");
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
@@ -125,7 +125,7 @@ fn retries_limits_and_breakers() -> Result<()> {
     ensure!(calls() == 3, "{} attempts", calls());
     ensure!(decided(&node, "retry.pushed_back", "flaky")? + decided(&node, "retry", "flaky")? == 2);
 
-    // Three failures open the breaker; while it is open nobody is asked; then a probe closes it.
+    // Three failures open the breaker; while it is open the app is not called; then a probe closes it.
     for _ in 0..3 {
         ensure!(call(&node, "dead", &[])?.status == 503);
     }
@@ -183,7 +183,7 @@ fn one_call_for_all_who_ask_and_what_is_kept_serves_when_the_target_is_down() ->
     ensure!(asked() == 1, "{} calls for fifty readers", asked());
     let hit = call(&node, "cached", &[])?;
     ensure!(
-        hit.header("cache-status").is_some_and(|told| told.starts_with("outrigger; hit")),
+        hit.header("cache-status").is_some_and(|value| value.starts_with("outrigger; hit")),
         "{hit:?}"
     );
     ensure!(hit.header("age").is_some() && asked() == 1, "{hit:?}");
@@ -223,13 +223,13 @@ fn fallbacks_faults_and_who_goes_without() -> Result<()> {
     ensure!(own.text() == "own" && own.header("outrigger-degraded").is_none(), "{own:?}");
     status.store(500, Ordering::Release);
     let kept = call(&node, "softened", &[])?;
-    let told = kept.header("outrigger-degraded").unwrap_or_default();
-    ensure!(kept.text() == "own" && told.starts_with("last-good; age="), "{kept:?}");
+    let degraded = kept.header("outrigger-degraded").unwrap_or_default();
+    ensure!(kept.text() == "own" && degraded.starts_with("last-good; age="), "{kept:?}");
     status.store(403, Ordering::Release);
     ensure!(call(&node, "softened", &[])?.status == 403, "a refusal was papered over");
     ensure!(decided(&node, "fallback.last_good", "softened")? == 1);
 
-    // Whoever asks for it meets the fault, until it ends by itself.
+    // A caller that asks for it meets the fault, until it ends by itself.
     status.store(200, Ordering::Release);
     let chaos = [("x-chaos", "1")];
     ensure!(call(&node, "stormy", &[])?.status == 200);
@@ -239,7 +239,7 @@ fn fallbacks_faults_and_who_goes_without() -> Result<()> {
     let ended = policy(&node, &["status", "stormy"])?;
     ensure!(ended[0]["stands"] == "off", "{ended}");
 
-    // One seat at the app itself: the second call is told when to come back, and probes do not need one.
+    // One permit at the app itself: the second call is told when to come back, and probes do not need one.
     let port = node.ports.http;
     let slow = Builder::new()
         .spawn(move || http::send(port, "GET", "/v1.0/invoke/front/method/slow", &[], b""))?;
@@ -343,7 +343,7 @@ fn an_edited_file_drops_no_call_and_is_explained() -> Result<()> {
     over.store(true, Ordering::Release);
     steady.join().map_err(|_| anyhow::anyhow!("the caller panicked"))??;
     let kept = call(&node, "cached", &[])?;
-    ensure!(kept.header("cache-status").is_some_and(|told| told.contains("hit")), "{kept:?}");
+    ensure!(kept.header("cache-status").is_some_and(|value| value.contains("hit")), "{kept:?}");
 
     let parts = |target: &str| -> Result<Vec<(String, String, String)>> {
         let rows = policy(&node, &["explain", target])?;

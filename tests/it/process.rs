@@ -77,11 +77,11 @@ fn under_the_references_name_it_is_a_sidecar() -> Result<()> {
     }
     ensure!(ready.is_some(), "the sidecar did not start");
     let log = || std::fs::read_to_string(node.home.join("daprd.log")).unwrap_or_default();
-    let told = || log().contains("dapr initialized. Status: Running").then_some(());
-    let told = patience::asked(patience::SOON, told);
+    let logged = || log().contains("dapr initialized. Status: Running").then_some(());
+    let logged = patience::asked(patience::SOON, logged);
     child.kill()?;
     child.wait()?;
-    ensure!(told.is_some(), "tools wait for a line that is not in\n{}", log());
+    ensure!(logged.is_some(), "tools wait for a line that is not in\n{}", log());
     Ok(())
 }
 
@@ -175,7 +175,10 @@ fn the_demo_keeps_its_promises_under_fire() -> Result<()> {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let complaint = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "ended with {}\n{said}{complaint}", output.status);
-    ensure!(said.contains("killed") || complaint.contains("killed"), "nobody was shot\n{said}");
+    ensure!(
+        said.contains("killed") || complaint.contains("killed"),
+        "no process was killed\n{said}"
+    );
     ensure!(said.contains("orders lost: 0") && said.contains("charged twice: 0"), "{said}");
     Ok(())
 }

@@ -24,7 +24,7 @@ fn unpack(name: &str) -> Result<Folder> {
 }
 
 /// What a command answers, as JSON.
-fn told(arguments: &[&str], folder: &Path) -> Result<Value> {
+fn json_output(arguments: &[&str], folder: &Path) -> Result<Value> {
     let mut command = Command::new(tools::binary()?);
     let output = command.args(arguments).args(["-o", "json"]).current_dir(folder).output()?;
     let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -58,7 +58,7 @@ fn read_back(folder: &Folder) -> Result<()> {
             ensure!(answer.header(name) == value.as_str(), "{name} in {answer:?}, not {value}");
         }
     }
-    let authority = told(&["ca", "show", "--data-dir", "data"], folder.path())?;
+    let authority = json_output(&["ca", "show", "--data-dir", "data"], folder.path())?;
     let fingerprint = &made["authority"][0]["fingerprint"];
     ensure!(authority[0]["fingerprint"] == *fingerprint, "{authority:#}, not {fingerprint}");
     for (topic, id) in [("dead", 1), ("news", 2)] {
@@ -73,15 +73,15 @@ fn read_back(folder: &Folder) -> Result<()> {
 #[test]
 fn a_data_folder_of_the_first_release_is_opened_whole() -> Result<()> {
     let folder = unpack("data")?;
-    told(&["verify", "--data-dir", "data"], folder.path())?;
+    json_output(&["verify", "--data-dir", "data"], folder.path())?;
     read_back(&folder)
 }
 
 #[test]
 fn a_backup_of_the_first_release_is_restored_whole() -> Result<()> {
     let folder = unpack("backup")?;
-    told(&["verify", "backup"], folder.path())?;
-    told(&["restore", "backup", "--data-dir", "data"], folder.path())?;
+    json_output(&["verify", "backup"], folder.path())?;
+    json_output(&["restore", "backup", "--data-dir", "data"], folder.path())?;
     // Not part of a backup: it opens the authority's keys.
     fs::copy(unpack("data")?.join("data/identity.seal"), folder.join("data/identity.seal"))?;
     read_back(&folder)

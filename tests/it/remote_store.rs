@@ -73,7 +73,7 @@ fn two_hosts_with_one_store_are_one_system() -> Result<()> {
     let (north, south) = (Host::new("store-n")?, Host::new("store-s")?);
     let (north_app, south_app) = (app("north")?, app("south")?);
     let mut lends = lender(&north, &north_app)?;
-    let token = north.told(&["token", "--store", "-o", "name"])?;
+    let token = north.ca_output(&["token", "--store", "-o", "name"])?;
     let mut uses =
         user(south.data.path(), &north, &south_app).flag("--join-token", &token).ready()?;
 

@@ -1,5 +1,5 @@
-//! Restarting one of two instances under load loses no call: who leaves says so before it stops answering, and what is
-//! under way is let to its end.
+//! Restarting one of two instances under load loses no call: the one that leaves says so before it stops answering, and
+//! what is under way is let to its end.
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;

@@ -122,10 +122,10 @@ fn apps_of_two_processes_are_one_system() -> Result<()> {
     let headers = [("content-type", "text/plain"), ("outrigger-peer-caller", "a/b/c")];
     let answer = other.send("PUT", "/v1.0/invoke/left/method/a/b?x=1", &headers, b"hello")?;
     ensure!(answer.status == 200 && answer.header("x-app") == Some("left"), "{answer:?}");
-    let told = answer.json();
-    ensure!(told["path"] == "/a/b?x=1" && told["method"] == "PUT" && told["body"] == "hello");
-    ensure!(told["caller"] == "right" && told["traceparent"].is_string(), "{told}");
-    ensure!(told["inner"] == 0, "headers between the processes reached the app: {told}");
+    let echo = answer.json();
+    ensure!(echo["path"] == "/a/b?x=1" && echo["method"] == "PUT" && echo["body"] == "hello");
+    ensure!(echo["caller"] == "right" && echo["traceparent"].is_string(), "{echo}");
+    ensure!(echo["inner"] == 0, "headers between the processes reached the app: {echo}");
     ensure!(other.get("/v1.0/invoke/left/method/status/418")?.status == 418);
     let unknown = other.get("/v1.0/invoke/nobody/method/x")?;
     ensure!(unknown.code() == "ERR_DIRECT_INVOKE", "{unknown:?}");
@@ -156,7 +156,7 @@ fn instances_in_two_processes_take_turns_and_the_dead_are_passed_over() -> Resul
         let app = calls(&caller, "twin")["app"].as_str().unwrap_or_default().to_owned();
         *shares.entry(app).or_default() += 1;
     }
-    // Give or take one: whoever comes or goes meanwhile begins the round anew.
+    // Give or take one: an instance that comes or goes meanwhile begins the round anew.
     ensure!(shares.values().all(|share| *share >= 8), "they do not take turns: {shares:?}");
     one.kill()?;
     for _ in 0..20 {
@@ -166,26 +166,26 @@ fn instances_in_two_processes_take_turns_and_the_dead_are_passed_over() -> Resul
     Ok(())
 }
 
-/// The doors of the processes of `data`, by their file names.
-fn doors(data: &Folder) -> BTreeSet<String> {
+/// The sockets of the processes of `data`, by their file names.
+fn socket_files(data: &Folder) -> BTreeSet<String> {
     let entries = fs::read_dir(data.join("peers")).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
 
 #[test]
-fn a_door_that_was_removed_is_put_back() -> Result<()> {
-    let data = Folder::new("sharing-doors")?;
+fn a_socket_that_was_removed_is_put_back() -> Result<()> {
+    let data = Folder::new("sharing-sockets")?;
     let (app, front) = (named("app")?, named("front")?);
     let _owner = sidecar("app", &data).app_port(app.port).ready()?;
     let caller = sidecar("front", &data).app_port(front.port).ready()?;
     calls(&caller, "app");
-    let before = doors(&data);
+    let before = socket_files(&data);
     ensure!(before.len() == 4, "two each, not {before:?}");
-    for door in &before {
-        fs::remove_file(data.join("peers").join(door))?;
+    for socket_file in &before {
+        fs::remove_file(data.join("peers").join(socket_file))?;
     }
-    eventually("the doors", || (doors(&data) == before).then_some(()));
-    // By its new door, also for one who has never called before.
+    eventually("the sockets", || (socket_files(&data) == before).then_some(()));
+    // By its new socket, also for a process that has never called before.
     let third = sidecar("third", &data).app_port(front.port).ready()?;
     for node in [&caller, &third] {
         ensure!(calls(node, "app")["app"] == "app");
@@ -193,18 +193,22 @@ fn a_door_that_was_removed_is_put_back() -> Result<()> {
     Ok(())
 }
 
-/// Nobody calls the dead one, and nobody comes: that the folder was left is reason enough to look who it was.
+/// No process calls the dead one, and none joins: that the folder was left is reason enough to look who it was.
 #[test]
-fn who_was_killed_is_forgotten_though_nobody_asks() -> Result<()> {
+fn a_killed_process_is_forgotten_without_any_call() -> Result<()> {
     let data = Folder::new("sharing-forgotten")?;
     let mut holder = sidecar("holder", &data).ready()?;
     let _other = sidecar("other", &data).ready()?;
     let mut third = sidecar("third", &data).ready()?;
-    ensure!(doors(&data).len() == 6);
+    ensure!(socket_files(&data).len() == 6);
     third.kill()?;
-    eventually("the end of a follower to be noticed", || (doors(&data).len() == 4).then_some(()));
+    eventually("the end of a follower to be noticed", || {
+        (socket_files(&data).len() == 4).then_some(())
+    });
     holder.kill()?;
-    eventually("the end of the holder to be noticed", || (doors(&data).len() == 2).then_some(()));
+    eventually("the end of the holder to be noticed", || {
+        (socket_files(&data).len() == 2).then_some(())
+    });
     Ok(())
 }
 
@@ -280,7 +284,7 @@ fn each_event_of_a_group_goes_to_one_process_and_a_dead_ones_go_to_the_other() -
     let each_once = all.iter().map(|id| usize::try_from(*id).unwrap_or(usize::MAX)).eq(0..EVENTS);
     ensure!(each_once, "not each event once: {shares:?}");
     ensure!(shares.iter().all(|share| !share.is_empty()), "one had nothing to do: {shares:?}");
-    // Whoever of them dispatches: the other goes on, and what was in flight comes again.
+    // Whichever of them dispatches: the other goes on, and what was in flight comes again.
     one.kill()?;
     publish(EVENTS, 2 * EVENTS)?;
     eventually("every event at the survivor", || {
@@ -410,7 +414,7 @@ fn when_the_holder_dies_under_load_everything_goes_on() -> Result<()> {
                 }
                 holder.kill()?;
                 killed += 1;
-                // Somebody else holds the folder now; the next one to be killed is the first holder's successor only
+                // Another process holds the folder now; the next one to be killed is the first holder's successor only
                 // when it hosts nothing, so the keeper comes back and waits for its turn.
                 holder = sidecar("keeper", &data).ready()?;
                 let before = ledger.acknowledged();
@@ -462,7 +466,7 @@ fn many_start_at_once_and_leave_in_any_order() -> Result<()> {
         node.wait_ready()?;
     }
     set(&nodes[0], "k", &json!(0))?;
-    // Each leaves in order; whoever is left has everything and can write.
+    // Each leaves in order; the one that is left has everything and can write.
     for id in 1..=4_u64 {
         let mut leaver = nodes.remove(0);
         let status = leaver.stop()?;
@@ -475,7 +479,7 @@ fn many_start_at_once_and_leave_in_any_order() -> Result<()> {
         }
     }
     let left: Vec<_> = fs::read_dir(data.join("peers"))?.flatten().collect();
-    ensure!(left.is_empty(), "doors of processes that left in order: {left:?}");
+    ensure!(left.is_empty(), "sockets of processes that left in order: {left:?}");
     Ok(())
 }
 
@@ -489,7 +493,7 @@ fn other_users_reach_neither_the_folder_nor_the_sockets() -> Result<()> {
     ensure!(read(&one, "k").is_ok());
     let mut sockets = 0;
     closed_to_others(&data, &mut sockets)?;
-    ensure!(sockets >= 5, "two doors each and the store's, not {sockets}");
+    ensure!(sockets >= 5, "two sockets each and the store's, not {sockets}");
     Ok(())
 }
 
@@ -517,8 +521,8 @@ fn the_banner_says_who_holds_the_folder() -> Result<()> {
     let other = Start::run("two", &sleep).data(data.path()).ready()?;
     eventually("a banner", || holder.log().contains("Components").then_some(()));
     ensure!(!holder.log().contains("shared"), "{}", holder.log());
-    let told = format!("shared with process {}", holder.pid());
-    eventually(&told, || other.log().contains(&told).then_some(()));
+    let expected = format!("shared with process {}", holder.pid());
+    eventually(&expected, || other.log().contains(&expected).then_some(()));
     Ok(())
 }
 
@@ -560,7 +564,7 @@ fn write_until_it_ends(node: &Node, failing: &mut Node) -> Result<ExitStatus> {
     let mut number = 0;
     Ok(eventually("the end of the process whose disk failed", || {
         number += 1;
-        // Whoever writes finds out; the answer is not a success, or it comes from the next holder.
+        // The process that writes finds out; the answer is not a success, or it comes from the next holder.
         drop(set(node, &format!("lost-{number}"), &large));
         failing.wait(Duration::from_millis(1)).ok()
     }))

@@ -56,7 +56,7 @@ fn http_and_grpc_over_unix_sockets() -> Result<()> {
 
     // Others of this machine have no business there, and there is no port beside.
     let mode = std::fs::metadata(&http)?.permissions().mode();
-    ensure!(mode & 0o007 == 0, "the socket is open to everybody: {mode:o}");
+    ensure!(mode & 0o007 == 0, "the socket is open to all users: {mode:o}");
     for port in [node.ports.http, node.ports.grpc] {
         ensure!(TcpStream::connect(("127.0.0.1", port)).is_err(), "port {port} is open as well");
     }

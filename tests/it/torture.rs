@@ -5,7 +5,7 @@
 //!      |                                                  |
 //!      '--> history: what was read, written, answered     '--> the next start: how long until it serves
 //!                    |
-//!                    '--> keyspace::exam::history::append: lost, doubled, torn or reordered commits
+//!                    '--> keyspace::conformance::history::append: lost, doubled, torn or reordered commits
 //! ```
 //!
 //! Clients append to lists: a list read whole tells every commit that made it. What was answered with success must be in
@@ -17,7 +17,7 @@ mod load;
 mod powercut;
 
 use anyhow::{Context, Result, ensure};
-use load::{Bout, Figures};
+use load::{Figures, Round};
 use outrigger_tests::{Folder, Node, Start, node::Ports, patience::Stopwatch};
 use std::{path::Path, time::Duration};
 
@@ -33,7 +33,7 @@ struct Summary {
 }
 
 impl Summary {
-    /// Says it, for whoever waits for the long form.
+    /// Prints it, as progress of the long form.
     #[expect(clippy::print_stdout, reason = "the figures are what the run is for")]
     fn say(&mut self, what: &str) {
         self.starts.sort_unstable();
@@ -72,10 +72,10 @@ fn kill_again_and_again(kills: usize, count: usize) -> Result<Summary> {
     }
     let ports: Vec<u16> = nodes.iter().map(|node| node.ports.http).collect();
     let mut summary = Summary::default();
-    let mut before: Option<Bout> = None;
+    let mut before: Option<Round> = None;
     while summary.kills < kills {
-        let bout = Bout::new(&ports, summary.kills)?;
-        let shooting = bout.under_load(|| {
+        let current = Round::new(&ports, summary.kills)?;
+        let shooting = current.under_load(|| {
             for _ in 0..KILLS_PER_BOUT.min(kills - summary.kills) {
                 std::thread::sleep(Duration::from_millis(100 + toss(500)));
                 let victim = usize::try_from(toss(count as u64))?;
@@ -85,11 +85,11 @@ fn kill_again_and_again(kills: usize, count: usize) -> Result<Summary> {
             Ok(())
         });
         shooting?;
-        let told =
+        let describe =
             || format!("after {} kills; the folder: {}", summary.kills, data.path().display());
-        let figures = bout.judge().with_context(told)?;
-        if let Some(before) = before.replace(bout) {
-            before.judge_later(ports[0]).with_context(told)?;
+        let figures = current.judge().with_context(describe)?;
+        if let Some(before) = before.replace(current) {
+            before.judge_later(ports[0]).with_context(describe)?;
         }
         summary.figures.add(figures);
         if summary.kills.is_multiple_of(100) && summary.kills < kills {
@@ -137,7 +137,7 @@ fn twenty_kills_among_three_processes_lose_nothing() -> Result<()> {
 fn a_thousand_kills_lose_nothing() -> Result<()> {
     let rounds = asked("OUTRIGGER_ROUNDS", 1_000);
     kill_again_and_again(rounds, 1)?.say("kills of the only process");
-    // Others go on while one is killed; whoever held the folder is among them one time in three.
+    // Others go on while one is killed; the holder of the folder is among them one time in three.
     kill_again_and_again(rounds / 4, 3)?.say("kills among three processes with one folder");
     Ok(())
 }

@@ -64,8 +64,8 @@ fn linted(arguments: &[&str]) -> Result<Command> {
 
 fn packages() -> Result<Vec<String>> {
     let asked = ["metadata", "--no-deps", "--format-version", "1", "--locked"];
-    let told: Value = serde_json::from_str(&shell::output(&mut shell::cargo(&asked))?)?;
-    let packages = told["packages"].as_array().context("cargo tells no packages")?;
+    let reply: Value = serde_json::from_str(&shell::output(&mut shell::cargo(&asked))?)?;
+    let packages = reply["packages"].as_array().context("cargo tells no packages")?;
     Ok(packages.iter().filter_map(|package| Some(package["name"].as_str()?.to_owned())).collect())
 }
 

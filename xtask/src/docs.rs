@@ -293,7 +293,8 @@ fn metrics() -> Result<String> {
 /// A declaration `field: Counters<2> = "name", LABELS, bounds, "what";`.
 fn declared(line: &str, source: &str) -> Option<String> {
     let (head, rest) = line.trim().split_once("> = \"")?;
-    let kinds = [(": Counters<", "counter"), (": Gauges<", "gauge"), (": Histograms<", "histogram")];
+    let kinds =
+        [(": Counters<", "counter"), (": Gauges<", "gauge"), (": Histograms<", "histogram")];
     let kind = kinds.iter().find(|(field, _)| head.contains(field))?.1;
     let (name, rest) = rest.split_once("\", ")?;
     let labels = labels(rest.split(',').next()?, source);

@@ -55,11 +55,12 @@ fn check(folder: &Path) -> Result<()> {
     command.current_dir(folder).env("PATH", path);
     command.stdout(fs::File::create(log)?).stderr(fs::File::create(errors)?);
     let mut program = Program(command.spawn()?);
-    let told = || Ok::<_, anyhow::Error>(fs::read_to_string(log)? + &fs::read_to_string(errors)?);
-    let ended = program.watch(log, &promise).with_context(|| told().unwrap_or_default())?;
+    let printed =
+        || Ok::<_, anyhow::Error>(fs::read_to_string(log)? + &fs::read_to_string(errors)?);
+    let ended = program.watch(log, &promise).with_context(|| printed().unwrap_or_default())?;
     match ended {
-        Some(status) => ensure!(status.success(), "ended with {status}\n{}", told()?),
-        None => program.interrupt().with_context(|| told().unwrap_or_default())?,
+        Some(status) => ensure!(status.success(), "ended with {status}\n{}", printed()?),
+        None => program.interrupt().with_context(|| printed().unwrap_or_default())?,
     }
     compare(&promise, &fs::read_to_string(log)?)?;
     let errors = fs::read_to_string(errors)?;

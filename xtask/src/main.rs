@@ -1,6 +1,6 @@
 //! # xtask: the project's development commands
 //!
-//! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a chore is read, reviewed and
+//! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a task is read, reviewed and
 //! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `ci`, `test`,
 //! `bench --check`, `examples`) or writes and says what it wrote (`docs`,
 //! `bench --save`).
@@ -32,7 +32,7 @@ usage: cargo xtask VERB
   docs --check    fail when a generated page is not what the code says
   examples        run every example and compare what it says with what it promises
   bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/README.md
-  bench --check   compare the steady figures (memory, threads, size) with benches/ranges.json
+  bench --check   compare the stable figures (memory, threads, size) with benches/ranges.json
   torture         crash the store: simulated disks (--seeds N), kill -9 (--rounds N), power cuts (--cuts N), three nodes (--cluster N)
   torture --seed S  play one seed of the simulation again
   sim             a simulated cluster under faults: --seeds N of each invariant, --from S, --only NAME

@@ -1,6 +1,6 @@
 //! Runs external programs and prints progress.
 //!
-//! Every program runs from the root of the tree, is shown before it runs, and fails the chore when it fails: no exit
+//! Every program runs from the root of the tree, is shown before it runs, and fails the task when it fails: no exit
 //! code is ever thrown away.
 
 use anyhow::{Context, Result, bail, ensure};
@@ -41,14 +41,14 @@ impl Tally {
 }
 
 /// Writes a line for the person who waits.
-#[expect(clippy::print_stdout, reason = "this is the one place where chores speak")]
+#[expect(clippy::print_stdout, reason = "this is the one place where tasks speak")]
 pub(crate) fn say(line: &str) {
     println!("{line}");
-    // A chore piped into `head` has nobody left to tell.
+    // A task piped into `head` has no reader left.
     drop(std::io::stdout().flush());
 }
 
-/// Makes the root of the tree the working directory, wherever the chore was started.
+/// Makes the root of the tree the working directory, wherever the task was started.
 pub(crate) fn enter_root() -> Result<()> {
     let root = root()?;
     std::env::set_current_dir(&root).with_context(|| format!("cannot enter {}", root.display()))
@@ -145,8 +145,8 @@ pub(crate) fn tally(command: &mut Command) -> Result<Tally> {
     Ok(tally)
 }
 
-/// Runs a step of a chore under a title, with the time it took.
-#[expect(clippy::disallowed_methods, reason = "a chore has no world to ask for the time")]
+/// Runs a step of a task under a title, with the time it took.
+#[expect(clippy::disallowed_methods, reason = "a task has no world to ask for the time")]
 pub(crate) fn step<T>(title: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     say(&format!("\n==> {title}"));
     let started = Instant::now();

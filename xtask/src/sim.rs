@@ -78,8 +78,8 @@ mod tests {
     fn reads_what_is_asked_for() {
         let asked =
             |text: &str| plan(&text.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
-        let one = asked("--seed 17 --only fair_line").unwrap();
-        let only = Some("fair_line".to_owned());
+        let one = asked("--seed 17 --only fair_queue").unwrap();
+        let only = Some("fair_queue".to_owned());
         assert_eq!(one, Plan { from: 17, seeds: 1, shown: true, only });
         let some = asked("--seeds 5 --from 9").unwrap();
         assert_eq!((some.from, some.seeds, some.shown), (9, 5, false));

@@ -5,9 +5,9 @@
 //! | format, tidy | debates about style, drift of the structure |
 //! | lints and tests | footguns named in `clippy.toml`; regressions, at the lowest level that can fail; dead links in the documentation |
 //! | release build, generated pages | stale reference, a build that only works unoptimised |
-//! | proofs of the store | a store that forgets, lies or comes back as something it never was |
+//! | crash recovery | a store that forgets, lies or comes back as something it never was |
 //! | end to end | a promise to a real client that does not hold |
-//! | examples, steady figures | broken promises, slow growth |
+//! | examples, stable figures | broken promises, slow growth |
 //!
 //! Tests are counted across all steps; the last line is the sum.
 
@@ -29,10 +29,10 @@ pub(crate) fn run(fast: bool) -> Result<()> {
     if !fast {
         step("release build", release)?;
         step("generated pages", || docs::run(true))?;
-        tally.add(step("proofs of the store", proofs)?);
+        tally.add(step("crash recovery", recovery_tests)?);
         tally.add(step("end to end", end_to_end)?);
         step("examples", || examples::run(&[]))?;
-        step("steady figures", bench::check)?;
+        step("stable figures", bench::check)?;
     }
     shell::say(&format!("\n{} passed, {} failed", tally.passed, tally.failed));
     if tally.failed > 0 {
@@ -52,8 +52,8 @@ fn release() -> Result<()> {
 
 /// Crashes at every step, every fault, every flipped byte; and every planted bug must be found by them. Optimised, because
 /// it is half a million recoveries.
-fn proofs() -> Result<Tally> {
-    let planted = ["--test", "proofs", "--features", "outrigger-engine-local/planted"];
+fn recovery_tests() -> Result<Tally> {
+    let planted = ["--test", "recovery", "--features", "outrigger-engine-local/planted"];
     shell::tally(&mut checked::test_released(&planted)?)
 }
 

@@ -8,13 +8,13 @@
 //! | power cuts | instant copies of the disk under the real binary; needs root, loop devices and XFS | `--cuts N` (300) |
 //!
 //! A part with 0 is left out. `--seed S` plays one seed of the simulation, shows its acts, and nothing else. Every part prints one line
-//! that begins with `torture:` and says what was tried and what was lost; anything lost fails the chore.
+//! that begins with `torture:` and says what was tried and what was lost; anything lost fails the task.
 
 use crate::shell::{self, step};
 use anyhow::{Context, Result, bail};
 
 /// The short form of the simulation is the tests of this target; the long one is its ignored test.
-const PROOFS: [&str; 4] = ["--package", "outrigger-engine-local", "--test", "proofs"];
+const RECOVERY_TESTS: [&str; 4] = ["--package", "outrigger-engine-local", "--test", "recovery"];
 
 struct Plan {
     first_seed: u64,
@@ -72,7 +72,7 @@ fn plan(arguments: &[String]) -> Result<Plan> {
 
 fn simulate(plan: &Plan) -> Result<()> {
     let mut arguments = vec!["test", "--release", "--locked"];
-    arguments.extend(PROOFS);
+    arguments.extend(RECOVERY_TESTS);
     arguments.extend(["--", "--ignored", "--nocapture", "--exact", "seeds::as_many_as_asked_for"]);
     let mut command = shell::cargo(&arguments);
     command.env("OUTRIGGER_SEED", plan.first_seed.to_string());

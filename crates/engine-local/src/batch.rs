@@ -54,7 +54,7 @@ pub(crate) struct NewIndex {
 /// What is done when there is nothing else to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IdleTask {
-    /// Nothing was committed for a moment: what is written and not flushed is flushed, and the log is told so.
+    /// Nothing was committed for a moment: what is written and not flushed is flushed, and the log is marked accordingly.
     Flush,
     /// Nothing was committed for a while: what is in memory goes into the index.
     Seal,
@@ -69,7 +69,7 @@ pub(crate) struct Batch {
     pub(crate) last: u64,
     /// How many of the commits change something.
     pub(crate) commits: u64,
-    /// What it changes, for those who watch.
+    /// What it changes, for watches.
     pub(crate) plans: Vec<Plan>,
     /// What goes into the log.
     pub(crate) frame: Frame,

@@ -101,7 +101,7 @@ impl Checkpointer {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Driver over a layer whose frames end at `position` and are on disk. Whether nothing was written for a while.
+    /// Hands over a layer whose frames end at `position` and are on disk. Whether nothing was written for a while.
     pub(crate) fn submit(&self, sealed: Sealed, position: Position, at_rest: bool) {
         let mut tasks = self.tasks();
         (tasks.job, tasks.at_rest) = (Some((sealed, position)), at_rest);
@@ -220,7 +220,7 @@ impl Checkpointer {
         self.write(engine, &mut |_bytes| ());
     }
 
-    /// Looks up expiries and lets the index put itself in order a bit, as far as that was asked for. Whether it
+    /// Looks up expiries and runs a step of compaction, as far as that was asked for. Whether it
     /// had.
     pub(crate) fn tidy(&self, engine: &Engine, pace: &mut dyn FnMut(usize)) -> bool {
         let looked_up = self.look_up(engine);

@@ -37,7 +37,7 @@ const PLAN_BYTES: usize = 128;
 const MAKE_ROOM_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// How far time got.
-enum Reached {
+enum Advanced {
     /// As far as it should.
     Now,
     /// Not yet: what falls due at once in great numbers takes several batches.
@@ -172,9 +172,9 @@ impl Committer {
             Some(reason) => Err(CommitError::Unavailable(format!("{reason}; restart the process"))),
             None => self.advance(batch, now, mono),
         };
-        self.is_behind = matches!(reached, Ok(Reached::Behind));
+        self.is_behind = matches!(reached, Ok(Advanced::Behind));
         self.fold_empty_range();
-        let mut lacks_room = matches!(reached, Ok(Reached::Starved(_)));
+        let mut lacks_room = matches!(reached, Ok(Advanced::Starved(_)));
         for (bytes, queued) in input.commits.drain(..) {
             // A commit must not see what a reader may have seen gone. Others need not wait for a million keys.
             if self.is_behind && self.sequencer.rests_on_due(&queued.transaction, now) {
@@ -183,7 +183,7 @@ impl Committer {
             }
             let decided = match &reached {
                 Err(refusal) => Err(refusal.clone()),
-                Ok(Reached::Starved(reason)) if self.needs_time(&queued.transaction, now) => {
+                Ok(Advanced::Starved(reason)) if self.needs_time(&queued.transaction, now) => {
                     Err(CommitError::Full(reason.clone()))
                 }
                 Ok(_) => self.decide(batch, bytes, queued.transaction, mono),
@@ -241,30 +241,30 @@ impl Committer {
         batch: &mut Batch,
         now: Wall,
         mono: Mono,
-    ) -> Result<Reached, CommitError> {
+    ) -> Result<Advanced, CommitError> {
         loop {
             if let Some(bytes) = self.sequencer.step_bytes(now)
                 && let Some(reason) =
                     self.headroom.log_refuses_step(self.frame.len() + bytes + PLAN_BYTES)
             {
-                return Ok(Reached::Starved(reason));
+                return Ok(Advanced::Starved(reason));
             }
             let many = self.unwritten_steps >= UNWRITTEN_STEPS_MAX;
             if many || self.frame.len() >= self.batch_bytes_max {
                 batch.flush = Flush::Yes;
                 batch.load.close();
-                return Ok(Reached::Behind);
+                return Ok(Advanced::Behind);
             }
             let step = self.sequencer.advance(now, mono, &self.stack);
             let step = step.map_err(|error| CommitError::Unavailable(error.to_string()))?;
-            let Some(plan) = step else { return Ok(Reached::Now) };
+            let Some(plan) = step else { return Ok(Advanced::Now) };
             self.unwritten_steps += 1;
             let is_full = plan.changes.len() >= DUE_KEYS_PER_STEP;
             self.record(batch, plan);
             if is_full {
                 // Others get their turn: the next batch goes on.
                 batch.load.close();
-                return Ok(Reached::Behind);
+                return Ok(Advanced::Behind);
             }
         }
     }

@@ -136,8 +136,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = FolderDisk::open(folder.path()).unwrap();
         disk.create("a").unwrap().write_at(b"text", 2).unwrap();
-        let told = std::fs::metadata(folder.path().join("a")).unwrap();
-        assert_eq!((told.mode() & 0o777, told.len()), (0o600, 6));
+        let metadata = std::fs::metadata(folder.path().join("a")).unwrap();
+        assert_eq!((metadata.mode() & 0o777, metadata.len()), (0o600, 6));
         for name in ["", ".", "..", "../a", "b/c", "/etc/passwd"] {
             assert_eq!(disk.open(name).unwrap_err().kind(), ErrorKind::InvalidInput, "{name}");
             assert_eq!(disk.create(name).unwrap_err().kind(), ErrorKind::InvalidInput, "{name}");

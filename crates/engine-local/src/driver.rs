@@ -13,7 +13,7 @@ pub struct Driver {
     engine: Arc<Engine>,
 }
 
-/// A batch on its way. Batches must be written in their order, and published in their order.
+/// A batch in the pipeline. Batches must be written in their order, and published in their order.
 pub struct InFlight {
     engine: Arc<Engine>,
     batch: Batch,
@@ -32,7 +32,7 @@ impl Driver {
         true
     }
 
-    /// Decides on what waits; `None` when nothing does.
+    /// Sequences the queued commits into a batch; `None` when there are none.
     pub fn sequence(&mut self) -> Option<InFlight> {
         let (mut batch, mut input) = (Batch::default(), CommitterInput::default());
         let mut committer = self.engine.pipeline.try_begin(&mut batch.load, &mut input)?;
@@ -42,13 +42,13 @@ impl Driver {
         Some(InFlight { engine: self.engine.clone(), batch })
     }
 
-    /// Puts the layer in memory on its way into the index, with the next batch.
+    /// Seals the active layer with the next batch, so that it can be flushed to the index.
     pub fn seal(&mut self) {
         self.engine.pipeline.request(IdleTask::Seal);
     }
 
-    /// What happens when nothing was committed for a moment: what is not flushed is, and the log is told so. With the next
-    /// batch.
+    /// What happens when nothing was committed for a moment: what is not flushed is, and the log is marked accordingly.
+    /// With the next batch.
     pub fn rest(&mut self) {
         self.engine.pipeline.request(IdleTask::Flush);
     }
@@ -58,12 +58,12 @@ impl Driver {
         self.engine.checkpointer.write(&self.engine, &mut |_bytes| ())
     }
 
-    /// Lets the index put itself in order a bit; `false` when there was nothing to do.
+    /// Runs one step of compaction; `false` when there was nothing to do.
     pub fn tidy(&mut self) -> bool {
         self.engine.checkpointer.tidy(&self.engine, &mut |_bytes| ())
     }
 
-    /// Serves what waits, and closes the store.
+    /// Finishes the queued commits, and closes the store.
     pub fn close(&mut self) {
         self.engine.pipeline.close();
         while self.turn() || self.checkpoint() {}
@@ -82,7 +82,7 @@ impl InFlight {
         }
     }
 
-    /// Shows and answers it, after all batches before it.
+    /// Makes it visible and answers its callers, after all batches before it.
     pub fn publish(self) {
         if let Some(mut publisher) = self.engine.pipeline.try_publisher() {
             publisher.publish(self.batch, &self.engine);

@@ -18,7 +18,7 @@ use crate::{
     checkpointer::Checkpointer,
     committer::Committer,
     log,
-    pipeline::{Call, Next, Pipeline, Stages},
+    pipeline::{Next, Pipeline, Stages, WorkerTask},
     shared::Shared,
     store,
 };
@@ -76,13 +76,13 @@ impl Engine {
         loop {
             let mut batch = Batch::default();
             let committer = match self.pipeline.begin(&mut batch.load, &mut input) {
-                Call::Work(committer) => committer,
-                Call::Relieve => {
+                WorkerTask::Work(committer) => committer,
+                WorkerTask::Relieve => {
                     self.world.relieve();
                     continue;
                 }
-                Call::Close(stages) => return self.shut(stages),
-                Call::Over => return,
+                WorkerTask::Close(stages) => return self.shut(stages),
+                WorkerTask::Over => return,
             };
             if self.carry(committer, batch, &mut input).is_none() {
                 return;

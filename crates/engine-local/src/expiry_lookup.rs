@@ -9,8 +9,8 @@
 //! ([`find`]); whatever is put meanwhile is taken in, however late it expires, up to twice as many. Until that is done time
 //! stands still before the horizon ([`crate::time`]): commits are stamped before it, and a reader that comes later waits.
 //!
-//! Of any number of keys that expire at one instant so many are found at a time, in the order of their keys: who looks for
-//! the rest begins where the last one ended, so that all of them together are read once.
+//! Of any number of keys that expire at one instant so many are found at a time, in the order of their keys: a caller that
+//! looks for the rest begins where the last one ended, so that all of them together are read once.
 
 use crate::{
     layer::{Cell, Layer},
@@ -157,7 +157,7 @@ pub(crate) fn find(
     Ok(Some(search.nearest.found()))
 }
 
-/// What the committer has to do with it.
+/// The committer's part of the lookup.
 #[derive(Default)]
 pub(crate) struct ExpiryLookup {
     /// FoundExpiries, and not taken in yet.

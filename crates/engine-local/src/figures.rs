@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-/// How an engine fares, in numbers. Those that count do so since the engine was opened.
+/// An engine's statistics. Counters start when the engine is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Commits that changed something.
@@ -40,7 +40,7 @@ pub struct Figures {
 
 /// Counters behind [`Figures`].
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct Statistics {
     commits: AtomicU64,
     batches: AtomicU64,
     flushes: AtomicU64,
@@ -50,7 +50,7 @@ pub(crate) struct Tally {
     checkpoint_at: AtomicU64,
 }
 
-impl Tally {
+impl Statistics {
     pub(crate) fn begun_at(now: Mono) -> Self {
         Self { checkpoint_at: AtomicU64::new(now.0), ..Self::default() }
     }

@@ -24,7 +24,7 @@ pub(crate) fn open(dir: &Path) -> Result<(FolderDisk, Lock), OpenError> {
     let mut parents = make_private(dir).map_err(failed)?;
     let lock = lock(dir)?;
     if parents.is_empty() && !dir.join(crate::store::FORMAT_FILE).exists() {
-        // Who made the folder may have died before its name was on disk.
+        // The process that made the folder may have died before its name was on disk.
         parents.extend(dir.parent().map(Path::to_owned));
     }
     parents.iter().try_for_each(|parent| sync_names(parent)).map_err(failed)?;
@@ -70,7 +70,7 @@ fn lock(dir: &Path) -> Result<Lock, OpenError> {
         }
         Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
             let mut noted = String::new();
-            // Who holds it may not have written its id yet, or may have died while writing: then it stays unknown.
+            // The holder may not have written its id yet, or may have died while writing: then it stays unknown.
             let holder = file.read_to_string(&mut noted).ok();
             let holder = holder.and_then(|_| noted.trim().parse().ok());
             Err(OpenError::InUse { path: dir.to_owned(), holder })

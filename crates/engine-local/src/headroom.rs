@@ -12,7 +12,7 @@
 //! Others may fill the disk to the last byte. Then it is the log that knows what can still be written ([`SpaceBudget`]): what it
 //! has of segments is on the disk already, and half of one is kept for what makes room.
 //!
-//! The store makes room itself where it can: a committer that finds none gives up what is kept of the log to look back
+//! The store makes room itself where it can: a committer that finds none gives up the retained history of the log
 //! ([`Headroom::release_kept`]) and sends what is in memory into the index, which lets go of the log that held it.
 //!
 //! [`Transaction::makes_room`]: outrigger_keyspace::Transaction::makes_room
@@ -73,7 +73,7 @@ impl Headroom {
         })
     }
 
-    /// Gives up what the log keeps to look back.
+    /// Releases the log's retained history.
     pub(crate) fn release_kept(&self) {
         self.space_budget.release_kept();
     }

@@ -9,8 +9,8 @@
 //!  checkpointer: sealed layer -> index, with where the log goes on -> the log before that is used again
 //! ```
 //!
-//! The log is what makes a commit last; the index is what keeps the log short. Between the two, recent changes are in memory,
-//! and a crash finds them in the log.
+//! The write-ahead log makes a commit durable; the index, an LSM tree, keeps the log short. Between the two, recent changes
+//! are in memory, and a crash finds them in the log.
 //!
 //! Invariants:
 //!
@@ -26,14 +26,14 @@
 //!
 //! | module | |
 //! |---|---|
-//! | `local` | the engine as its users see it |
-//! | `pipeline`, `lanes` | where commits wait, and who does what |
+//! | `local` | the public handle |
+//! | `pipeline`, `lanes` | the commit queues, and which worker runs which stage |
 //! | `committer`, `writer`, `publisher` | the three stages of a `batch` |
-//! | `layer`, `stack`, `view` | the state: in memory, as a whole, as it is shown |
+//! | `layer`, `stack`, `view` | the memtable, the read path over memory and disk, the published snapshot |
 //! | `log`, `index`, `record` | what is on disk, and the bytes of it |
 //! | `checkpointer` | from memory into the index |
 //! | `replica` | the same log and index as the storage of a cluster's node |
-//! | `store`, `folder`, `disk` | making, opening and recovering a store, and what it stands on |
+//! | `store`, `folder`, `disk` | making, opening and recovering a store, and its file system access |
 //! | `time`, `expiry_lookup`, `headroom` | when keys fall due, and which do next; when the disk is too full |
 //!
 //! What it is not: fast on a disk that cannot sync, readable by two processes at once, or safe from a disk that lies
@@ -44,7 +44,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `FORMAT` | the version of this layout and the store's id; newer ones are refused |
-//! | `lock` | the lock, and the process id of who holds it |
+//! | `lock` | the lock, and the process id of its holder |
 //! | `log-*` | the log: see the module `log` |
 //! | `index`, `run-*` | the index: see the module `index` |
 #![forbid(unsafe_code)]

@@ -7,14 +7,14 @@ use crate::{
     committer::Committer,
     engine::Engine,
     error::from_io,
-    figures::Tally,
+    figures::Statistics,
     folder::{self, Lock},
     headroom::Headroom,
     log::Preparation,
     pipeline::{Pipeline, Refused, Stages},
     publisher::Publisher,
     shared::{Failure, Frames, Hints, Shared},
-    store::{self, Place, Store},
+    store::{self, Location, Store},
     time::Time,
     view::View,
     writer::Writer,
@@ -37,7 +37,7 @@ pub struct Local {
 
 /// How long a reader waits for the committer to take note of an expiry: longer than a flush usually takes, and much
 /// shorter than a disk can be away.
-const STEP_PATIENCE: Duration = Duration::from_millis(100);
+const STEP_TIMEOUT: Duration = Duration::from_millis(100);
 /// A stored time this far ahead of the clock is worth a warning.
 const CLOCK_BEHIND_TOLERATED: Duration = Duration::from_secs(60);
 
@@ -74,8 +74,8 @@ impl Local {
         world: Arc<dyn World>,
         options: Options,
     ) -> Result<(Arc<Self>, Driver), OpenError> {
-        let place = Path::new("(by hand)");
-        let engine = Self::engine(place, disk, None, world, &options, Preparation::Inline)?;
+        let location = Path::new("(by hand)");
+        let engine = Self::engine(location, disk, None, world, &options, Preparation::Inline)?;
         let driver = Driver::new(engine.clone());
         Ok((Arc::new(Self { engine }), driver))
     }
@@ -90,9 +90,9 @@ impl Local {
         world: Arc<dyn World>,
         options: &Options,
     ) -> Result<Arc<Self>, OpenError> {
-        let place = Path::new("(on a disk)");
-        let engine = Self::engine(place, disk, None, world, options, Preparation::Thread)?;
-        engine.start().map_err(|error| from_io(place, error))?;
+        let location = Path::new("(on a disk)");
+        let engine = Self::engine(location, disk, None, world, options, Preparation::Thread)?;
+        engine.start().map_err(|error| from_io(location, error))?;
         Ok(Arc::new(Self { engine }))
     }
 
@@ -102,8 +102,8 @@ impl Local {
     /// What is wrong with it.
     #[doc(hidden)]
     pub fn verify_by_hand(disk: Arc<dyn Disk>) -> Result<u64, OpenError> {
-        let place = Place { disk: &disk, path: Path::new("(by hand)") };
-        store::verify(&place).map(|checked| checked.revision)
+        let location = Location { disk: &disk, path: Path::new("(by hand)") };
+        store::verify(&location).map(|checked| checked.revision)
     }
 
     fn engine(
@@ -114,9 +114,9 @@ impl Local {
         options: &Options,
         preparation: Preparation,
     ) -> Result<Arc<Engine>, OpenError> {
-        let place = Place { disk: &disk, path };
+        let location = Location { disk: &disk, path };
         let Store { log, index, stack, sequencer } =
-            store::open(&place, store::FORMAT, &*world, options, preparation)?;
+            store::open(&location, store::FORMAT, &*world, options, preparation)?;
         warn_of_clock(path, sequencer.time(), world.wall());
         let last = Committed { revision: sequencer.revision(), time: sequencer.time() };
         let next_due = sequencer.next_due();
@@ -130,12 +130,12 @@ impl Local {
             time: Time::new(last.time),
             hints,
             frames: Frames::default(),
-            tally: Tally::begun_at(world.mono()),
+            tally: Statistics::begun_at(world.mono()),
         });
         let (history, log_counters) = (log.history(), log.counters());
         let index_bytes_written = index.bytes_written.clone();
-        let (place, space_budget) = (path.to_owned(), log.space_budget());
-        let headroom = Headroom::new(disk.clone(), place, options.reserve_bytes, space_budget);
+        let (location, space_budget) = (path.to_owned(), log.space_budget());
+        let headroom = Headroom::new(disk.clone(), location, options.reserve_bytes, space_budget);
         let committer =
             Committer::new(sequencer, stack, headroom, world.clone(), shared.clone(), options);
         let stages = Stages {
@@ -149,7 +149,7 @@ impl Local {
             shared,
             world,
             disk,
-            place: path.to_owned(),
+            location: path.to_owned(),
             history,
             log_counters,
             index_bytes_written,
@@ -172,7 +172,7 @@ impl Local {
         self.engine.shared.tally.flushes()
     }
 
-    /// How the engine fares, in numbers. Looks at the sizes of its files.
+    /// The engine's statistics. Reads the sizes of its files.
     #[must_use]
     pub fn figures(&self) -> Figures {
         self.engine.figures()
@@ -186,9 +186,9 @@ impl Local {
 
     /// Waits until the engine has stopped for good, and answers why. An engine that is closed never does.
     pub async fn failure(&self) -> String {
-        let mut failure = self.engine.shared.failure.told();
-        let told = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-        match told {
+        let mut failure = self.engine.shared.failure.subscribe();
+        let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        match reason {
             Some(reason) => reason,
             None => std::future::pending().await,
         }
@@ -198,7 +198,7 @@ impl Local {
         self.engine.shared.view.borrow().clone().ok_or_else(closed)
     }
 
-    /// The published view as of what readers have been shown: who saw a key absent never sees it again.
+    /// The published view as of what readers have been shown: a reader that saw a key absent never sees it again.
     fn shown(&self) -> Result<Arc<View>, ReadError> {
         let time = self.engine.shared.time.shown();
         Ok(self.current()?.without_due(time))
@@ -236,7 +236,7 @@ impl Local {
             return Ok(());
         }
         let mut raised = shared.time.raised();
-        let (mut views, mut failed) = (shared.view.subscribe(), shared.failure.told());
+        let (mut views, mut failed) = (shared.view.subscribe(), shared.failure.subscribe());
         while shared.time.is_held(time) && !shared.failure.happened() {
             self.current()?;
             // With its step the committer asks for what is not known, unless it has already.
@@ -246,7 +246,7 @@ impl Local {
                 _ = views.wait_for(Option::is_none) => {}
                 _ = failed.wait_for(Option::is_some) => {}
                 // Perhaps it could not step: the disk may be full, or the clock has gone back.
-                () = self.engine.world.sleep(STEP_PATIENCE) => {}
+                () = self.engine.world.sleep(STEP_TIMEOUT) => {}
             }
         }
         Ok(())
@@ -259,9 +259,9 @@ impl Local {
         }
         let Ok(asked) = self.engine.pipeline.ask_step() else { return false };
         let mut stepped = self.engine.pipeline.stepped();
-        let patience = Deadline::after(&*self.engine.world, STEP_PATIENCE);
+        let deadline = Deadline::after(&*self.engine.world, STEP_TIMEOUT);
         let reached = stepped.wait_for(|stepped| *stepped >= asked);
-        if let Ok(reached) = within(&*self.engine.world, patience, reached).await {
+        if let Ok(reached) = within(&*self.engine.world, deadline, reached).await {
             return reached.is_ok();
         }
         let time = &self.engine.shared.time;
@@ -391,7 +391,7 @@ impl Drop for Local {
 
 impl fmt::Debug for Local {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Local({})", self.engine.place.display())
+        write!(f, "Local({})", self.engine.location.display())
     }
 }
 

@@ -46,7 +46,7 @@ const SHARED_MIN: usize = 32;
 const ALONE_MIN: u8 = 4;
 
 pub(crate) struct Pipeline {
-    state: Mutex<State>,
+    state: Mutex<PipelineState>,
     /// Idle workers wait here.
     work: Condvar,
     /// A worker with a batch waits here for the next stage, or for more commits.
@@ -59,7 +59,7 @@ pub(crate) struct Pipeline {
     closed: watch::Sender<bool>,
 }
 
-struct State {
+struct PipelineState {
     lanes: Lanes<Queued>,
     /// How many steps were asked for, and how many of them were passed on.
     steps: (u64, u64),
@@ -75,7 +75,7 @@ struct State {
     phase: Phase,
     /// Batches that were begun.
     begun: u64,
-    quiet: Quiet,
+    quiet: IdleStage,
     /// Driver that wait for work, and whether one of them was called and has not looked yet.
     idle: usize,
     called: bool,
@@ -99,16 +99,16 @@ enum Phase {
     Over,
 }
 
-/// What was done about having nothing to do.
+/// Which idle work was done since the last commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Quiet {
+enum IdleStage {
     Nothing,
     Rested,
     Sealed,
 }
 
 /// What a worker is to do.
-pub(crate) enum Call {
+pub(crate) enum WorkerTask {
     /// Make a batch of what waits.
     Work(Box<Committer>),
     /// A caller has been carrying its commit for [`REST_AFTER`] or longer: see to what its thread should be doing.
@@ -146,7 +146,7 @@ impl Pipeline {
             bulk_bytes_beside_small: options.bulk_bytes_beside_small,
         };
         let Stages { committer, writer, publisher } = stages;
-        let state = State {
+        let state = PipelineState {
             lanes: Lanes::new(bounds),
             steps: (0, 0),
             new_index: None,
@@ -159,7 +159,7 @@ impl Pipeline {
             holds_nothing: false,
             phase: Phase::Open,
             begun: 0,
-            quiet: Quiet::Nothing,
+            quiet: IdleStage::Nothing,
             idle: 0,
             called: false,
             stuck: 0,
@@ -182,7 +182,7 @@ impl Pipeline {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PipelineState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -234,7 +234,7 @@ impl Pipeline {
         }
         state.lanes.push(bytes, queued);
         // Driver that sleep for long look again how long they may.
-        let wakes = state.quiet != Quiet::Nothing && state.idle > 0;
+        let wakes = state.quiet != IdleStage::Nothing && state.idle > 0;
         let begun = state.begin(load, input);
         state.keeps_caller = true;
         drop(state);
@@ -266,7 +266,7 @@ impl Pipeline {
         if state.phase == Phase::Open {
             state.phase = Phase::Closing;
             self.call(state);
-            // Without the state: who is woken may run at once, and come here.
+            // Without the state: a woken task may run at once, and come here.
             self.rooms.iter().for_each(Semaphore::close);
         }
     }
@@ -283,37 +283,37 @@ impl Pipeline {
     // === for the workers ===
 
     /// Waits until there is something to do. Commits are put into `input`, which must be empty.
-    pub(crate) fn begin(&self, load: &mut Load, input: &mut CommitterInput) -> Call {
+    pub(crate) fn begin(&self, load: &mut Load, input: &mut CommitterInput) -> WorkerTask {
         let mut state = self.state();
         loop {
             if state.phase == Phase::Over {
-                return Call::Over;
+                return WorkerTask::Over;
             }
             if let Some(committer) = state.begin(load, input) {
-                return Call::Work(committer);
+                return WorkerTask::Work(committer);
             }
             if let Some(stages) = state.begin_close() {
-                return Call::Close(stages);
+                return WorkerTask::Close(stages);
             }
-            let patience = match state.quiet {
-                Quiet::Nothing => Some(REST_AFTER),
-                Quiet::Rested => Some(self.idle_after),
-                Quiet::Sealed => None,
+            let timeout = match state.quiet {
+                IdleStage::Nothing => Some(REST_AFTER),
+                IdleStage::Rested => Some(self.idle_after),
+                IdleStage::Sealed => None,
             };
             let before = (state.begun, state.quiet);
             state.idle += 1;
             let elapsed;
-            (state, elapsed) = wait(&self.work, state, patience);
+            (state, elapsed) = wait(&self.work, state, timeout);
             state.idle -= 1;
             state.called = false;
             if elapsed && before == (state.begun, state.quiet) {
                 if std::mem::take(&mut state.keeps_caller) {
-                    return Call::Relieve;
+                    return WorkerTask::Relieve;
                 }
                 let idle_task;
                 (idle_task, state.quiet) = match state.quiet {
-                    Quiet::Nothing => (IdleTask::Flush, Quiet::Rested),
-                    _ => (IdleTask::Seal, Quiet::Sealed),
+                    IdleStage::Nothing => (IdleTask::Flush, IdleStage::Rested),
+                    _ => (IdleTask::Seal, IdleStage::Sealed),
                 };
                 state.idle_task = Some(idle_task);
             }
@@ -441,7 +441,7 @@ impl Pipeline {
         self.call(state);
     }
 
-    /// Driver over expiries that were looked up.
+    /// Hands over expiries that were looked up.
     pub(crate) fn offer_expiries(&self, found: FoundExpiries) {
         let mut state = self.state();
         state.found = Some(found);
@@ -467,7 +467,7 @@ impl Pipeline {
         self.call(state);
     }
 
-    /// Holds nothing back any more: who waits for memory would wait in vain.
+    /// Holds nothing back any more: a commit that waits for memory would wait in vain.
     pub(crate) fn release(&self) {
         let mut state = self.state();
         (state.held, state.holds_nothing) = (Held::Nothing, true);
@@ -492,7 +492,7 @@ impl Pipeline {
     }
 
     /// Wakes a worker for what has come, if one is idle and not woken already.
-    fn call(&self, mut state: MutexGuard<'_, State>) {
+    fn call(&self, mut state: MutexGuard<'_, PipelineState>) {
         if state.committer.is_some() {
             let call = state.idle > 0 && !state.called;
             state.called |= call;
@@ -505,13 +505,16 @@ impl Pipeline {
         }
     }
 
-    fn offer_stage(&self, state: &State) {
+    fn offer_stage(&self, state: &PipelineState) {
         if state.stuck > 0 {
             self.stage.notify_all();
         }
     }
 
-    fn wait_for_stage<'a>(&self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+    fn wait_for_stage<'a>(
+        &self,
+        mut state: MutexGuard<'a, PipelineState>,
+    ) -> MutexGuard<'a, PipelineState> {
         state.stuck += 1;
         let (mut state, _) = wait(&self.stage, state, None);
         state.stuck -= 1;
@@ -519,7 +522,7 @@ impl Pipeline {
     }
 }
 
-impl State {
+impl PipelineState {
     fn begin(&mut self, load: &mut Load, input: &mut CommitterInput) -> Option<Box<Committer>> {
         let is_pending = self.committer.as_ref()?.has_pending();
         if self.writer.is_some() && self.lanes.small() >= SHARED_MIN {
@@ -530,7 +533,7 @@ impl State {
         }
         self.begun += 1;
         if !input.commits.is_empty() {
-            self.quiet = Quiet::Nothing;
+            self.quiet = IdleStage::Nothing;
         }
         self.committer.take()
     }
@@ -590,14 +593,14 @@ impl State {
 
 fn wait<'a>(
     condition: &Condvar,
-    state: MutexGuard<'a, State>,
-    patience: Option<Duration>,
-) -> (MutexGuard<'a, State>, bool) {
-    match patience {
+    state: MutexGuard<'a, PipelineState>,
+    timeout: Option<Duration>,
+) -> (MutexGuard<'a, PipelineState>, bool) {
+    match timeout {
         None => (condition.wait(state).unwrap_or_else(PoisonError::into_inner), false),
-        Some(patience) => {
+        Some(timeout) => {
             let (state, elapsed) =
-                condition.wait_timeout(state, patience).unwrap_or_else(PoisonError::into_inner);
+                condition.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner);
             (state, elapsed.timed_out())
         }
     }

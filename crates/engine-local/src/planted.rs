@@ -3,7 +3,7 @@
 //!
 //! Where a mistake would be, the code asks [`is`]. Without the feature `planted` the answer is a constant `false` and
 //! nothing of it is left. With it, a bug is planted for one thread and for as long as `with` runs, so the engine must be
-//! driven step by step. Which proof finds which bug stands in `docs/reference/planted-bugs.md`.
+//! driven step by step. Which test finds which bug stands in `docs/reference/planted-bugs.md`.
 
 /// What goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

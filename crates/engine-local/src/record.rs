@@ -2,7 +2,7 @@
 //!
 //! Numbers are written seven bits a byte, low bits first ("varint"), with no needless byte at the end, so that every
 //! record has exactly one form. What follows from something else is not written: a value's revision is its plan's, and
-//! within one frame a plan's revision and time are told as the difference to the plan before.
+//! within one frame a plan's revision and time are encoded as the difference to the plan before.
 //!
 //! ```text
 //!   plan    revision - base | time - base (zigzag) | flags | [id: 16 bytes] | [clears] | changes
@@ -28,9 +28,9 @@ use outrigger_keyspace::{
 #[error("a record is malformed: {0}")]
 pub(crate) struct Malformed(pub(crate) &'static str);
 
-/// The revision and time that the next plan of a frame is told relative to.
+/// The revision and time that the next plan of a frame is encoded relative to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Base {
+pub(crate) struct DeltaBase {
     /// The revision of the plan before, or of the first plan for itself.
     pub(crate) revision: u64,
     /// The time of the plan before; zero for the first.
@@ -40,7 +40,7 @@ pub(crate) struct Base {
 const PLAN_HAS_ID: u8 = 1;
 const PLAN_HAS_CLEARS: u8 = 2;
 const VALUE_HAS_EXPIRY: u8 = 1;
-const VALUE_IS_APART: u8 = 2;
+const VALUE_IS_SEPARATED: u8 = 2;
 
 /// Most parts that room is reserved for before they are read: a part in memory is larger than its bytes.
 const RESERVED_MAX: usize = 1024;
@@ -51,7 +51,7 @@ const CHANGE_EXPIRING: u64 = 2;
 
 /// Appends `plan` as it stands alone.
 pub(crate) fn encode_plan(plan: &Plan, out: &mut Vec<u8>) {
-    encode_plan_after(plan, &mut Base::default(), out);
+    encode_plan_after(plan, &mut DeltaBase::default(), out);
 }
 
 /// Reads a plan that stands alone, to the last byte.
@@ -60,16 +60,16 @@ pub(crate) fn encode_plan(plan: &Plan, out: &mut Vec<u8>) {
 /// When the bytes are not such a plan.
 pub(crate) fn decode_plan(bytes: &[u8]) -> Result<Plan, Malformed> {
     let mut rest = bytes;
-    let plan = decode_plan_after(&mut rest, &mut Base::default())?;
+    let plan = decode_plan_after(&mut rest, &mut DeltaBase::default())?;
     if rest.is_empty() { Ok(plan) } else { Err(Malformed("bytes follow a plan that stands alone")) }
 }
 
 /// Appends `plan` relative to `base`, and makes it the next base.
-pub(crate) fn encode_plan_after(plan: &Plan, base: &mut Base, out: &mut Vec<u8>) {
+pub(crate) fn encode_plan_after(plan: &Plan, base: &mut DeltaBase, out: &mut Vec<u8>) {
     let Committed { revision, time } = plan.committed;
     put_number(revision.wrapping_sub(base.revision), out);
     put_number(zigzag(time.0.wrapping_sub(base.time.0)), out);
-    *base = Base { revision, time };
+    *base = DeltaBase { revision, time };
     let id_flag = if plan.id.is_some() { PLAN_HAS_ID } else { 0 };
     let clears_flag = if plan.clears.is_empty() { 0 } else { PLAN_HAS_CLEARS };
     out.push(id_flag | clears_flag);
@@ -111,10 +111,13 @@ pub(crate) fn encode_plan_after(plan: &Plan, base: &mut Base, out: &mut Vec<u8>)
 ///
 /// # Errors
 /// When the bytes do not begin with a plan.
-pub(crate) fn decode_plan_after(bytes: &mut &[u8], base: &mut Base) -> Result<Plan, Malformed> {
+pub(crate) fn decode_plan_after(
+    bytes: &mut &[u8],
+    base: &mut DeltaBase,
+) -> Result<Plan, Malformed> {
     let revision = base.revision.wrapping_add(take_number(bytes)?);
     let time = Wall(base.time.0.wrapping_add(unzigzag(take_number(bytes)?)));
-    *base = Base { revision, time };
+    *base = DeltaBase { revision, time };
     let flags = take_flags(bytes, PLAN_HAS_ID | PLAN_HAS_CLEARS)?;
     let id = if flags & PLAN_HAS_ID == 0 { None } else { Some(CommitId(take_array(bytes)?)) };
     let clears = if flags & PLAN_HAS_CLEARS == 0 { Vec::new() } else { take_clears(bytes)? };
@@ -174,13 +177,13 @@ pub(crate) fn encode_value(value: &Value, out: &mut Vec<u8>) {
 pub(crate) fn decode_value(bytes: &[u8]) -> Result<Value, Malformed> {
     match decode_stored(bytes)? {
         (value, None) => Ok(value),
-        (_, Some(_)) => Err(Malformed("a value that stands apart from its record")),
+        (_, Some(_)) => Err(Malformed("a value that is stored outside its record")),
     }
 }
 
-/// Where the bytes of a value are that stands apart from its row: in a file of the index.
+/// Where the bytes of a separated value are: in a value file of the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ValuePointer {
     pub(crate) file: u64,
     pub(crate) at: u64,
     pub(crate) bytes: u64,
@@ -191,12 +194,12 @@ pub(crate) struct Place {
 ///
 /// # Errors
 /// When the bytes do not begin with a value's head.
-pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Value, Option<Place>), Malformed> {
-    let (Head { revision, expires_at, is_apart }, mut rest) = decode_head(bytes)?;
-    if !is_apart {
+pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Value, Option<ValuePointer>), Malformed> {
+    let (ValueHead { revision, expires_at, is_separated }, mut rest) = decode_head(bytes)?;
+    if !is_separated {
         return Ok((Value { bytes: Bytes::copy_from_slice(rest), revision, expires_at }, None));
     }
-    let place = Place {
+    let pointer = ValuePointer {
         file: take_number(&mut rest)?,
         at: take_number(&mut rest)?,
         bytes: take_number(&mut rest)?,
@@ -205,38 +208,38 @@ pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Value, Option<Place>), Malf
     if !rest.is_empty() {
         return Err(Malformed("bytes follow a place"));
     }
-    Ok((Value { bytes: Bytes::new(), revision, expires_at }, Some(place)))
+    Ok((Value { bytes: Bytes::new(), revision, expires_at }, Some(pointer)))
 }
 
-/// Where the bytes of a row's value are, if they stand apart.
-pub(crate) fn place_of(payload: &[u8]) -> Option<Place> {
-    let is_apart = payload.first().is_some_and(|flags| flags & VALUE_IS_APART != 0);
-    if is_apart { decode_stored(payload).ok().and_then(|(_, place)| place) } else { None }
+/// Where the bytes of a row's value are, if they are separated.
+pub(crate) fn pointer_of(payload: &[u8]) -> Option<ValuePointer> {
+    let is_separated = payload.first().is_some_and(|flags| flags & VALUE_IS_SEPARATED != 0);
+    if is_separated { decode_stored(payload).ok().and_then(|(_, pointer)| pointer) } else { None }
 }
 
-/// Appends the row of a value that stands apart.
-pub(crate) fn encode_apart(
+/// Appends the row of a separated value.
+pub(crate) fn encode_separated(
     revision: u64,
     expires_at: Option<Wall>,
-    place: &Place,
+    pointer: &ValuePointer,
     out: &mut Vec<u8>,
 ) {
     encode_head(revision, expires_at, true, out);
-    for number in [place.file, place.at, place.bytes] {
+    for number in [pointer.file, pointer.at, pointer.bytes] {
         put_number(number, out);
     }
-    out.extend_from_slice(&place.checksum.to_le_bytes());
+    out.extend_from_slice(&pointer.checksum.to_le_bytes());
 }
 
 /// Appends what is known of a value beside its bytes.
 pub(crate) fn encode_head(
     revision: u64,
     expires_at: Option<Wall>,
-    is_apart: bool,
+    is_separated: bool,
     out: &mut Vec<u8>,
 ) {
-    let apart = if is_apart { VALUE_IS_APART } else { 0 };
-    out.push(apart | if expires_at.is_some() { VALUE_HAS_EXPIRY } else { 0 });
+    let separated = if is_separated { VALUE_IS_SEPARATED } else { 0 };
+    out.push(separated | if expires_at.is_some() { VALUE_HAS_EXPIRY } else { 0 });
     put_number(revision, out);
     if let Some(Wall(at)) = expires_at {
         put_number(at, out);
@@ -245,26 +248,26 @@ pub(crate) fn encode_head(
 
 /// What is known of a value beside its bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Head {
+pub(crate) struct ValueHead {
     pub(crate) revision: u64,
     pub(crate) expires_at: Option<Wall>,
-    pub(crate) is_apart: bool,
+    pub(crate) is_separated: bool,
 }
 
 /// Reads what [`encode_head`] wrote, and what follows it.
 ///
 /// # Errors
 /// When the bytes do not begin with a value's head.
-pub(crate) fn decode_head(bytes: &[u8]) -> Result<(Head, &[u8]), Malformed> {
+pub(crate) fn decode_head(bytes: &[u8]) -> Result<(ValueHead, &[u8]), Malformed> {
     let mut rest = bytes;
-    let flags = take_flags(&mut rest, VALUE_HAS_EXPIRY | VALUE_IS_APART)?;
+    let flags = take_flags(&mut rest, VALUE_HAS_EXPIRY | VALUE_IS_SEPARATED)?;
     let revision = take_number(&mut rest)?;
     let expires_at = match flags & VALUE_HAS_EXPIRY {
         0 => None,
         _ => Some(Wall(take_number(&mut rest)?)),
     };
-    let is_apart = flags & VALUE_IS_APART != 0;
-    Ok((Head { revision, expires_at, is_apart }, rest))
+    let is_separated = flags & VALUE_IS_SEPARATED != 0;
+    Ok((ValueHead { revision, expires_at, is_separated }, rest))
 }
 
 /// Small differences either way become small numbers.

@@ -13,7 +13,7 @@ use crate::{
     log::{self, History, Log, Position, Preparation},
     shared::Hints,
     stack::Stack,
-    store::{self, Place, Store},
+    store::{self, Location, Store},
     view::View,
 };
 use outrigger_kernel::{Mono, Wall, World, disk::Disk};
@@ -36,8 +36,8 @@ use std::{
 /// Why it cannot be opened, and what to do about it.
 pub fn open(dir: &Path, world: &dyn World, options: &Options) -> Result<Replica, OpenError> {
     let (disk, lock) = folder::open(dir)?;
-    let place = Place { disk: &(Arc::new(disk) as Arc<dyn Disk>), path: dir };
-    over(&place, Some(Arc::new(lock)), world, options, Preparation::Thread)
+    let location = Location { disk: &(Arc::new(disk) as Arc<dyn Disk>), path: dir };
+    over(&location, Some(Arc::new(lock)), world, options, Preparation::Thread)
 }
 
 /// The same on `disk` and without any thread, for simulations.
@@ -50,8 +50,8 @@ pub fn open_on(
     world: &dyn World,
     options: &Options,
 ) -> Result<Replica, OpenError> {
-    let place = Place { disk, path: Path::new("(on a disk)") };
-    over(&place, None, world, options, Preparation::Inline)
+    let location = Location { disk, path: Path::new("(on a disk)") };
+    over(&location, None, world, options, Preparation::Inline)
 }
 
 /// Moves the files of the store in `dir`, damaged or not, into the new folder `to` on the same file system.
@@ -74,19 +74,19 @@ pub fn move_aside(dir: &Path, to: &Path) -> Result<(), OpenError> {
 }
 
 fn over(
-    place: &Place<'_>,
+    location: &Location<'_>,
     lock: Option<Arc<Lock>>,
     world: &dyn World,
     options: &Options,
     preparation: Preparation,
 ) -> Result<Replica, OpenError> {
     let Store { mut log, index, stack, sequencer } =
-        store::open(place, store::REPLICA_FORMAT, world, options, preparation)?;
+        store::open(location, store::REPLICA_FORMAT, world, options, preparation)?;
     let last = Committed { revision: sequencer.revision(), time: sequencer.time() };
-    let (disk, history) = (Arc::clone(place.disk), log.history());
+    let (disk, history) = (Arc::clone(location.disk), log.history());
     let headroom = Headroom::new(
         disk.clone(),
-        place.path.to_owned(),
+        location.path.to_owned(),
         options.reserve_bytes,
         log.space_budget(),
     );
@@ -96,9 +96,9 @@ fn over(
         id: u128::from_be_bytes(history.store_id()) as u64,
         records,
         ids: sequencer.ids().collect(),
-        log: Box::new(Writer { log, unmarked, _lock: lock.clone() }),
+        log: Box::new(LogWriter { log, unmarked, _lock: lock.clone() }),
         map: Arc::new(Map {
-            state: Mutex::new(State { stack, last, sealed: last, generation: 0 }),
+            state: Mutex::new(MapState { stack, last, sealed: last, generation: 0 }),
             index,
             history,
             headroom: Mutex::new(headroom),
@@ -110,14 +110,14 @@ fn over(
     })
 }
 
-struct Writer {
+struct LogWriter {
     log: Log,
     /// The disk, while the store still has the layout of one on its own.
     unmarked: Option<Arc<dyn Disk>>,
     _lock: Option<Arc<Lock>>,
 }
 
-impl ReplicaLog for Writer {
+impl ReplicaLog for LogWriter {
     fn append(&mut self, record: &[u8]) -> io::Result<LogPosition> {
         if let Some(disk) = self.unmarked.take() {
             store::mark_as_replica(&*disk)?;
@@ -132,7 +132,7 @@ impl ReplicaLog for Writer {
 }
 
 struct Map {
-    state: Mutex<State>,
+    state: Mutex<MapState>,
     index: Index,
     history: Arc<History>,
     headroom: Mutex<Headroom>,
@@ -142,7 +142,7 @@ struct Map {
     lock: Option<Arc<Lock>>,
 }
 
-struct State {
+struct MapState {
     stack: Stack,
     last: Committed,
     /// The last commit in the sealed layer.
@@ -152,12 +152,12 @@ struct State {
 }
 
 impl Map {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MapState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets reads go to the index as it is now, and makes `change` in the same step.
-    fn take_index(&self, change: impl FnOnce(&mut State)) {
+    fn take_index(&self, change: impl FnOnce(&mut MapState)) {
         let view = self.index.view();
         self.history.release(&view.checkpoint().log, 0);
         let mut state = self.state();
@@ -169,7 +169,7 @@ impl Map {
 
 impl ReplicaMap for Map {
     fn view(&self) -> Arc<dyn ReplicaView> {
-        let State { stack, last, generation, .. } = &*self.state();
+        let MapState { stack, last, generation, .. } = &*self.state();
         let state = NextState {
             last: *last,
             next_due: None,

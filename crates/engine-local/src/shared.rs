@@ -1,6 +1,6 @@
 //! State shared by the engine's threads: the published view, the time, the watches, and the fatal error if there is one.
 
-use crate::{figures::Tally, log::Frame, stack::EmptyRange, time::Time, view::View};
+use crate::{figures::Statistics, log::Frame, stack::EmptyRange, time::Time, view::View};
 use outrigger_keyspace::watch::Registry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
@@ -13,7 +13,7 @@ pub(crate) struct Shared {
     pub(crate) time: Time,
     pub(crate) hints: Arc<Hints>,
     pub(crate) frames: Frames,
-    pub(crate) tally: Tally,
+    pub(crate) tally: Statistics,
 }
 
 /// Frames between two uses: their memory is used again.
@@ -69,7 +69,7 @@ impl Failure {
     }
 
     /// Waits for a failure; for ever, when the engine is gone without one.
-    pub(crate) fn told(&self) -> watch::Receiver<Option<String>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<String>> {
         self.0.subscribe()
     }
 }

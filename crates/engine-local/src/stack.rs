@@ -1,8 +1,8 @@
 //! The read path: the layers in memory over the index on disk, merged into one map at one instant.
 //!
-//! A point is looked up from the top down. A range is merged: [`Over`] lays one layer over whatever lies below it and yields
-//! what is to be seen, and the layers nest (`active over (sealed over index)`). Where a layer has an extent of keys that
-//! are gone, the sources below are moved past it in one step, so hiding a range costs a reader nothing.
+//! A point is looked up from the top down. A range is merged: [`Overlay`] lays one layer over whatever lies below it and
+//! yields what is to be seen, and the layers nest (`active over (sealed over index)`). Where a layer has an extent of keys
+//! that are gone, the sources below are moved past it in one step, so hiding a range costs a reader nothing.
 //!
 //! Single deletions are extents of one key each, and a reader that has walked over many of them says so ([`EmptyRange`]): the
 //! committer folds them into one extent, and the next reader takes one step. Without that, the head of a queue would be
@@ -98,11 +98,11 @@ impl Stack {
         let mut empty_ranges = EmptyRanges::new(range, direction);
         loop {
             let Some(seen) = entries.next() else {
-                empty_ranges.end(entries.take_crossed());
+                empty_ranges.end(entries.take_dead_cells());
                 break;
             };
             let (key, value) = seen?;
-            empty_ranges.step(&key, entries.take_crossed());
+            empty_ranges.step(&key, entries.take_dead_cells());
             if value.expires_at.is_some_and(|at| at <= time) {
                 continue;
             }
@@ -117,9 +117,9 @@ impl Stack {
     }
 
     /// Everything in `range`, due or not.
-    pub(crate) fn entries(&self, range: &KeyRange, direction: Direction) -> Over<'_> {
+    pub(crate) fn entries(&self, range: &KeyRange, direction: Direction) -> Overlay<'_> {
         let below = self.below(Depth::Active, range, direction);
-        Over::new(self, Depth::Active, &self.active, below, range, direction)
+        Overlay::new(self, Depth::Active, &self.active, below, range, direction)
     }
 
     /// What lies below the layer at `depth`.
@@ -127,7 +127,7 @@ impl Stack {
         let bottom = Below::Index(self.index.range(range, direction));
         match (depth, &self.sealed) {
             (Depth::Active, Some(sealed)) => {
-                let over = Over::new(self, Depth::Sealed, sealed, bottom, range, direction);
+                let over = Overlay::new(self, Depth::Sealed, sealed, bottom, range, direction);
                 Below::Layer(Box::new(over))
             }
             _ => bottom,
@@ -153,7 +153,7 @@ enum Depth {
 
 enum Below<'a> {
     Index(Entries<'a>),
-    Layer(Box<Over<'a>>),
+    Layer(Box<Overlay<'a>>),
 }
 
 impl Iterator for Below<'_> {
@@ -168,7 +168,7 @@ impl Iterator for Below<'_> {
 }
 
 /// A layer laid over what is below it.
-pub(crate) struct Over<'a> {
+pub(crate) struct Overlay<'a> {
     stack: &'a Stack,
     depth: Depth,
     top: Peekable<Directed<'a>>,
@@ -177,18 +177,18 @@ pub(crate) struct Over<'a> {
     ahead: Option<Option<Seen>>,
     range: KeyRange,
     direction: Direction,
-    crossed: Crossed,
+    dead_cells: DeadCells,
 }
 
 /// Dead cells that a scan has passed since the last question, and the keys from the first to the last of them.
 #[derive(Default)]
-pub(crate) struct Crossed {
+pub(crate) struct DeadCells {
     cells: usize,
     /// Where the first of them starts, and where the last of them ends.
     hull: Option<(Key, Option<Key>)>,
 }
 
-impl Crossed {
+impl DeadCells {
     fn add(&mut self, start: &Key, end: Option<&Key>) {
         self.merge(Self { cells: 1, hull: Some((start.clone(), end.cloned())) });
     }
@@ -205,7 +205,7 @@ impl Crossed {
 }
 
 /// Where an extent lies, seen from a key.
-enum Place {
+enum ExtentPosition {
     /// The scan meets the key first.
     Later,
     /// The key is in it.
@@ -214,7 +214,7 @@ enum Place {
     Passed,
 }
 
-impl<'a> Over<'a> {
+impl<'a> Overlay<'a> {
     fn new(
         stack: &'a Stack,
         depth: Depth,
@@ -233,17 +233,17 @@ impl<'a> Over<'a> {
             ahead: None,
             range,
             direction,
-            crossed: Crossed::default(),
+            dead_cells: DeadCells::default(),
         }
     }
 
     /// The dead cells passed since the last call, in this layer or below it.
-    fn take_crossed(&mut self) -> Crossed {
-        let mut crossed = std::mem::take(&mut self.crossed);
+    fn take_dead_cells(&mut self) -> DeadCells {
+        let mut dead_cells = std::mem::take(&mut self.dead_cells);
         if let Below::Layer(over) = &mut self.below {
-            crossed.merge(over.take_crossed());
+            dead_cells.merge(over.take_dead_cells());
         }
-        crossed
+        dead_cells
     }
 
     fn ahead(&mut self) -> Option<&Seen> {
@@ -273,17 +273,17 @@ impl<'a> Over<'a> {
         self.below = self.stack.below(self.depth, &rest, self.direction);
     }
 
-    fn place(&self, start: &[u8], end: Option<&[u8]>, key: &[u8]) -> Place {
+    fn place(&self, start: &[u8], end: Option<&[u8]>, key: &[u8]) -> ExtentPosition {
         match (key < start, before_end(key, end)) {
-            (false, true) => Place::Covers,
-            (true, _) if self.direction == Direction::Forward => Place::Later,
-            (false, false) if self.direction == Direction::Backward => Place::Later,
-            _ => Place::Passed,
+            (false, true) => ExtentPosition::Covers,
+            (true, _) if self.direction == Direction::Forward => ExtentPosition::Later,
+            (false, false) if self.direction == Direction::Backward => ExtentPosition::Later,
+            _ => ExtentPosition::Passed,
         }
     }
 }
 
-impl Iterator for Over<'_> {
+impl Iterator for Overlay<'_> {
     type Item = Seen;
 
     fn next(&mut self) -> Option<Seen> {
@@ -312,19 +312,21 @@ impl Iterator for Over<'_> {
                     return Some(Ok((key, value.clone())));
                 }
                 (Cell::Gone { end }, None) => {
-                    self.crossed.add(start, end.as_ref());
+                    self.dead_cells.add(start, end.as_ref());
                     self.top.next();
                 }
                 (Cell::Gone { end }, Some(lower)) => {
                     match self.place(start, end.as_deref(), &lower) {
-                        Place::Later => return self.take_ahead(),
-                        Place::Passed => {
-                            self.crossed.add(start, end.as_ref());
+                        ExtentPosition::Later => return self.take_ahead(),
+                        ExtentPosition::Passed => {
+                            self.dead_cells.add(start, end.as_ref());
                             self.top.next();
                         }
                         // The extent of one key: what is below steps over it.
-                        Place::Covers if is_point(start, end.as_deref()) => self.ahead = None,
-                        Place::Covers => self.pass(start, end.as_deref()),
+                        ExtentPosition::Covers if is_point(start, end.as_deref()) => {
+                            self.ahead = None
+                        }
+                        ExtentPosition::Covers => self.pass(start, end.as_deref()),
                     }
                 }
             }
@@ -353,7 +355,7 @@ impl<'a> Iterator for Directed<'a> {
     }
 }
 
-/// Watches a scan for empty_ranges.
+/// Watches a scan for empty ranges.
 struct EmptyRanges {
     direction: Direction,
     /// What lies before the next entry, as far as it is known.
@@ -368,7 +370,7 @@ impl EmptyRanges {
     }
 
     /// The scan has come to `key`.
-    fn step(&mut self, key: &Bytes, crossed: Crossed) {
+    fn step(&mut self, key: &Bytes, dead_cells: DeadCells) {
         let after = KeyRange::all().after(key).start;
         let (gap, rest) = match self.direction {
             Direction::Forward => (
@@ -381,13 +383,13 @@ impl EmptyRanges {
             ),
         };
         self.gap = gap;
-        self.end(crossed);
+        self.end(dead_cells);
         self.gap = rest;
     }
 
     /// The scan has come to the end of the gap.
-    fn end(&mut self, crossed: Crossed) {
-        let Crossed { cells, hull: Some((start, end)) } = crossed else { return };
+    fn end(&mut self, dead_cells: DeadCells) {
+        let DeadCells { cells, hull: Some((start, end)) } = dead_cells else { return };
         if cells <= self.cells {
             return;
         }

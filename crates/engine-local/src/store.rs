@@ -54,23 +54,23 @@ pub(crate) struct Store {
 }
 
 /// Where a store is kept, and how it is called in messages.
-pub(crate) struct Place<'a> {
+pub(crate) struct Location<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
     pub(crate) path: &'a Path,
 }
 
 /// Opens the store, making it if there is none. A layout newer than `known` is refused.
 pub(crate) fn open(
-    place: &Place<'_>,
+    location: &Location<'_>,
     known: u32,
     world: &dyn World,
     options: &Options,
     preparation: Preparation,
 ) -> Result<Store, OpenError> {
-    match find(place, known)? {
-        Some(id) => recover(place, id, world, options, preparation),
+    match find(location, known)? {
+        Some(id) => recover(location, id, world, options, preparation),
         None => {
-            let (log, index) = create(place, world, options, preparation, |_, _| Ok(()))?;
+            let (log, index) = create(location, world, options, preparation, |_, _| Ok(()))?;
             let (active, sealed) = (Layer::default(), None);
             let stack = Stack { active, sealed, index: index.view() };
             Ok(Store { log, index, stack, sequencer: Sequencer::new(0, Wall::default()) })
@@ -97,34 +97,34 @@ enum FolderContent {
 }
 
 /// Looks, and touches nothing.
-fn look(place: &Place<'_>, known: u32) -> Result<FolderContent, OpenError> {
-    let names = place.disk.list().map_err(|error| from_io(place.path, error))?;
+fn look(location: &Location<'_>, known: u32) -> Result<FolderContent, OpenError> {
+    let names = location.disk.list().map_err(|error| from_io(location.path, error))?;
     let has = |name: &str| names.iter().any(|listed| listed == name);
     if has(FORMAT_FILE) {
-        read_format(place, known).map(FolderContent::Store)
+        read_format(location, known).map(FolderContent::Store)
     } else if has(UNFINISHED_FILE) {
         Ok(FolderContent::Unfinished)
     } else if names.iter().any(|name| is_part(name)) {
-        Err(damaged(place.path, format!("the file {FORMAT_FILE} is missing")))
+        Err(damaged(location.path, format!("the file {FORMAT_FILE} is missing")))
     } else {
         Ok(FolderContent::Nothing)
     }
 }
 
 /// The id of the store that is there. What is left of one that could not be made whole is removed.
-fn find(place: &Place<'_>, known: u32) -> Result<Option<[u8; 16]>, OpenError> {
-    match look(place, known)? {
+fn find(location: &Location<'_>, known: u32) -> Result<Option<[u8; 16]>, OpenError> {
+    match look(location, known)? {
         FolderContent::Store(id) => return Ok(Some(id)),
         FolderContent::Nothing => return Ok(None),
         FolderContent::Unfinished => {}
     }
-    let failed = |error| from_io(place.path, error);
-    for name in place.disk.list().map_err(failed)?.iter().filter(|name| is_part(name)) {
-        place.disk.remove(name).map_err(failed)?;
+    let failed = |error| from_io(location.path, error);
+    for name in location.disk.list().map_err(failed)?.iter().filter(|name| is_part(name)) {
+        location.disk.remove(name).map_err(failed)?;
     }
     // It goes last, and everything else from the disk before it.
-    place.disk.sync_folder().map_err(failed)?;
-    place.disk.remove(UNFINISHED_FILE).map_err(failed)?;
+    location.disk.sync_folder().map_err(failed)?;
+    location.disk.remove(UNFINISHED_FILE).map_err(failed)?;
     Ok(None)
 }
 
@@ -132,18 +132,18 @@ fn is_part(name: &str) -> bool {
     log::owns(name) || index::owns(name)
 }
 
-fn read_format(place: &Place<'_>, known: u32) -> Result<[u8; 16], OpenError> {
-    let failed = |error| from_io(place.path, error);
-    let file = place.disk.open(FORMAT_FILE).map_err(failed)?;
+fn read_format(location: &Location<'_>, known: u32) -> Result<[u8; 16], OpenError> {
+    let failed = |error| from_io(location.path, error);
+    let file = location.disk.open(FORMAT_FILE).map_err(failed)?;
     let length = file.length().map_err(failed)?.min(FORMAT_BYTES_MAX);
     let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
     file.read_at(&mut bytes, 0).map_err(failed)?;
     let text = String::from_utf8_lossy(&bytes);
-    let unreadable = || damaged(place.path, format!("the file {FORMAT_FILE} says {text:?}"));
+    let unreadable = || damaged(location.path, format!("the file {FORMAT_FILE} says {text:?}"));
     let mut words = text.split_whitespace();
     let (name, version, id) = (words.next(), words.next(), words.next());
     let version = version.filter(|_| name == Some(FORMAT_NAME)).and_then(|text| text.parse().ok());
-    let path = place.path.to_owned();
+    let path = location.path.to_owned();
     match version.ok_or_else(unreadable)? {
         found if (FORMAT..=known).contains(&found) => {
             let id = id.filter(|id| id.len() == 32);
@@ -164,43 +164,43 @@ pub(crate) fn mark_as_replica(disk: &dyn Disk) -> io::Result<()> {
 
 /// Makes a store where there is none, with what `fill` puts into its index. Answers its parts, which are on disk.
 pub(crate) fn create(
-    place: &Place<'_>,
+    location: &Location<'_>,
     world: &dyn World,
     options: &Options,
     preparation: Preparation,
     fill: impl FnOnce(&mut Index, Position) -> Result<(), OpenError>,
 ) -> Result<(Log, Index), OpenError> {
-    let failed = |error| from_io(place.path, error);
+    let failed = |error| from_io(location.path, error);
     let id = u128::from(world.random()) << 64 | u128::from(world.random());
-    let format = place.disk.create(UNFINISHED_FILE).map_err(failed)?;
+    let format = location.disk.create(UNFINISHED_FILE).map_err(failed)?;
     let text = format!("{FORMAT_NAME} {FORMAT} {id:032x}\n");
     format.write_at(text.as_bytes(), 0).map_err(failed)?;
     format.sync().map_err(failed)?;
-    place.disk.sync_folder().map_err(failed)?;
+    location.disk.sync_folder().map_err(failed)?;
     let log_options = log_options(options, preparation);
-    let log = Log::create(place.disk.clone(), id.to_be_bytes(), log_options)
-        .map_err(|error| from_log(place.path, error))?;
+    let log = Log::create(location.disk.clone(), id.to_be_bytes(), log_options)
+        .map_err(|error| from_log(location.path, error))?;
     let nothing = Committed { revision: 0, time: Wall::default() };
     let first = Checkpoint { committed: nothing, log: log.end(), ids: Vec::new() };
-    let mut index = Index::create(place.disk.clone(), index_options(options), first)
-        .map_err(|error| from_index(place.path, error))?;
+    let mut index = Index::create(location.disk.clone(), index_options(options), first)
+        .map_err(|error| from_index(location.path, error))?;
     fill(&mut index, log.end())?;
-    place.disk.sync_folder().map_err(failed)?;
-    place.disk.rename(UNFINISHED_FILE, FORMAT_FILE).map_err(failed)?;
-    place.disk.sync_folder().map_err(failed)?;
+    location.disk.sync_folder().map_err(failed)?;
+    location.disk.rename(UNFINISHED_FILE, FORMAT_FILE).map_err(failed)?;
+    location.disk.sync_folder().map_err(failed)?;
     Ok((log, index))
 }
 
 /// Goes from the last checkpoint of the index over the rest of the log.
 fn recover(
-    place: &Place<'_>,
+    location: &Location<'_>,
     id: [u8; 16],
     world: &dyn World,
     options: &Options,
     preparation: Preparation,
 ) -> Result<Store, OpenError> {
-    let index = Index::open(place.disk.clone(), index_options(options))
-        .map_err(|error| from_index(place.path, error))?;
+    let index = Index::open(location.disk.clone(), index_options(options))
+        .map_err(|error| from_index(location.path, error))?;
     let view = index.view();
     let checkpoint = view.checkpoint().clone();
     let mut stack = Stack { active: Layer::default(), sealed: None, index: view.clone() };
@@ -223,11 +223,12 @@ fn recover(
     };
     let log_options = log_options(options, preparation);
     let from = checkpoint.log;
-    let opened = Log::open(place.disk.clone(), id, from, world.random(), log_options, &mut visit);
-    let (mut log, opened) = opened.map_err(|error| from_log(place.path, error))?;
+    let opened =
+        Log::open(location.disk.clone(), id, from, world.random(), log_options, &mut visit);
+    let (mut log, opened) = opened.map_err(|error| from_log(location.path, error))?;
     if opened.torn_bytes > 0 {
         tracing::info!(
-            folder = %place.path.display(),
+            folder = %location.path.display(),
             bytes = opened.torn_bytes,
             "the end of the log was cut off: a write that was never finished"
         );
@@ -235,13 +236,13 @@ fn recover(
     // The revisions of a cluster are decided by its leader alone.
     if !opened.clean && log.records.is_empty() && !planted::is(Bug::ReuseRevisions) {
         last.revision += UNWRITTEN_REVISIONS_MAX;
-        skip(&mut log, last).map_err(|error| from_io(place.path, error))?;
+        skip(&mut log, last).map_err(|error| from_io(location.path, error))?;
     }
     // From here on it is not a store that was closed, whatever happens.
-    log.sync().map_err(|error| from_io(place.path, error))?;
+    log.sync().map_err(|error| from_io(location.path, error))?;
     let mut sequencer = Sequencer::new(last.revision, last.time);
     restore(&mut sequencer, &view, expiring)
-        .map_err(|error| damaged(place.path, error.to_string()))?;
+        .map_err(|error| damaged(location.path, error.to_string()))?;
     for (id, committed) in named {
         sequencer.remember(id, committed, world.mono());
     }
@@ -277,7 +278,7 @@ fn restore(
     Ok(())
 }
 
-/// What was read of a store, and found as it was written.
+/// What was read of a store and passed its checksums.
 pub(crate) struct Checked {
     pub(crate) rows: u64,
     /// In what is kept of the log.
@@ -287,21 +288,21 @@ pub(crate) struct Checked {
 }
 
 /// Reads every byte of a store that is not open, and changes nothing.
-pub(crate) fn verify(place: &Place<'_>) -> Result<Checked, OpenError> {
-    let id = match look(place, REPLICA_FORMAT)? {
+pub(crate) fn verify(location: &Location<'_>) -> Result<Checked, OpenError> {
+    let id = match look(location, REPLICA_FORMAT)? {
         FolderContent::Store(id) => id,
         FolderContent::Unfinished => {
             let reason = format!("it was never finished: it has the file {UNFINISHED_FILE}");
-            return Err(damaged(place.path, reason));
+            return Err(damaged(location.path, reason));
         }
         FolderContent::Nothing => {
-            return Err(damaged(place.path, format!("the file {FORMAT_FILE} is missing")));
+            return Err(damaged(location.path, format!("the file {FORMAT_FILE} is missing")));
         }
     };
     let (checkpoint, rows) =
-        index::verify(place.disk).map_err(|error| from_index(place.path, error))?;
-    let log =
-        log::verify(place.disk, id, checkpoint.log).map_err(|error| from_log(place.path, error))?;
+        index::verify(location.disk).map_err(|error| from_index(location.path, error))?;
+    let log = log::verify(location.disk, id, checkpoint.log)
+        .map_err(|error| from_log(location.path, error))?;
     let last = log.last.unwrap_or(checkpoint.committed).revision;
     Ok(Checked {
         rows: rows.rows,

@@ -1,20 +1,20 @@
-//! The engine on a real disk: the exam, what a restart finds, what is refused at the door.
+//! The engine on a real disk: conformance tests, what a restart finds, and errors of opening.
 
-mod by_hand;
-mod crowd;
-mod doors;
-mod exam;
+mod concurrency;
+mod conformance;
 mod format;
 mod full;
 mod memory;
+mod open_errors;
 mod restarts;
+mod stepwise;
 mod time;
 
 use crate::{Local, OpenError, Options};
 use bytes::Bytes;
 use outrigger_kernel::{Wall, World};
 use outrigger_keyspace::{
-    CommitError, Committed, KeySpace, Level, Transaction, Value, Write, exam::Clock,
+    CommitError, Committed, KeySpace, Level, Transaction, Value, Write, conformance::Clock,
 };
 use outrigger_sim::SimWorld;
 use std::{path::Path, sync::Arc};

@@ -8,7 +8,7 @@
 //! see the key gone before it sees that. The committer says until when each batch lets time pass ([`Time::decide`]).
 //!
 //! What expires late is not in memory ([`crate::expiry_lookup`]). Time stands still before the first key of which that is so, for
-//! those who decide and those who read. A lifetime is counted from the world's time all the same: else it would be over as
+//! the committer and readers. A lifetime is counted from the world's time all the same: else it would be over as
 //! soon as time goes on.
 
 use outrigger_kernel::{Wall, World};
@@ -24,14 +24,14 @@ use tokio::sync::watch;
 
 pub(crate) struct Time {
     clock: SteadyClock,
-    reached: Mutex<Reached>,
+    reached: Mutex<TimeState>,
     /// Told when time may go further than before.
     raised: watch::Sender<()>,
     /// Some reader has waited for a step in vain since the last batch was visible.
     stalled: AtomicBool,
 }
 
-struct Reached {
+struct TimeState {
     /// The latest that a commit was decided at, or a reader was shown.
     time: Wall,
     /// The latest that a reader was shown without waiting for the committer.
@@ -50,7 +50,7 @@ fn before(horizon: Option<Wall>) -> Wall {
 impl Time {
     pub(crate) fn new(time: Wall) -> Self {
         let (rest_until, ceiling) = (VecDeque::new(), before(None));
-        let reached = Mutex::new(Reached { time, shown: time, rest_until, ceiling });
+        let reached = Mutex::new(TimeState { time, shown: time, rest_until, ceiling });
         let (raised, stalled) = (watch::channel(()).0, AtomicBool::new(false));
         Self { clock: SteadyClock::from(time), reached, raised, stalled }
     }
@@ -60,7 +60,7 @@ impl Time {
         self.clock.now(world)
     }
 
-    fn reached(&self) -> MutexGuard<'_, Reached> {
+    fn reached(&self) -> MutexGuard<'_, TimeState> {
         self.reached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -92,7 +92,7 @@ impl Time {
         self.raised.send_replace(());
     }
 
-    /// Tells when there is another horizon: who is held looks again.
+    /// Notifies when the horizon changes, so that blocked callers check again.
     pub(crate) fn raised(&self) -> watch::Receiver<()> {
         self.raised.subscribe()
     }
@@ -212,7 +212,7 @@ mod tests {
         let raised = time.raised();
         assert!(!raised.has_changed().unwrap());
         time.set_horizon(Some(Wall(40)));
-        assert!(raised.has_changed().unwrap(), "who is held is told");
+        assert!(raised.has_changed().unwrap(), "blocked callers are notified");
         assert_eq!(time.reachable(Wall(50)), Wall(39));
         assert!(time.is_held(Wall(40)) && !time.is_held(Wall(39)));
         time.set_horizon(None);

@@ -2,7 +2,7 @@
 
 use crate::{
     holder::{name_bytes, names_before},
-    schema::{self, INDEXED_BYTES_MAX, Typed, ms, signed},
+    schema::{self, INDEXED_BYTES_MAX, Parameter, ms, signed},
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -66,7 +66,7 @@ impl Batch {
         let tables = Rows::by_table(self.rows.iter().map(|(key, value)| (key, value.as_ref())));
         let (revision, time) = (signed(self.last.revision), ms(self.last.time));
         let before = signed(self.before.revision);
-        let head: [Typed<'_>; 4] = [
+        let head: [Parameter<'_>; 4] = [
             (&revision, Type::INT8),
             (&time, Type::INT8),
             (&epoch, Type::INT8),
@@ -116,7 +116,7 @@ async fn delete_range(client: &Client, table: &str, range: &KeyRange) -> Result<
     match &range.end {
         Some(end) => {
             let sql = format!("DELETE FROM {table} WHERE key >= $1 AND key < $2");
-            let values: [Typed<'_>; 2] = [(&start, Type::BYTEA), (&&end[..], Type::BYTEA)];
+            let values: [Parameter<'_>; 2] = [(&start, Type::BYTEA), (&&end[..], Type::BYTEA)];
             client.execute_typed(&sql, &values).await.map(drop)
         }
         None => {
@@ -166,13 +166,13 @@ impl<'a> Rows<'a> {
         let mut steps: Vec<BoxFuture<'_, _>> = Vec::new();
         if !self.deleted.is_empty() {
             steps.push(Box::pin(async move {
-                let deleted: [Typed<'_>; 1] = [(&self.deleted, Type::BYTEA_ARRAY)];
+                let deleted: [Parameter<'_>; 1] = [(&self.deleted, Type::BYTEA_ARRAY)];
                 client.execute_typed(delete, &deleted).await.map(drop)
             }));
         }
         if !self.keys.is_empty() {
             steps.push(Box::pin(async move {
-                let rows: [Typed<'_>; 4] = [
+                let rows: [Parameter<'_>; 4] = [
                     (&self.keys, Type::BYTEA_ARRAY),
                     (&self.values, Type::BYTEA_ARRAY),
                     (&self.revisions, Type::INT8_ARRAY),

@@ -4,11 +4,11 @@
 use crate::{
     Connect, Shared,
     batch::Batch,
-    connection::{self, PAUSE, RETRY_FOR, is_transient, told},
+    connection::{self, PAUSE, RETRY_FOR, is_transient, message_of},
     holder::{self, Held},
-    latest::Known,
+    latest::LatestCache,
     replication,
-    schema::{self, CLAIM, Typed, signed, unsigned},
+    schema::{self, CLAIM, Parameter, signed, unsigned},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};
@@ -30,8 +30,8 @@ const GATHERED_BYTES_MAX: usize = 16 * 1024 * 1024;
 type Answer = Result<Committed, CommitError>;
 type Reply = oneshot::Sender<Answer>;
 
-/// What the committer is told.
-pub(crate) enum Order {
+/// A request to the committer.
+pub(crate) enum Request {
     /// Commit this.
     Commit(Box<Transaction>, Reply),
     /// Make absent what is due.
@@ -67,10 +67,10 @@ struct Decided {
 
 /// Why an attempt has failed.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum AttemptFailure {
     #[error("another runtime holds the database now")]
     Replaced,
-    #[error("{}", told(.0))]
+    #[error("{}", message_of(.0))]
     Database(#[from] Error),
 }
 
@@ -92,7 +92,7 @@ impl Committer {
         }
     }
 
-    pub(crate) async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
+    pub(crate) async fn run(mut self, mut orders: mpsc::Receiver<Request>) {
         let mut gathered = Vec::new();
         self.tell_due();
         loop {
@@ -145,11 +145,14 @@ impl Committer {
             match self.attempt(commits).await {
                 Ok(Some(answers)) => return answers,
                 Ok(None) => {}
-                Err(Failed::Database(error)) => {
+                Err(AttemptFailure::Database(error)) => {
                     self.shared.world.sleep(PAUSE).await;
                     if !is_transient(&error) || deadline.expired(self.shared.world.mono()) {
-                        tracing::warn!(error = told(&error), "PostgreSQL cannot be written to");
-                        break Failed::Database(error);
+                        tracing::warn!(
+                            error = message_of(&error),
+                            "PostgreSQL cannot be written to"
+                        );
+                        break AttemptFailure::Database(error);
                     }
                 }
                 Err(replaced) => {
@@ -162,14 +165,14 @@ impl Committer {
         let full = [Some(&SqlState::DISK_FULL), Some(&SqlState::OUT_OF_MEMORY)];
         let error = match &failed {
             _ if were_sent => CommitError::Unknown,
-            Failed::Database(error) if full.contains(&error.code()) => CommitError::Full,
+            AttemptFailure::Database(error) if full.contains(&error.code()) => CommitError::Full,
             _ => CommitError::Unavailable,
         };
         vec![Err(error(failed.to_string())); commits.len()]
     }
 
     /// Writes the batch that is in doubt, or else a new one of `commits`. `None` if the batch was that of an earlier round.
-    async fn attempt(&mut self, commits: &Commits) -> Result<Option<Vec<Answer>>, Failed> {
+    async fn attempt(&mut self, commits: &Commits) -> Result<Option<Vec<Answer>>, AttemptFailure> {
         let (client, found) = match self.client.take() {
             Some(client) => (client, self.last.revision),
             None => self.reconnect().await?,
@@ -206,7 +209,7 @@ impl Committer {
         holder::look_up_expiries(client, &mut self.sequencer).await?;
         let (now, mono) = (self.now(), self.shared.world.mono());
         let (mut known, mut batch, mut plans) =
-            (Known::default(), Batch::after(self.last), Vec::new());
+            (LatestCache::default(), Batch::after(self.last), Vec::new());
         if self.sequencer.is_due(now) {
             known.fetch_due(client, now).await?;
         }
@@ -239,12 +242,13 @@ impl Committer {
     }
 
     /// A new connection, and the revision of the database: that of the last commit, or that of the batch in doubt.
-    async fn reconnect(&mut self) -> Result<(Client, u64), Failed> {
+    async fn reconnect(&mut self) -> Result<(Client, u64), AttemptFailure> {
         let client = connection::open(&self.connect, &*self.shared.world).await?;
         // A write: it waits for a transaction that is still under way, and until a synchronous standby has what it finds.
-        let claim: [Typed<'_>; 2] = [(&self.epoch, Type::INT8), (&self.name, Type::TEXT)];
-        let head =
-            holder::claim(&client, schema::RECLAIM, &claim).await?.ok_or(Failed::Replaced)?;
+        let claim: [Parameter<'_>; 2] = [(&self.epoch, Type::INT8), (&self.name, Type::TEXT)];
+        let head = holder::claim(&client, schema::RECLAIM, &claim)
+            .await?
+            .ok_or(AttemptFailure::Replaced)?;
         let (found, timeline) = (unsigned(head.get(0)), holder::timeline(&client).await?);
         if found < self.last.revision {
             replication::report_loss(&client, found, self.last.revision).await;
@@ -254,7 +258,7 @@ impl Committer {
         let revision =
             if is_intact { found } else { found.max(self.last.revision) + schema::REVISION_GAP };
         if !is_intact || timeline != head.get::<_, &str>(1) {
-            let moved: [Typed<'_>; 3] = [
+            let moved: [Parameter<'_>; 3] = [
                 (&signed(revision), Type::INT8),
                 (&timeline, Type::TEXT),
                 (&self.epoch, Type::INT8),
@@ -271,7 +275,7 @@ impl Committer {
         Ok((client, revision))
     }
 
-    /// Shows what was written, and wakes those who wait for it.
+    /// Makes what was written visible, and wakes its waiters.
     fn publish(&self, plans: &[Plan]) {
         let Some(last) = plans.last() else { return };
         self.shared.visible.send_replace(last.committed.revision);
@@ -292,32 +296,32 @@ impl Committer {
 
 type Commits = Vec<(Box<Transaction>, Reply)>;
 
-/// As many orders as go into one transaction.
+/// As many requests as go into one transaction.
 fn take(
-    orders: &mut Vec<Order>,
+    orders: &mut Vec<Request>,
 ) -> (Commits, Vec<oneshot::Sender<()>>, Option<oneshot::Sender<()>>) {
     let (mut commits, mut ticks, mut closing, mut bytes) = (Vec::new(), Vec::new(), None, 0);
     let mut taken = 0;
     for order in orders.iter() {
         taken += 1;
-        if let Order::Commit(transaction, _) = order {
+        if let Request::Commit(transaction, _) = order {
             bytes += outrigger_keyspace::sequencer::size(transaction).unwrap_or(0);
         }
-        if bytes > GATHERED_BYTES_MAX || matches!(order, Order::Close(_)) {
+        if bytes > GATHERED_BYTES_MAX || matches!(order, Request::Close(_)) {
             break;
         }
     }
     for order in orders.drain(..taken) {
         match order {
-            Order::Commit(transaction, reply) => commits.push((transaction, reply)),
-            Order::Advance(done) => ticks.push(done),
-            Order::Close(done) => closing = Some(done),
+            Request::Commit(transaction, reply) => commits.push((transaction, reply)),
+            Request::Advance(done) => ticks.push(done),
+            Request::Close(done) => closing = Some(done),
         }
     }
     (commits, ticks, closing)
 }
 
-fn accept(plan: Plan, known: &mut Known, batch: &mut Batch, plans: &mut Vec<Plan>) {
+fn accept(plan: Plan, known: &mut LatestCache, batch: &mut Batch, plans: &mut Vec<Plan>) {
     known.apply(&plan);
     batch.add(&plan);
     plans.push(plan);

@@ -18,7 +18,7 @@ pub(crate) async fn open(connect: &Connect, world: &dyn World) -> Result<Client,
 }
 
 /// The message of the server or of the connection.
-pub(crate) fn told(error: &Error) -> String {
+pub(crate) fn message_of(error: &Error) -> String {
     match (error.as_db_error(), std::error::Error::source(error)) {
         (Some(said), _) => said.message().to_owned(),
         (None, Some(source)) => format!("{error}: {source}"),

@@ -2,8 +2,8 @@
 
 use crate::{
     Connect, Standby,
-    connection::{self, told},
-    schema::{self, Typed, ms, signed, unsigned},
+    connection::{self, message_of},
+    schema::{self, Parameter, ms, signed, unsigned},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, World};
@@ -33,7 +33,7 @@ pub enum OpenError {
 
 impl From<Error> for OpenError {
     fn from(error: Error) -> Self {
-        Self::Database(told(&error))
+        Self::Database(message_of(&error))
     }
 }
 
@@ -72,10 +72,13 @@ pub(crate) async fn prepare(client: &Client) -> Result<(String, String), OpenErr
 pub(crate) async fn claim(
     client: &Client,
     sql: &str,
-    values: &[Typed<'_>],
+    values: &[Parameter<'_>],
 ) -> Result<Option<Row>, Error> {
     if let Err(error) = client.batch_execute(schema::END_STALLED).await {
-        tracing::debug!(error = told(&error), "the session of a stalled holder cannot be ended");
+        tracing::debug!(
+            error = message_of(&error),
+            "the session of a stalled holder cannot be ended"
+        );
     }
     let (begun, row, committed) = futures_util::join!(
         client.batch_execute("BEGIN; SET LOCAL lock_timeout = '1s'"),
@@ -101,7 +104,8 @@ pub(crate) async fn hold(
     }
     let (holder, last_timeline) = prepare(&client).await?;
     let (timeline, gap) = (timeline(&client).await?, signed(schema::REVISION_GAP));
-    let values: [Typed<'_>; 3] = [(&name, Type::TEXT), (&timeline, Type::TEXT), (&gap, Type::INT8)];
+    let values: [Parameter<'_>; 3] =
+        [(&name, Type::TEXT), (&timeline, Type::TEXT), (&gap, Type::INT8)];
     let row = match claim(&client, schema::CLAIM_IT, &values).await {
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => None,
         claimed => claimed?,
@@ -170,7 +174,7 @@ async fn find_expiries(
         schema::entries(true),
         EXPIRIES_MAX + 1
     );
-    let values: [Typed<'_>; 2] = [(&ms(at), Type::INT8), (&&key[..], Type::BYTEA)];
+    let values: [Parameter<'_>; 2] = [(&ms(at), Type::INT8), (&&key[..], Type::BYTEA)];
     let rows = client.query_typed(&sql, &values).await?;
     let expiry = |row: &Row| (Wall(unsigned(row.get(1))), Bytes::copy_from_slice(row.get(0)));
     for (at, key) in rows.iter().take(EXPIRIES_MAX).map(expiry) {

@@ -4,7 +4,7 @@ use crate::{
     Connect, OpenError,
     batch::Rows,
     connection, holder,
-    schema::{self, Typed, ms, signed},
+    schema::{self, Parameter, ms, signed},
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{Direction, KeyRange, KeySpace, Level, ReadError};
@@ -63,7 +63,7 @@ pub async fn import(
         }
     }
     let (revision, time) = (signed(snapshot.revision()), ms(source.now()));
-    let head: [Typed<'_>; 2] = [(&revision, Type::INT8), (&time, Type::INT8)];
+    let head: [Parameter<'_>; 2] = [(&revision, Type::INT8), (&time, Type::INT8)];
     client.execute_typed(schema::IMPORTED, &head).await?;
     Ok(client.batch_execute("COMMIT").await?)
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     batch::in_range,
-    schema::{self, Typed, ms, unsigned},
+    schema::{self, Parameter, ms, unsigned},
 };
 use bytes::Bytes;
 use outrigger_kernel::Wall;
@@ -22,7 +22,7 @@ const DUE: i64 = 1_000;
 /// What is known of the newest state. The sequencer cannot wait for the database: what it asks for and is not known is noted,
 /// and it is asked again once that was fetched.
 #[derive(Default)]
-pub(crate) struct Known {
+pub(crate) struct LatestCache {
     values: BTreeMap<Bytes, Option<Value>>,
     expiries: HashMap<Bytes, Wall>,
     cleared: Vec<KeyRange>,
@@ -39,7 +39,7 @@ pub(crate) fn value(row: &Row) -> Value {
     }
 }
 
-impl Known {
+impl LatestCache {
     /// Fetches the values at `keys`, unless they are known.
     pub(crate) async fn fetch(&mut self, client: &Client, keys: Vec<Bytes>) -> Result<(), Error> {
         let keys: Vec<Bytes> = keys.into_iter().filter(|key| self.find(key).is_none()).collect();
@@ -48,7 +48,7 @@ impl Known {
         }
         let sql = schema::find(true);
         let asked: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-        let values: [Typed<'_>; 1] = [(&asked, Type::BYTEA_ARRAY)];
+        let values: [Parameter<'_>; 1] = [(&asked, Type::BYTEA_ARRAY)];
         let found = client.query_typed(&sql, &values).await?;
         self.values.extend(keys.into_iter().map(|key| (key, None)));
         for row in &found {
@@ -99,7 +99,7 @@ impl Known {
     }
 }
 
-impl Latest for Known {
+impl Latest for LatestCache {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
         self.find(key).ok_or_else(|| self.miss(key))
     }

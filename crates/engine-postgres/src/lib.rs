@@ -35,7 +35,7 @@ pub use holder::OpenError;
 pub use import::{ImportError, import};
 pub use replication::{Replication, Standby};
 
-use committer::{Committer, Order};
+use committer::{Committer, Request};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Status, Transaction,
@@ -67,7 +67,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
 /// The key space in a PostgreSQL database. See the crate's head.
 pub struct Postgres {
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<Request>,
     pool: Arc<Pool>,
     shared: Arc<Shared>,
 }
@@ -124,7 +124,7 @@ impl Postgres {
     /// Finishes the commits that wait, and lets go of the database.
     pub async fn close(&self) {
         // After a failure it holds nothing any more, or its claim expires.
-        drop(self.ask(Order::Close).await);
+        drop(self.ask(Request::Close).await);
     }
 
     /// Makes absent what is due by now.
@@ -132,11 +132,11 @@ impl Postgres {
         if self.shared.next_due.load(Ordering::Acquire) > self.now().0 {
             return Ok(());
         }
-        self.ask(Order::Advance).await.map_err(ReadError::Unavailable)
+        self.ask(Request::Advance).await.map_err(ReadError::Unavailable)
     }
 
-    /// Sends an order to the committer, and waits for its answer.
-    async fn ask<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Order) -> Result<T, String> {
+    /// Sends a request to the committer, and waits for its answer.
+    async fn ask<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, String> {
         let (reply, answer) = oneshot::channel();
         let asked = async {
             drop(self.orders.send(order(reply)).await);
@@ -175,7 +175,7 @@ impl KeySpace for Postgres {
             if self.orders.is_closed() {
                 return Err(CommitError::Unavailable(self.stopped()));
             }
-            let answer = self.ask(|reply| Order::Commit(Box::new(transaction), reply)).await;
+            let answer = self.ask(|reply| Request::Commit(Box::new(transaction), reply)).await;
             answer.map_err(CommitError::Unknown)?
         })
     }

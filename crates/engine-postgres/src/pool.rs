@@ -5,8 +5,8 @@
 
 use crate::{
     Connect, Shared,
-    connection::{self, PAUSE, told},
-    schema::{Typed, unsigned},
+    connection::{self, PAUSE, message_of},
+    schema::{Parameter, unsigned},
 };
 use outrigger_kernel::{Mono, World};
 use outrigger_keyspace::ReadError;
@@ -35,8 +35,8 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL 
 
 /// Why a read has failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failed {
-    #[error("{}", told(.0))]
+pub(crate) enum ReadFailure {
+    #[error("{}", message_of(.0))]
     Database(#[from] Error),
     #[error("the snapshot has ended: it was idle for too long, or its connection failed")]
     Ended,
@@ -48,7 +48,7 @@ pub(crate) enum Failed {
     TimedOut,
 }
 
-impl Failed {
+impl ReadFailure {
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Database(error) => connection::is_transient(error),
@@ -58,8 +58,8 @@ impl Failed {
     }
 }
 
-impl From<Failed> for ReadError {
-    fn from(failed: Failed) -> Self {
+impl From<ReadFailure> for ReadError {
+    fn from(failed: ReadFailure) -> Self {
         Self::Unavailable(failed.to_string())
     }
 }
@@ -102,8 +102,8 @@ impl Pool {
         self: &Arc<Self>,
         floor: u64,
         sql: &str,
-        values: &[Typed<'_>],
-    ) -> Result<(Arc<Pinned>, Vec<Row>), Failed> {
+        values: &[Parameter<'_>],
+    ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let mut open = self.open.subscribe();
         let pinned = {
             let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
@@ -132,8 +132,8 @@ impl Pool {
         permit: OwnedSemaphorePermit,
         floor: u64,
         sql: &str,
-        values: &[Typed<'_>],
-    ) -> Result<(Arc<Pinned>, Vec<Row>), Failed> {
+        values: &[Parameter<'_>],
+    ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let idle = lock(&self.idle).pop().filter(|client| !client.is_closed());
         let client = match idle {
             Some(client) => client,
@@ -148,11 +148,11 @@ impl Pool {
         let (head, rows) = (started.and(head)?, rows?);
         let revision = unsigned(head.get(0));
         if head.get::<_, i64>(1) > self.epoch {
-            return Err(Failed::Replaced);
+            return Err(ReadFailure::Replaced);
         }
         if revision < floor {
             // Until the committer has noticed the loss and skipped ahead.
-            return Err(Failed::Behind);
+            return Err(ReadFailure::Behind);
         }
         self.seen.fetch_max(revision, Ordering::AcqRel);
         let (pool, used) = (Arc::clone(self), Mutex::new(self.world().mono()));
@@ -200,9 +200,13 @@ impl Pinned {
         self.revision >= floor && now.since(self.begun) < SHARED_FOR && lock(&self.lease).is_some()
     }
 
-    pub(crate) async fn rows(&self, sql: &str, values: &[Typed<'_>]) -> Result<Vec<Row>, Failed> {
-        let lease = lock(&self.lease).clone().ok_or(Failed::Ended)?;
-        let (client, _) = lease.held.as_ref().ok_or(Failed::Ended)?;
+    pub(crate) async fn rows(
+        &self,
+        sql: &str,
+        values: &[Parameter<'_>],
+    ) -> Result<Vec<Row>, ReadFailure> {
+        let lease = lock(&self.lease).clone().ok_or(ReadFailure::Ended)?;
+        let (client, _) = lease.held.as_ref().ok_or(ReadFailure::Ended)?;
         let rows = client.query_typed(sql, values).await;
         *lock(&lease.used) = lease.pool.world().mono();
         Ok(rows.inspect_err(|_| *lock(&self.lease) = None)?)

@@ -3,8 +3,8 @@
 use crate::{
     connection::{PAUSE, RETRY_FOR},
     latest::value,
-    pool::{Failed, Pinned, Pool},
-    schema::{self, Typed, unsigned},
+    pool::{Pinned, Pool, ReadFailure},
+    schema::{self, Parameter, unsigned},
 };
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, within};
@@ -29,12 +29,12 @@ impl View {
         Self { floor: pool.floor(), pool, pinned: OnceCell::new() }
     }
 
-    async fn rows(&self, sql: &str, values: &[Typed<'_>]) -> Result<Vec<Row>, ReadError> {
+    async fn rows(&self, sql: &str, values: &[Parameter<'_>]) -> Result<Vec<Row>, ReadError> {
         let mut first = None;
         let pin = async {
             let (pinned, rows) = self.pin(sql, values).await?;
             first = Some(rows);
-            Ok::<_, Failed>(pinned)
+            Ok::<_, ReadFailure>(pinned)
         };
         let pinned = self.pinned.get_or_try_init(|| pin).await?;
         match first {
@@ -47,11 +47,11 @@ impl View {
     async fn pin(
         &self,
         sql: &str,
-        values: &[Typed<'_>],
-    ) -> Result<(Arc<Pinned>, Vec<Row>), Failed> {
+        values: &[Parameter<'_>],
+    ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let world = self.pool.world();
         let deadline = Deadline::after(world, RETRY_FOR);
-        let mut last = Failed::TimedOut;
+        let mut last = ReadFailure::TimedOut;
         while !deadline.expired(world.mono()) {
             match within(world, deadline, Box::pin(self.pool.read(self.floor, sql, values))).await {
                 Ok(Err(failed)) if failed.is_transient() => last = failed,
@@ -117,7 +117,7 @@ impl Snapshot for View {
                 limit + 1
             );
             let (start, end) = (&range.start[..], range.end.as_deref());
-            let values: [Typed<'_>; 2] = [(&start, Type::BYTEA), (&end, Type::BYTEA)];
+            let values: [Parameter<'_>; 2] = [(&start, Type::BYTEA), (&end, Type::BYTEA)];
             let rows = self.rows(&sql, &values[..1 + usize::from(end.is_some())]).await?;
             let total = rows.first().map_or(0, |row| unsigned(row.get(4)));
             let entry =

@@ -80,7 +80,7 @@ pub(crate) async fn report_loss(client: &Client, found: u64, acknowledged: u64) 
     if let Err(error) = client.batch_execute(&schema::record_loss(acknowledged, lost_commits)).await
     {
         tracing::warn!(
-            error = connection::told(&error),
+            error = connection::message_of(&error),
             "the loss is not recorded in the database"
         );
     }

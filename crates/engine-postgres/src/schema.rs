@@ -17,8 +17,8 @@ use tokio_postgres::{
     types::{ToSql, Type},
 };
 
-/// A value for a place of a statement.
-pub(crate) type Typed<'a> = (&'a (dyn ToSql + Sync), Type);
+/// A parameter of a statement, with its type.
+pub(crate) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 /// The layout of these tables. A newer one is refused.
 pub(crate) const LAYOUT: i32 = 1;

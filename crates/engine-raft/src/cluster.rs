@@ -58,9 +58,9 @@ impl Blocking {
         &self,
         job: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (tell, told) = oneshot::channel();
-        self.spawn(move || drop(tell.send(job())));
-        told.await.map_err(io::Error::other)?
+        let (sender, receiver) = oneshot::channel();
+        self.spawn(move || drop(sender.send(job())));
+        receiver.await.map_err(io::Error::other)?
     }
 }
 
@@ -240,7 +240,7 @@ impl Cluster {
         members.nodes().map(member).collect()
     }
 
-    /// How this node fares. Looks at the disk.
+    /// This node's status. Queries the disk.
     #[must_use]
     pub fn node_status(&self) -> NodeStatus {
         let (metrics, sync_time) = (self.metrics(), self.machine.log.state().sync_time);

@@ -173,9 +173,9 @@ impl Log {
         state: MutexGuard<'_, State>,
         records: Vec<Record>,
     ) -> impl Future<Output = io::Result<LogPosition>> + use<> {
-        let (tell, told) = oneshot::channel();
-        self.write(state, records, Some(Box::new(|synced| drop(tell.send(synced)))));
-        async { told.await.map_err(io::Error::other)? }
+        let (sender, receiver) = oneshot::channel();
+        self.write(state, records, Some(Box::new(|synced| drop(sender.send(synced)))));
+        async { receiver.await.map_err(io::Error::other)? }
     }
 
     fn write(

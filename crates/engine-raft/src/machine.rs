@@ -35,7 +35,7 @@ const STEPS_MAX: usize = 64;
 const EXPIRIES_MAX: usize = if cfg!(test) { 20_000 } else { 200_000 };
 
 pub(crate) struct Machine {
-    state: Mutex<State>,
+    state: Mutex<MachineState>,
     /// What readers see. It changes under the lock of `state` only.
     pub(crate) view: watch::Sender<Arc<dyn ReplicaView>>,
     pub(crate) registry: Registry,
@@ -52,7 +52,7 @@ pub(crate) struct Machine {
     world: Arc<dyn World>,
 }
 
-struct State {
+struct MachineState {
     sequencer: Sequencer,
     applied: Applied,
     /// The plans of the batch in flight, and the term in which they were decided.
@@ -70,7 +70,7 @@ impl Machine {
     ) -> Self {
         Self {
             clock: SteadyClock::from(head.last.time),
-            state: Mutex::new(State::new(head, world.mono())),
+            state: Mutex::new(MachineState::new(head, world.mono())),
             view: watch::Sender::new(map.view()),
             registry: Registry::default(),
             notified: watch::Sender::new(map.view().revision()),
@@ -83,7 +83,7 @@ impl Machine {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MachineState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -204,7 +204,7 @@ impl Machine {
         Ok(())
     }
 
-    fn publish(&self, _locked: &State) {
+    fn publish(&self, _locked: &MachineState) {
         let view = self.map.view();
         self.clock.raise(view.last().time);
         self.view.send_replace(view);
@@ -230,7 +230,7 @@ impl Machine {
     /// Goes on from a snapshot that is in the map now. Anything may have changed, so all watches are woken.
     pub(crate) fn restart(&self, head: SnapshotHead) {
         let (mut state, revision) = (self.state(), head.last.revision);
-        *state = State::new(head, self.world.mono());
+        *state = MachineState::new(head, self.world.mono());
         self.publish(&state);
         drop(state);
         self.registry.notify([], [(revision, &KeyRange::all())]);
@@ -240,7 +240,7 @@ impl Machine {
     /// Reads the next expiries from the map, if few are left in memory.
     pub(crate) async fn look_up_expiries(&self) -> io::Result<()> {
         let (from, view) = {
-            let State { sequencer, in_flight, .. } = &mut *self.state();
+            let MachineState { sequencer, in_flight, .. } = &mut *self.state();
             let is_reached = sequencer.horizon().is_some_and(|at| at.0 <= sequencer.time().0 + 1);
             if sequencer.expiries() >= EXPIRIES_MAX / 2 && !is_reached {
                 return Ok(());
@@ -262,7 +262,7 @@ impl Machine {
     }
 }
 
-impl State {
+impl MachineState {
     fn new(SnapshotHead { applied, last, ids }: SnapshotHead, mono: Mono) -> Self {
         let mut sequencer = Sequencer::new(last.revision, last.time);
         ids.into_iter().for_each(|(id, committed)| sequencer.remember(id, committed, mono));

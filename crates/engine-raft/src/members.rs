@@ -24,7 +24,7 @@ const COMMAND_TIMEOUTS: u32 = 10;
 type Change = ChangeMembers<u64, String>;
 
 /// The members as the leader sees them.
-struct Roster {
+struct Membership {
     addresses: BTreeMap<u64, String>,
     /// During a change, those that it leads to.
     voters: BTreeSet<u64>,
@@ -33,7 +33,7 @@ struct Roster {
     ready: BTreeSet<u64>,
 }
 
-impl Roster {
+impl Membership {
     fn ready_learners(&self) -> impl Iterator<Item = u64> {
         self.ready.difference(&self.voters).copied()
     }
@@ -80,7 +80,7 @@ impl Roster {
 }
 
 impl Cluster {
-    fn roster(&self) -> Roster {
+    fn roster(&self) -> Membership {
         let metrics = self.metrics();
         let (members, last) = (&metrics.membership_config, metrics.last_log_index.unwrap_or(0));
         let sets = members.get_joint_config();
@@ -93,7 +93,7 @@ impl Cluster {
             matched.is_some_and(|index| index >= needed) || planted::is(Bug::PromoteEmptyLearner)
         });
         let ready = responsive.into_iter().map(|(node, _)| node).chain([self.id]);
-        Roster {
+        Membership {
             ready: ready.filter(|node| addresses.contains_key(node)).collect(),
             voters: sets.last().cloned().unwrap_or_default(),
             is_changing: sets.len() > 1,
@@ -103,7 +103,7 @@ impl Cluster {
 
     /// Whether this node leads, and the one at `address` answers it and has caught up.
     pub async fn leads(&self, address: &str) -> bool {
-        let Roster { ready, addresses, .. } =
+        let Membership { ready, addresses, .. } =
             in_world(self.world.clone(), async { self.roster() }).await;
         matches!(self.route(), Route::Here { .. })
             && ready.iter().any(|node| addresses[node] == address)
@@ -112,7 +112,7 @@ impl Cluster {
     /// Makes the change that `choose` finds for the members as they are.
     async fn change(
         &self,
-        choose: impl FnOnce(&Roster) -> io::Result<Option<Change>>,
+        choose: impl FnOnce(&Membership) -> io::Result<Option<Change>>,
     ) -> io::Result<()> {
         let _alone = self.changing.lock().await;
         let Some(change) = choose(&self.roster())? else { return Ok(()) };
@@ -120,7 +120,7 @@ impl Cluster {
         changed
             .ok_or_else(|| io::Error::other("the leader changed meanwhile"))?
             .map_err(io::Error::other)?;
-        let Roster { addresses, voters, .. } = self.roster();
+        let Membership { addresses, voters, .. } = self.roster();
         tracing::info!(
             nodes = addresses.len(),
             voters = voters.len(),
@@ -221,7 +221,7 @@ impl Cluster {
     }
 
     /// Gets this node listed, and at the leader promotes and replaces others.
-    pub(crate) async fn tend_members(self: Arc<Self>) -> io::Result<()> {
+    pub(crate) async fn maintain_members(self: Arc<Self>) -> io::Result<()> {
         // Once it was listed, a node that is removed does not ask again.
         let mut was_listed = false;
         loop {

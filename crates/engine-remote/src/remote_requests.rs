@@ -11,7 +11,7 @@ use std::io;
 /// disk of the holder is for that host to make.
 #[derive(Debug, Default)]
 pub struct RemoteRequests {
-    greeted: bool,
+    peer_version: bool,
     inbox: BytesMut,
 }
 
@@ -22,7 +22,7 @@ impl RemoteRequests {
     /// When the client asks for something that it may not have, or does not speak the protocol.
     pub fn admit(&mut self, piece: &[u8]) -> io::Result<Bytes> {
         self.inbox.extend_from_slice(piece);
-        let mut end = if self.greeted { 0 } else { GREETING_BYTES };
+        let mut end = if self.peer_version { 0 } else { GREETING_BYTES };
         while let Some(length) = self.inbox.get(end..).and_then(|rest| rest.first_chunk::<4>()) {
             let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
             if length > FRAME_BYTES_MAX {
@@ -37,7 +37,7 @@ impl RemoteRequests {
         if self.inbox.len() < end {
             return Ok(Bytes::new());
         }
-        self.greeted = true;
+        self.peer_version = true;
         Ok(self.inbox.split_to(end).freeze())
     }
 }

@@ -15,7 +15,7 @@ use outrigger_engine_remote::{Opened, Refused, Shared};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::{
     CommitError, Direction, Entry, KeyRange, KeySpace, Level, Space, TransactError, Write,
-    exam::history::append::{self, Fate, Op},
+    conformance::history::append::{self, Fate, Op},
 };
 use outrigger_sim::SimWorld;
 use std::{
@@ -187,14 +187,14 @@ impl Said {
     /// Waits until `found` finds something in what was said; panics after a minute of nothing.
     fn wait<T>(&self, what: &str, mut found: impl FnMut(&[(u64, String)]) -> Option<T>) -> T {
         let mut lines = self.lines();
-        let patience = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let begun = now();
         loop {
             if let Some(found) = found(&lines) {
                 return found;
             }
             assert!(now() - begun < 60_000_000_000, "{what}: not within a minute");
-            lines = self.more.wait_timeout(lines, patience).unwrap().0;
+            lines = self.more.wait_timeout(lines, timeout).unwrap().0;
         }
     }
 }
@@ -205,14 +205,14 @@ struct Worker {
     stdin: Option<ChildStdin>,
 }
 
-struct Crowd {
+struct Processes {
     dir: tempfile::TempDir,
     said: Arc<Said>,
     workers: Vec<Worker>,
     next: u64,
 }
 
-impl Drop for Crowd {
+impl Drop for Processes {
     fn drop(&mut self) {
         for worker in &mut self.workers {
             let _gone = worker.child.kill();
@@ -221,12 +221,12 @@ impl Drop for Crowd {
     }
 }
 
-impl Crowd {
+impl Processes {
     fn new(size: usize) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let mut crowd = Self { dir, said: Arc::default(), workers: Vec::new(), next: 1 };
-        (0..size).for_each(|_| crowd.start());
-        crowd
+        let mut processes = Self { dir, said: Arc::default(), workers: Vec::new(), next: 1 };
+        (0..size).for_each(|_| processes.start());
+        processes
     }
 
     fn start(&mut self) {
@@ -438,21 +438,21 @@ fn read(said: &str) -> Op {
 
 #[test]
 fn holders_are_killed_and_nothing_is_lost_or_done_twice() {
-    let mut crowd = Crowd::new(4);
-    crowd.all_work("the first start", 0);
+    let mut processes = Processes::new(4);
+    processes.all_work("the first start", 0);
     let random = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let random = random.block_on(async { SimWorld::new(20_260_101) });
     let mut takeovers = Vec::new();
     let kills = std::env::var(KILLS_VARIABLE).map_or(KILLS, |kills| kills.parse().unwrap());
     for round in 0..kills {
-        let holder = crowd.holder();
+        let holder = processes.holder();
         // Somewhere in the middle of what it does.
         std::thread::sleep(Duration::from_millis(random.random() % 120));
         let clean = round % 6 == 5;
-        let ended = if clean { crowd.leave(holder) } else { crowd.end(holder) };
-        let served = crowd.all_work(&format!("round {round}"), ended);
+        let ended = if clean { processes.leave(holder) } else { processes.end(holder) };
+        let served = processes.all_work(&format!("round {round}"), ended);
         takeovers.push((served - ended) / 1_000_000);
-        crowd.start();
+        processes.start();
     }
     takeovers.sort_unstable();
     let (median, worst) = (takeovers[takeovers.len() / 2], takeovers[takeovers.len() - 1]);
@@ -460,40 +460,41 @@ fn holders_are_killed_and_nothing_is_lost_or_done_twice() {
         "{kills} takeovers, from the end of a holder to the first answer: median {median} ms, worst {worst} ms"
     );
     assert!(worst < 10_000, "{takeovers:?}");
-    crowd.judge();
+    processes.judge();
 }
 
 /// A holder that is stopped keeps the folder, and no process else takes it: when it goes on, so do the others.
 #[test]
 fn a_holder_that_is_paused_keeps_the_folder() {
-    let mut crowd = Crowd::new(3);
-    crowd.all_work("the first start", 0);
-    let holder = crowd.holder();
-    crowd.signal(holder, Signal::SIGSTOP);
+    let mut processes = Processes::new(3);
+    processes.all_work("the first start", 0);
+    let holder = processes.holder();
+    processes.signal(holder, Signal::SIGSTOP);
     let holders =
         |said: &Said| said.lines().iter().filter(|(_, line)| line.starts_with("holds ")).count();
-    let before = holders(&crowd.said);
+    let before = holders(&processes.said);
     // Long enough for an impatient one to try.
     std::thread::sleep(Duration::from_millis(1_500));
-    crowd.start();
+    processes.start();
     std::thread::sleep(Duration::from_millis(500));
-    assert_eq!(holders(&crowd.said), before, "the lock decides, not the time");
-    crowd.signal(holder, Signal::SIGCONT);
-    crowd.all_work("after the pause", now());
-    assert_eq!(holders(&crowd.said), before);
+    assert_eq!(holders(&processes.said), before, "the lock decides, not the time");
+    processes.signal(holder, Signal::SIGCONT);
+    processes.all_work("after the pause", now());
+    assert_eq!(holders(&processes.said), before);
     for _ in 0..20 {
-        crowd.all_work("afterwards", now());
+        processes.all_work("afterwards", now());
     }
-    crowd.judge();
+    processes.judge();
 }
 
 /// Two processes that start at once on an empty folder, many times.
 #[test]
 fn processes_start_at_once() {
     for round in 0..10 {
-        let crowd = Crowd::new(3);
-        crowd.all_work(&format!("round {round}"), 0);
-        let holders = crowd.said.lines().iter().filter(|(_, l)| l.starts_with("holds ")).count();
+        let processes = Processes::new(3);
+        processes.all_work(&format!("round {round}"), 0);
+        let holders =
+            processes.said.lines().iter().filter(|(_, l)| l.starts_with("holds ")).count();
         assert_eq!(holders, 1, "round {round}");
     }
 }

@@ -104,7 +104,7 @@ pub struct Transaction {
     pub durability: Durability,
 }
 
-/// A commit's name, never used for another. See [`Transaction::id`].
+/// A commit's unique id, which makes resending it safe. See [`Transaction::id`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommitId(pub [u8; 16]);
 

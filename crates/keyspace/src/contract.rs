@@ -32,7 +32,7 @@ pub trait KeySpace: Send + Sync + 'static {
     /// back. A lifetime is counted from here; counted from the world's clock it may be over before it begins.
     fn now(&self) -> Wall;
 
-    /// What the engine is and how it fares.
+    /// The engine's kind and current status.
     fn status(&self) -> Status;
 
     /// Writes a consistent copy into the empty or absent directory `target`, from which the same engine can be opened;
@@ -198,7 +198,7 @@ pub enum ReadError {
     Unavailable(String),
 }
 
-/// What an engine is and how it fares.
+/// An engine's kind and current status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The engine's name: `memory`, `local`.
@@ -214,7 +214,7 @@ pub struct Status {
     pub failed: Option<String>,
 }
 
-/// A standing interest in a range. Made by an engine; see [`KeySpace::watch`].
+/// A subscription to changes in a range. Made by an engine; see [`KeySpace::watch`].
 pub struct Watch {
     seen: u64,
     source: Box<dyn WatchSource>,
@@ -229,7 +229,7 @@ pub trait WatchSource: Send + Sync {
 }
 
 impl Watch {
-    /// A watch that is told of revisions after `seen`; for engines.
+    /// A watch that reports revisions after `seen`; for engines.
     #[must_use]
     pub fn new(seen: u64, source: Box<dyn WatchSource>) -> Self {
         Self { seen, source }

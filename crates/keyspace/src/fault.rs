@@ -5,7 +5,7 @@
 
 use crate::{CommitError, Corrupt, ReadError, TransactError};
 
-/// Why a store did not do its part. But for the cases that [`StoreFault::is_uncertain`], nothing changed.
+/// Why a read or commit failed in the store. But for the cases that [`StoreFault::is_uncertain`], nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreFault {
     /// The deadline passed while a commit was under way: it may or may not happen.
@@ -47,7 +47,7 @@ impl StoreFault {
         matches!(self, Self::Elapsed | Self::Unknown(_))
     }
 
-    /// Whether it may be over soon, so that asking again makes sense.
+    /// Whether it is transient, so that a retry makes sense.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         self.is_uncertain() || matches!(self, Self::Contended | Self::Unavailable(_))
@@ -82,7 +82,7 @@ impl From<CommitError> for StoreFault {
 }
 
 impl<E: From<StoreFault>> TransactError<E> {
-    /// As the block tells it whose transaction it was: its own refusal, or what the store did not do.
+    /// Converts to the error type of the block that ran the transaction: its own error, or a store fault.
     #[must_use]
     pub fn into_error(self) -> E {
         match self {

@@ -21,18 +21,18 @@ impl Hashing {
 }
 
 impl BuildHasher for Hashing {
-    type Hasher = Hashed;
+    type Hasher = SeededHasher;
 
-    fn build_hasher(&self) -> Hashed {
-        Hashed(self.0)
+    fn build_hasher(&self) -> SeededHasher {
+        SeededHasher(self.0)
     }
 }
 
 /// What was hashed so far is the seed of what comes next.
 #[derive(Debug)]
-pub(crate) struct Hashed(u64);
+pub(crate) struct SeededHasher(u64);
 
-impl Hasher for Hashed {
+impl Hasher for SeededHasher {
     fn finish(&self) -> u64 {
         self.0
     }

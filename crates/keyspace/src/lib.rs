@@ -11,20 +11,20 @@
 //!   engines: memory (here), local, remote, raft and postgres (crates engine-...)
 //! ```
 //!
-//! Invariants every engine keeps, and the published exam (feature `exam`) checks:
+//! Invariants every engine keeps, and the conformance tests (feature `conformance`) check:
 //!
 //! - a commit is accepted as a whole, durably, if and only if nothing it read has changed since it read it;
-//! - revisions grow by commit order; a snapshot never changes; who saw a revision never sees less;
+//! - revisions grow by commit order; a snapshot never changes; a reader that saw a revision never sees an older one;
 //! - time enters a commit as data: a key is absent for everyone from the first commit stamped at or after its expiry;
 //! - everything has a bound ([`limits`]), and going over it is an error that names the bound and changes nothing.
 #![forbid(unsafe_code)]
 
 pub mod clock;
 mod commit;
+#[cfg(any(test, feature = "conformance"))]
+pub mod conformance;
 mod contract;
 mod encoding;
-#[cfg(any(test, feature = "exam"))]
-pub mod exam;
 mod fault;
 mod hashing;
 pub mod limits;
@@ -47,3 +47,14 @@ pub use encoding::{Corrupt, KeyPart, KeyReader, KeyTuple};
 pub use fault::StoreFault;
 pub use space::{Space, TransactError, Tx};
 pub use table::{Record, Table};
+
+/// The old name of [`conformance`].
+#[cfg(feature = "exam")]
+#[deprecated(note = "it is called `conformance` now")]
+pub mod exam {
+    pub use crate::conformance::{Clock, history, model};
+
+    /// The old name of [`crate::conformance::Suite`].
+    #[deprecated(note = "it is called `conformance::Suite` now")]
+    pub type Examiner = crate::conformance::Suite;
+}

@@ -5,7 +5,7 @@
 //! answer is a constant `false` and nothing of it is left. With it, a bug is planted for one thread and for as long as
 //! `with` runs: an engine with threads of its own must be driven by hand.
 
-/// What goes wrong. Each is found; by what, the tests of the exam (feature `exam`) say.
+/// A planted bug. `docs/reference/planted-bugs.md` says which test finds each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A key that was read and has changed is no conflict.

@@ -26,7 +26,7 @@ use crate::{
     planted::{self, Bug},
 };
 use bytes::Bytes;
-use index::{Place, WatchIndex};
+use index::{CellId, WatchIndex};
 use outrigger_kernel::BoxFuture;
 use slot::Slot;
 use std::{
@@ -43,8 +43,8 @@ impl Registry {
     #[must_use]
     pub fn watch(&self, range: KeyRange) -> Watch {
         let slot = Arc::new(Slot::default());
-        let place = self.index().insert(range, slot.clone());
-        Watch::new(0, Box::new(Source { slot, place, registry: self.clone() }))
+        let cell_id = self.index().insert(range, slot.clone());
+        Watch::new(0, Box::new(Source { slot, cell_id, registry: self.clone() }))
     }
 
     /// Tells which keys have changed and which ranges were cleared, each as of which revision; all of it visible by now.
@@ -86,7 +86,7 @@ impl fmt::Debug for Registry {
 
 struct Source {
     slot: Arc<Slot>,
-    place: Place,
+    cell_id: CellId,
     registry: Registry,
 }
 
@@ -98,6 +98,6 @@ impl WatchSource for Source {
 
 impl Drop for Source {
     fn drop(&mut self) {
-        self.registry.index().remove(self.place, &self.slot);
+        self.registry.index().remove(self.cell_id, &self.slot);
     }
 }

@@ -25,7 +25,7 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 
 /// Where a runtime of this machine serves its HTTP API.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum Address {
     /// At a port.
     Port(u16),
     /// At a Unix socket.
@@ -34,13 +34,13 @@ pub(crate) enum Place {
     Folder(StoreInFolder),
 }
 
-impl From<u16> for Place {
+impl From<u16> for Address {
     fn from(port: u16) -> Self {
         Self::Port(port)
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Port(port) => write!(f, "port {port}"),
@@ -54,7 +54,7 @@ impl fmt::Display for Place {
 #[derive(Clone)]
 pub(crate) struct Client {
     http: legacy::Client<HttpConnector, Full<Bytes>>,
-    place: Place,
+    address: Address,
     token: Option<String>,
     deadline: Deadline,
     world: Arc<dyn World>,
@@ -69,16 +69,16 @@ pub(crate) struct Answer {
 }
 
 impl Client {
-    /// The runtime that serves its HTTP API at `place`, for `budget` from now on.
+    /// The runtime that serves its HTTP API at `address`, for `budget` from now on.
     pub(crate) fn new(
-        place: impl Into<Place>,
+        address: impl Into<Address>,
         token: Option<String>,
         budget: Duration,
         world: Arc<dyn World>,
     ) -> Self {
         let http = legacy::Client::builder(TokioExecutor::new()).build_http();
         let deadline = Deadline::after(&*world, budget);
-        Self { http, place: place.into(), token, deadline, world }
+        Self { http, address: address.into(), token, deadline, world }
     }
 
     /// The same runtime, with `budget` from now on.
@@ -98,9 +98,9 @@ impl Client {
         body: impl Into<Bytes>,
     ) -> Result<Answer, Failure> {
         let mut request = Request::builder().method(method);
-        request = match &self.place {
-            Place::Port(port) => request.uri(format!("http://127.0.0.1:{port}{path}")),
-            Place::Socket(_) | Place::Folder(_) => request.uri(path).header(HOST, "localhost"),
+        request = match &self.address {
+            Address::Port(port) => request.uri(format!("http://127.0.0.1:{port}{path}")),
+            Address::Socket(_) | Address::Folder(_) => request.uri(path).header(HOST, "localhost"),
         };
         let token = self.token.as_deref().map(|token| ("dapr-api-token", token));
         for (name, value) in headers.iter().copied().chain(token) {
@@ -122,23 +122,23 @@ impl Client {
             Ok(answer) => answer.map_err(|error| match error.downcast::<Failure>() {
                 Ok(failure) => *failure,
                 Err(error) => {
-                    let what = format!("no runtime answers at {}", self.place);
+                    let what = format!("no runtime answers at {}", self.address);
                     Failure::new("OUTR-0020", Exit::Unavailable, what).why(cause(&*error)).help(
                         "start one with `outrigger run`, or name its port with --dapr-http-port",
                     )
                 }
             }),
             Err(_) => Err(Failure::new("OUTR-0023", Exit::Timeout, "no answer in time")
-                .at(format!("{path} at {}", self.place))
+                .at(format!("{path} at {}", self.address))
                 .help("allow more time with --timeout")),
         }
     }
 
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Response<Body>, BoxError> {
-        let path = match &self.place {
-            Place::Port(_) => return Ok(self.http.request(request).await?.map(streamed)),
-            Place::Folder(store) => return Ok(store.answer(request, &self.world).await?),
-            Place::Socket(path) => path,
+        let path = match &self.address {
+            Address::Port(_) => return Ok(self.http.request(request).await?.map(streamed)),
+            Address::Folder(store) => return Ok(store.answer(request, &self.world).await?),
+            Address::Socket(path) => path,
         };
         let stream = TokioIo::new(UnixStream::connect(path).await?);
         let (mut sender, connection) = http1::handshake(stream).await?;
@@ -195,8 +195,8 @@ impl Answer {
 
     /// The failure that a bad answer is.
     pub(crate) fn refusal(&self, what: &str) -> Failure {
-        let told: Value = serde_json::from_slice(&self.body).unwrap_or_default();
-        let (code, message) = (told["errorCode"].as_str(), told["message"].as_str());
+        let reply: Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        let (code, message) = (reply["errorCode"].as_str(), reply["message"].as_str());
         let missing =
             |code: &str| code.ends_with("_NOT_FOUND") || code.ends_with("_NOT_CONFIGURED");
         let exit = match self.status.as_u16() {

@@ -1,6 +1,6 @@
 //! The lines that Dapr's CLI prints, word for word and on the streams where tutorials and scripts look for them.
 //!
-//! Printed only under its name; what people read besides them goes to standard error.
+//! Printed only when the binary is called `dapr`; what people read besides them goes to standard error.
 
 use std::io::Write;
 

@@ -63,7 +63,7 @@ impl Runtime {
 
     /// Waits until it is to be stopped: a client has called its shutdown API, or its store cannot write any more.
     pub async fn ending(&mut self) {
-        self.0.until_the_end(None).await;
+        self.0.until_shutdown(None).await;
     }
 
     /// Ends it in order: calls under way are finished, and what was acknowledged is on disk.
@@ -80,7 +80,7 @@ async fn start(flags: &Flags) -> Result<lifecycle::Runtime, Failure> {
         line: std::env::args().collect::<Vec<_>>().join(" "),
         environment,
         banner: false,
-        as_reference: false,
+        as_dapr: false,
         restart: false,
         when_taken: WhenTaken::Forward,
     };

@@ -28,9 +28,9 @@ pub(crate) enum WhenTaken {
 /// The ports that a default port must not take: those this process has bound, since one app's is the next one's
 /// neighbour, and those that were named for something else.
 #[derive(Debug, Default)]
-pub(crate) struct Ours(Mutex<BTreeSet<u16>>);
+pub(crate) struct ReservedPorts(Mutex<BTreeSet<u16>>);
 
-impl Ours {
+impl ReservedPorts {
     fn ports(&self) -> MutexGuard<'_, BTreeSet<u16>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -77,7 +77,7 @@ pub(crate) fn bind(
     addresses: &[IpAddr],
     port: &Port,
     when_taken: WhenTaken,
-    ours: &Ours,
+    ours: &ReservedPorts,
 ) -> Result<Bound, Failure> {
     let may_move = when_taken == WhenTaken::Forward && !port.asked_for && port.number != 0;
     let mut ours = ours.ports();
@@ -187,7 +187,7 @@ fn refused(port: &Port, (kind, reason): (ErrorKind, String)) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::{Ours, WhenTaken, bind};
+    use super::{ReservedPorts, WhenTaken, bind};
     use crate::settings::{
         Layers, Origin,
         app::{AppSettings, Port},
@@ -210,7 +210,7 @@ mod tests {
     fn a_taken_port_names_its_holder_and_flag() {
         let (_socket, number) = taken();
         let port = Port { number, asked_for: false, flag: "dapr-http-port" };
-        let failure = bind(&LOCAL, &port, WhenTaken::Fail, &Ours::default()).unwrap_err();
+        let failure = bind(&LOCAL, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap_err();
         let text = failure.to_string();
         assert_eq!(failure.code(), "OUTR-0004");
         assert!(text.contains(&format!("process {}", std::process::id())), "{text}");
@@ -221,12 +221,12 @@ mod tests {
     fn a_default_port_moves_and_one_asked_for_does_not() {
         let (_socket, number) = taken();
         let default = Port { number, asked_for: false, flag: "dapr-http-port" };
-        let bound = bind(&LOCAL, &default, WhenTaken::Forward, &Ours::default()).unwrap();
+        let bound = bind(&LOCAL, &default, WhenTaken::Forward, &ReservedPorts::default()).unwrap();
         assert_ne!(bound.port, number);
         assert_eq!(bound.moved_from.map(|(from, _)| from), Some(number));
         let asked = Port { asked_for: true, ..default };
         assert_eq!(
-            bind(&LOCAL, &asked, WhenTaken::Forward, &Ours::default()).unwrap_err().code(),
+            bind(&LOCAL, &asked, WhenTaken::Forward, &ReservedPorts::default()).unwrap_err().code(),
             "OUTR-0004"
         );
     }
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn zero_takes_any_and_all_addresses_share_it() {
         let port = Port { number: 0, asked_for: true, flag: "dapr-http-port" };
-        let bound = bind(&LOCAL, &port, WhenTaken::Fail, &Ours::default()).unwrap();
+        let bound = bind(&LOCAL, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap();
         assert!(bound.port > 0);
         for socket in &bound.sockets {
             assert_eq!(socket.local_addr().unwrap().port(), bound.port);
@@ -245,7 +245,7 @@ mod tests {
     fn everywhere_at_once() {
         let everywhere = ["0.0.0.0".parse().unwrap(), "::".parse().unwrap()];
         let port = Port { number: 0, asked_for: true, flag: "dapr-http-port" };
-        let bound = bind(&everywhere, &port, WhenTaken::Fail, &Ours::default()).unwrap();
+        let bound = bind(&everywhere, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap();
         let reached = std::net::TcpStream::connect(("127.0.0.1", bound.port));
         assert!(reached.is_ok());
     }
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn a_burst_of_clients_is_queued() {
         let port = Port { number: 0, asked_for: true, flag: "dapr-http-port" };
-        let bound = bind(&LOCAL, &port, WhenTaken::Fail, &Ours::default()).unwrap();
+        let bound = bind(&LOCAL, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap();
         let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
         let clients = allowed.trim().parse::<usize>().unwrap().min(300);
         let at = std::net::SocketAddr::from((Ipv4Addr::LOCALHOST, bound.port));
@@ -265,11 +265,11 @@ mod tests {
     }
 
     #[test]
-    fn our_own_ports_are_passed_over_in_silence() {
+    fn our_own_ports_are_skipped_without_a_notice() {
         let (socket, number) = taken();
         drop(socket);
         let default = Port { number, asked_for: false, flag: "dapr-http-port" };
-        let ours = Ours::default();
+        let ours = ReservedPorts::default();
         let first = bind(&LOCAL, &default, WhenTaken::Forward, &ours).unwrap();
         let second = bind(&LOCAL, &default, WhenTaken::Forward, &ours).unwrap();
         assert!(second.port > first.port);
@@ -277,14 +277,14 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_nobody_named_gives_way() {
+    fn a_default_port_gives_way() {
         let (socket, number) = taken();
         drop(socket);
         let mut layers = Layers::default();
         for (key, port) in [("grpc.port", number), ("app.port", number + 1)] {
             layers.set(row(key), vec![port.to_string()], Origin::Flag("test".into())).unwrap();
         }
-        let ours = Ours::default();
+        let ours = ReservedPorts::default();
         ours.reserve(&AppSettings::read(&layers, "app", false).unwrap());
         let default = Port { number, asked_for: false, flag: "dapr-http-port" };
         assert!(bind(&LOCAL, &default, WhenTaken::Forward, &ours).unwrap().port > number + 1);
@@ -296,7 +296,8 @@ mod tests {
     fn a_foreign_address_is_said_to_be_one() {
         let foreign = ["192.0.2.1".parse().unwrap()];
         let port = Port { number: 0, asked_for: true, flag: "dapr-http-port" };
-        let failure = bind(&foreign, &port, WhenTaken::Forward, &Ours::default()).unwrap_err();
+        let failure =
+            bind(&foreign, &port, WhenTaken::Forward, &ReservedPorts::default()).unwrap_err();
         assert_eq!(failure.code(), "OUTR-0005");
     }
 }

@@ -51,14 +51,14 @@ pub(crate) fn family_ports(root: i32) -> BTreeSet<u16> {
     owned.iter().filter_map(|inode| listeners.get(inode).copied()).collect()
 }
 
-/// What a family looks like from afar: its processes and how many files each has open. Who begins to listen opens one.
+/// A cheap summary of a process tree: its processes and how many files each has open. Starting to listen opens one.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Glimpse(Vec<(i32, u64)>);
+pub(crate) struct ProcessSummary(Vec<(i32, u64)>);
 
-/// Looks at the family of `root` from afar, for less than a tenth of what [`family_ports`] costs. Two that are the same say
+/// Summarises the process tree of `root`, for less than a tenth of what [`family_ports`] costs. Two that are the same say
 /// that hardly anything can have changed: children of other threads than a process's first are not seen. `None` where
 /// files are not counted (before Linux 6.2) or there is no such process.
-pub(crate) fn glimpse(root: i32) -> Option<Glimpse> {
+pub(crate) fn summary(root: i32) -> Option<ProcessSummary> {
     let (mut seen, mut open) = (Vec::new(), vec![root]);
     while let Some(pid) = open.pop() {
         if seen.iter().any(|(known, _)| *known == pid) {
@@ -68,7 +68,7 @@ pub(crate) fn glimpse(root: i32) -> Option<Glimpse> {
         seen.push((pid, files));
         open.extend(children(pid));
     }
-    seen.iter().any(|(_, files)| *files > 0).then_some(Glimpse(seen))
+    seen.iter().any(|(_, files)| *files > 0).then_some(ProcessSummary(seen))
 }
 
 /// The children of a process's first thread.
@@ -183,7 +183,7 @@ fn listener(line: &str) -> Option<(u64, u16)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{family_ports, glimpse, holder, listener, started};
+    use super::{family_ports, holder, listener, started, summary};
     use std::net::TcpListener;
 
     #[test]
@@ -209,19 +209,19 @@ mod tests {
             }
         };
         until(&|| super::name(root) == "sh");
-        let first = glimpse(root);
+        let first = summary(root);
         assert!(first.is_some() || cfg!(not(target_os = "linux")));
         let go = |shell: &mut std::process::Child| {
             use std::io::Write;
             shell.stdin.as_mut().unwrap().write_all(b"go\n").unwrap();
         };
         go(&mut shell);
-        until(&|| glimpse(root) != first);
+        until(&|| summary(root) != first);
         // The shell opens the file under one number and moves it to another; then it rests.
-        until(&|| super::name(root) == "sh" && (0..200).all(|_| glimpse(root) == glimpse(root)));
-        let second = glimpse(root);
+        until(&|| super::name(root) == "sh" && (0..200).all(|_| summary(root) == summary(root)));
+        let second = summary(root);
         go(&mut shell);
-        until(&|| glimpse(root) != second);
+        until(&|| summary(root) != second);
         drop(shell.stdin.take());
         for pid in super::family(root) {
             let _ = nix::sys::signal::kill(
@@ -230,7 +230,7 @@ mod tests {
             );
         }
         shell.wait().unwrap();
-        assert_eq!(glimpse(root), None, "no such process");
+        assert_eq!(summary(root), None, "no such process");
     }
 
     #[test]

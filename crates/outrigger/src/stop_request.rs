@@ -37,7 +37,7 @@ pub(crate) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, 
         let read = BufReader::new(read.take(ID_BYTES_MAX)).read_line(&mut app_id).await;
         let Some(node) = node.upgrade().filter(|_| read.is_ok()) else { return };
         if node.end_apps(app_id.trim_end_matches('\n')) {
-            // Who asked may be gone.
+            // The client may be gone.
             drop(write.write_all(ENDING.as_bytes()).await);
         }
     })

@@ -1,7 +1,7 @@
 //! The runtime's command socket, through which `topic tail` streams the messages of a topic.
 //!
 //! It goes over the HTTP socket for other processes, by a link beside the file that announces the runtime; a runtime that
-//! shares no data folder listens there itself. On the upgraded connection one JSON line is the question; the answers are
+//! shares no data folder listens there itself. On the upgraded connection one JSON line is the request; the responses are
 //! lines until one side hangs up.
 
 use crate::node::{
@@ -35,9 +35,9 @@ const TAIL_GROUP: &str = "outrigger-tail-";
 /// Messages read ahead of a slow terminal.
 const AHEAD: u32 = 64;
 
-/// The question: the messages of a topic, those that are there and those that come.
+/// A request for the stored and new messages of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct TailRequest {
     /// The app whose components count; the first one when absent.
     pub app: Option<String>,
     /// The broker.
@@ -51,7 +51,7 @@ pub(crate) fn socket(folder: &Path, pid: i32) -> PathBuf {
     folder.join(format!("{pid}.sock"))
 }
 
-/// The way in; its file is removed when dropped.
+/// The command socket; its file is removed when dropped.
 #[derive(Debug)]
 pub(crate) struct Socket {
     path: PathBuf,
@@ -98,7 +98,7 @@ async fn answer(stream: UnixStream, node: &Node) -> io::Result<()> {
     let mut read = BufReader::new(read.take(QUESTION_BYTES_MAX));
     read.read_line(&mut question).await?;
     let refused = |why: String| json!({ "error": why });
-    let Question { app, pubsub, topic } = match serde_json::from_str(&question) {
+    let TailRequest { app, pubsub, topic } = match serde_json::from_str(&question) {
         Ok(question) => question,
         Err(error) => return send(&mut write, &refused(error.to_string())).await,
     };

@@ -6,7 +6,7 @@
 //! | [`simulation`] | several nodes on one thread, with a network between them, each of which may be paused, killed and wrong about the time |
 //! | [`disk::SimDisk`] | a disk that loses, tears and denies whatever a real one may |
 //!
-//! What must hold in such a run, whatever befalls it, stands in `tests/invariants`, one file for each.
+//! The invariants that must hold under all faults are in `tests/invariants`, one file for each.
 //!
 //! The invariant: two runs with the same seed see the same random numbers.
 #![forbid(unsafe_code)]

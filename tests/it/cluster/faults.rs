@@ -4,7 +4,7 @@
 use super::{STATE, form, relay, sidecar, three};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_keyspace::exam::history::append::{self, Fate, Op, Transaction};
+use outrigger_keyspace::conformance::history::append::{self, Fate, Op, Transaction};
 use outrigger_sim::Stream;
 use outrigger_tests::{
     Node, Start,

@@ -1,7 +1,7 @@
 //! Clients that append to lists over HTTP and write down what they were told, and the judgement of it all.
 
 use anyhow::{Result, ensure};
-use outrigger_keyspace::exam::history::append::{self, Fate, Op, Transaction};
+use outrigger_keyspace::conformance::history::append::{self, Fate, Op, Transaction};
 use outrigger_tests::http::Connection;
 use serde_json::{Value, json};
 use std::{
@@ -46,7 +46,7 @@ impl Figures {
 }
 
 /// A history in the making: lists of its own, and everything that is done to them.
-pub(super) struct Bout {
+pub(super) struct Round {
     ports: Vec<u16>,
     number: usize,
     clock: AtomicU64,
@@ -60,10 +60,10 @@ struct Found {
     etag: String,
 }
 
-impl Bout {
+impl Round {
     /// Makes empty lists. Ports are those of nodes on one folder; clients are spread over them.
     pub(super) fn new(ports: &[u16], number: usize) -> Result<Self> {
-        let bout = Self {
+        let current = Self {
             ports: ports.to_vec(),
             number,
             clock: AtomicU64::new(0),
@@ -72,11 +72,11 @@ impl Bout {
         };
         let mut connection = Connection::open(ports[0])?;
         for list in 0..LISTS {
-            let body = json!([{ "key": bout.name(list), "value": [] }]).to_string();
+            let body = json!([{ "key": current.name(list), "value": [] }]).to_string();
             let answer = connection.request("POST", STORE, &JSON, body.as_bytes())?;
             ensure!(answer.status == 204, "a list cannot be made: {}", answer.text());
         }
-        Ok(bout)
+        Ok(current)
     }
 
     fn name(&self, list: u64) -> String {

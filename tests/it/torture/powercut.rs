@@ -14,7 +14,7 @@
 //!
 //! It needs root, loop devices, and XFS in the kernel. A machine without them cannot do it, and the short form says so.
 
-use super::{Summary, asked, load::Bout, sidecar, toss};
+use super::{Summary, asked, load::Round, sidecar, toss};
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     Folder,
@@ -29,12 +29,12 @@ use std::{
 };
 
 /// A disk that can be copied in an instant.
-struct Island {
+struct CopyableDisk {
     home: Folder,
     mounted: Vec<PathBuf>,
 }
 
-impl Island {
+impl CopyableDisk {
     fn new() -> Result<Self> {
         let mut island = Self { home: Folder::new("island")?, mounted: Vec::new() };
         let outer = island.home.join("outer");
@@ -82,7 +82,7 @@ impl Island {
     }
 }
 
-impl Drop for Island {
+impl Drop for CopyableDisk {
     fn drop(&mut self) {
         for mounted in std::mem::take(&mut self.mounted).iter().rev() {
             drop(run("umount", &["-l", &mounted.to_string_lossy()]));
@@ -113,25 +113,25 @@ fn obstacle() -> Option<&'static str> {
 }
 
 fn cut_again_and_again(cuts: usize) -> Result<Summary> {
-    let mut island = Island::new()?;
+    let mut island = CopyableDisk::new()?;
     let mut summary = Summary::default();
     let node = sidecar(&island.home.join("disk/data"), None).ready()?;
-    let mut before: Option<Bout> = None;
+    let mut before: Option<Round> = None;
     while summary.kills < cuts {
         // Lists of its own for every cut, and no load while it is judged: what is read grows with the square of the time.
-        let bout = Bout::new(&[node.ports.http], summary.kills)?;
-        let (cut, moment) = bout.under_load(|| {
+        let current = Round::new(&[node.ports.http], summary.kills)?;
+        let (cut, moment) = current.under_load(|| {
             std::thread::sleep(Duration::from_millis(50 + toss(300)));
-            let begun = bout.tick();
+            let begun = current.tick();
             let cut = island.cut()?;
-            let moment = begun..bout.tick();
+            let moment = begun..current.tick();
             std::thread::sleep(Duration::from_millis(toss(50)));
             Ok((cut, moment))
         })?;
-        one(&mut island, &cut, moment, (&bout, before.as_ref()), &mut summary)
+        one(&mut island, &cut, moment, (&current, before.as_ref()), &mut summary)
             .with_context(|| format!("power cut {}", summary.kills))?;
-        summary.figures.add(bout.judge()?);
-        before = Some(bout);
+        summary.figures.add(current.judge()?);
+        before = Some(current);
         if summary.kills.is_multiple_of(100) && summary.kills < cuts {
             summary.say("power cuts so far");
         }
@@ -144,10 +144,10 @@ fn cut_again_and_again(cuts: usize) -> Result<Summary> {
 /// One cut: what it left is started, asked and thrown away. It was made at `moment` of the first bout; the second one was
 /// over by then.
 fn one(
-    island: &mut Island,
+    island: &mut CopyableDisk,
     cut: &Path,
     moment: Range<u64>,
-    (during, before): (&Bout, Option<&Bout>),
+    (during, before): (&Round, Option<&Round>),
     summary: &mut Summary,
 ) -> Result<()> {
     let mounted = island.mount(cut, "cut")?;

@@ -78,7 +78,7 @@ mod tests {
     use super::{Source, forgotten};
 
     #[test]
-    fn finds_the_file_that_nobody_includes() {
+    fn finds_the_file_that_no_module_includes() {
         let source = |path: &str, text: &str| Source { path: path.into(), text: text.to_owned() };
         let tree = [
             source("a/src/lib.rs", "mod used;\nmod folder;\n// mod commented;\n"),

@@ -7,8 +7,8 @@ const BLOB_BYTES_MAX: u64 = 256 * 1024;
 const LINES_AIM: usize = 400;
 const LINES_MAX: usize = 800;
 
-/// Drawers: a name that fits everything says nothing, and everything ends up in it.
-const DRAWERS: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
+/// Vague names: a name that fits everything says nothing, and everything ends up in it.
+const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "types"];
 
 /// Where the foreign API's name may stand: the crates at the wire, and what speaks to people or to clients.
 const FOREIGN_WORD_HOMES: [&str; 17] = [
@@ -59,8 +59,8 @@ pub(super) fn check(source: &Source) -> Vec<String> {
     let mut findings = Vec::new();
     let mut find = |what: String| findings.push(format!("{}: {what}", source.shown()));
     let foreign_layout = source.path.starts_with(FOREIGN_LAYOUT);
-    if let Some(name) = drawer(&source.path).filter(|_| !foreign_layout) {
-        find(format!("`{name}` is a drawer, not a name; say what is in it"));
+    if let Some(name) = vague_name(&source.path).filter(|_| !foreign_layout) {
+        find(format!("`{name}` is too vague a name; say what is in it"));
     }
     let foreign_allowed =
         FOREIGN_WORD_HOMES.iter().any(|home| source.path.starts_with(home.trim_end_matches('/')));
@@ -101,15 +101,15 @@ fn rust_file(source: &Source, find: &mut impl FnMut(String)) {
     }
 }
 
-/// A path component that is a drawer, or a twin that should have got a real name.
-fn drawer(path: &Path) -> Option<String> {
+/// A path component that is a vague name, or a twin that should have got a real name.
+fn vague_name(path: &Path) -> Option<String> {
     path.components().find_map(|part| {
         let name = part.as_os_str().to_str()?;
         let stem = name.split('.').next().unwrap_or(name);
         let twin = stem
             .strip_suffix("v2")
             .is_some_and(|rest| rest.is_empty() || rest.ends_with(['-', '_']));
-        (twin || DRAWERS.contains(&stem)).then(|| name.to_owned())
+        (twin || VAGUE_NAMES.contains(&stem)).then(|| name.to_owned())
     })
 }
 

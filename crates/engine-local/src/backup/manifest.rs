@@ -11,7 +11,7 @@
 //! is where the log of the store went on. Checksums, positions and ids are hexadecimal; the last line's checksum is XXH3-64
 //! of all bytes before that line.
 
-use super::{BackupError, part::Seal};
+use super::{BackupError, part::Digest};
 use crate::log::Position;
 use outrigger_kernel::{Wall, disk::Disk};
 use outrigger_keyspace::Committed;
@@ -27,7 +27,7 @@ pub(super) const FORMAT: u32 = 1;
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Manifest {
+pub(super) struct BackupManifest {
     pub(super) store_id: u128,
     pub(super) parts: Vec<Part>,
 }
@@ -40,7 +40,7 @@ pub(super) struct Part {
     pub(super) from: u64,
     /// The last commit in it.
     pub(super) last: Committed,
-    pub(super) seal: Seal,
+    pub(super) seal: Digest,
     /// Where the log goes on after it.
     pub(super) position: Position,
 }
@@ -60,7 +60,7 @@ impl PartKind {
     }
 }
 
-impl Manifest {
+impl BackupManifest {
     /// The manifest in the folder; `None` when there is none.
     pub(super) fn read(disk: &dyn Disk) -> Result<Option<Self>, BackupError> {
         let failed = |error| BackupError::io(FILE, error);
@@ -113,7 +113,7 @@ impl Manifest {
     }
 }
 
-fn parse(text: &str) -> Result<Manifest, BackupError> {
+fn parse(text: &str) -> Result<BackupManifest, BackupError> {
     let damaged = |reason: &str| BackupError::damaged(FILE, reason);
     let mut lines = text.lines();
     let head: Vec<&str> = lines.next().unwrap_or_default().split(' ').collect();
@@ -133,7 +133,7 @@ fn parse(text: &str) -> Result<Manifest, BackupError> {
         return Err(damaged("it has another checksum than it was written with"));
     }
     let parts = text[..end].lines().skip(1).map(|line| parse_part(line).ok_or_else(unreadable));
-    Ok(Manifest { store_id, parts: parts.collect::<Result<_, _>>()? })
+    Ok(BackupManifest { store_id, parts: parts.collect::<Result<_, _>>()? })
 }
 
 fn parse_part(line: &str) -> Option<Part> {
@@ -144,7 +144,7 @@ fn parse_part(line: &str) -> Option<Part> {
     let kind = [PartKind::Rows, PartKind::Plans].into_iter().find(|known| known.word() == kind)?;
     let last = Committed { revision: revision.parse().ok()?, time: Wall(time.parse().ok()?) };
     let checksum = u64::from_str_radix(checksum, 16).ok()?;
-    let seal = Seal { bytes: bytes.parse().ok()?, checksum };
+    let seal = Digest { bytes: bytes.parse().ok()?, checksum };
     let position = Position::decode(parse_hex(position)?);
     Some(Part { kind, name: name.to_owned(), from: from.parse().ok()?, last, seal, position })
 }

@@ -25,7 +25,7 @@ const LENGTH_BYTES: usize = 4;
 
 /// What the manifest knows of a part's bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Seal {
+pub(super) struct Digest {
     pub(super) bytes: u64,
     pub(super) checksum: u64,
 }
@@ -33,7 +33,7 @@ pub(super) struct Seal {
 pub(super) struct PartWriter {
     file: Arc<dyn DiskFile>,
     chunk: Vec<u8>,
-    seal: Seal,
+    seal: Digest,
 }
 
 impl PartWriter {
@@ -43,7 +43,7 @@ impl PartWriter {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        Ok(Self { file: disk.create(name)?, chunk: vec![0; HEADER_BYTES], seal: Seal::default() })
+        Ok(Self { file: disk.create(name)?, chunk: vec![0; HEADER_BYTES], seal: Digest::default() })
     }
 
     /// Appends the record that `encode` writes.
@@ -57,7 +57,7 @@ impl PartWriter {
     }
 
     /// Writes the rest. The part is on disk when this returns, but for its name.
-    pub(super) fn finish(mut self) -> io::Result<Seal> {
+    pub(super) fn finish(mut self) -> io::Result<Digest> {
         if self.chunk.len() > HEADER_BYTES {
             self.write()?;
         }
@@ -82,15 +82,15 @@ impl PartWriter {
 pub(super) struct PartReader {
     name: String,
     file: Arc<dyn DiskFile>,
-    known: Seal,
-    seal: Seal,
+    known: Digest,
+    seal: Digest,
     chunk: Vec<u8>,
     /// Where the next record of the chunk begins.
     at: usize,
 }
 
 impl PartReader {
-    pub(super) fn open(disk: &dyn Disk, name: &str, known: Seal) -> Result<Self, BackupError> {
+    pub(super) fn open(disk: &dyn Disk, name: &str, known: Digest) -> Result<Self, BackupError> {
         let file = disk.open(name).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => BackupError::damaged(name, "the file is missing"),
             _ => BackupError::io(name, error),
@@ -100,7 +100,7 @@ impl PartReader {
             let reason = format!("it has {length} bytes and was written with {}", known.bytes);
             return Err(BackupError::damaged(name, reason));
         }
-        let (name, seal) = (name.to_owned(), Seal::default());
+        let (name, seal) = (name.to_owned(), Digest::default());
         Ok(Self { name, file, known, seal, chunk: Vec::new(), at: 0 })
     }
 
@@ -143,7 +143,7 @@ impl PartReader {
         if checksum != u64::from_le_bytes(stored) {
             return Err(self.damaged("a chunk has another checksum than it was written with"));
         }
-        self.seal = Seal { bytes: self.seal.bytes + (HEADER_BYTES + bytes) as u64, checksum };
+        self.seal = Digest { bytes: self.seal.bytes + (HEADER_BYTES + bytes) as u64, checksum };
         (self.chunk, self.at) = (chunk, 0);
         Ok(true)
     }

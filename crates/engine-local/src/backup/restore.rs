@@ -2,7 +2,7 @@
 
 use super::{
     BackupError,
-    manifest::{Manifest, Part, PartKind},
+    manifest::{BackupManifest, Part, PartKind},
     part::PartReader,
 };
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     layer::Layer,
     log::{Position, Preparation},
     record::{decode_plan, decode_value},
-    store::{self, Place},
+    store::{self, Location},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, World, disk::Disk};
@@ -24,7 +24,7 @@ use outrigger_keyspace::{
 };
 use std::{fs, io, path::Path, sync::Arc};
 
-/// Up to where a store is restored.
+/// The point in time that a store is restored to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
     /// Everything that the backup holds.
@@ -66,7 +66,7 @@ pub fn restore(
     options: &Options,
 ) -> Result<Restored, BackupError> {
     let backup = open(from)?;
-    let manifest = Manifest::read(&backup)?;
+    let manifest = BackupManifest::read(&backup)?;
     let manifest = manifest.ok_or_else(|| BackupError::Absent { path: from.to_owned() })?;
     let chain = choose(&manifest.parts, goal)?;
     // All of it once before anything is made of it.
@@ -102,12 +102,12 @@ pub(super) fn restore_on(
     world: &dyn World,
     options: &Options,
 ) -> Result<Restored, BackupError> {
-    let place = Place { disk, path };
+    let location = Location { disk, path };
     let nothing = Committed { revision: 0, time: Wall::default() };
     let mut restored = Restored { last: nothing, commits: 0 };
     let mut unreadable = None;
     let fill = |index: &mut Index, log: Position| {
-        let mut filling = Filling { index, log, path, layer: Layer::default(), last: nothing };
+        let mut filling = StoreBuilder { index, log, path, layer: Layer::default(), last: nothing };
         let filled = filling.fill(backup, chain, goal, &mut restored.commits);
         restored.last = filling.last;
         match filled {
@@ -120,7 +120,7 @@ pub(super) fn restore_on(
             }
         }
     };
-    match (store::create(&place, world, options, Preparation::Inline, fill), unreadable) {
+    match (store::create(&location, world, options, Preparation::Inline, fill), unreadable) {
         (_, Some(error)) => Err(error),
         (Err(error), None) => Err(error.into()),
         (Ok((log, _index)), None) => {
@@ -204,7 +204,7 @@ fn decode_row(record: &[u8], time: Wall) -> Option<Plan> {
 }
 
 /// A store that is being filled.
-struct Filling<'a> {
+struct StoreBuilder<'a> {
     index: &'a mut Index,
     log: Position,
     path: &'a Path,
@@ -212,7 +212,7 @@ struct Filling<'a> {
     last: Committed,
 }
 
-impl Filling<'_> {
+impl StoreBuilder<'_> {
     fn fill(
         &mut self,
         backup: &dyn Disk,

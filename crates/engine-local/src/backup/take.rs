@@ -2,7 +2,7 @@
 
 use super::{
     BackupError,
-    manifest::{FILE, Manifest, Part, PartKind},
+    manifest::{BackupManifest, FILE, Part, PartKind},
     part::PartWriter,
 };
 use crate::{
@@ -32,7 +32,7 @@ pub(crate) fn take(source: &Source, target: &Path) -> Result<Committed, BackupEr
     take_on(source, &disk, target)
 }
 
-/// A backup is not put beside anything else: who removes it would remove that too.
+/// A backup is not put beside anything else: removing it would remove that too.
 fn refuse_other_uses(target: &Path) -> Result<(), BackupError> {
     let names = match fs::read_dir(target) {
         Ok(names) => names,
@@ -77,33 +77,34 @@ pub(crate) fn take_of_replica(
     extend(view, cluster.into(), &disk, target, |last, ordinal| {
         // The last part may come from a node that is ahead of this one.
         if last.last.revision >= view.last.revision {
-            return Ok(Some(News::Nothing(last.last)));
+            return Ok(Some(Increment::Nothing(last.last)));
         }
         let Some(kept) = since(last.last.revision) else { return Ok(None) };
         plans(last, kept.into_iter().map(Ok), view.position, &disk, ordinal).map(Some)
     })
 }
 
-/// Adds a part: what `news` has after the last one, or else the whole map.
+/// Adds a part: what `increment` has after the last one, or else the whole map.
 fn extend(
     view: &View,
     store_id: u128,
     disk: &dyn Disk,
     target: &Path,
-    news: impl FnOnce(&Part, usize) -> Result<Option<News>, BackupError>,
+    increment: impl FnOnce(&Part, usize) -> Result<Option<Increment>, BackupError>,
 ) -> Result<Committed, BackupError> {
-    let mut manifest = Manifest::read(disk)?.unwrap_or(Manifest { store_id, parts: Vec::new() });
+    let mut manifest =
+        BackupManifest::read(disk)?.unwrap_or(BackupManifest { store_id, parts: Vec::new() });
     if manifest.store_id != store_id {
         return Err(BackupError::Foreign { path: target.to_owned() });
     }
     let ordinal = manifest.parts.len() + 1;
-    let news = match manifest.parts.last() {
-        Some(last) => news(last, ordinal)?,
+    let increment = match manifest.parts.last() {
+        Some(last) => increment(last, ordinal)?,
         None => None,
     };
-    let part = match news {
-        Some(News::Nothing(last)) => return Ok(last),
-        Some(News::Part(part)) => part,
+    let part = match increment {
+        Some(Increment::Nothing(last)) => return Ok(last),
+        Some(Increment::Part(part)) => part,
         // The first backup, or the log since the last one is gone.
         None => rows(view, disk, ordinal)?,
     };
@@ -113,7 +114,7 @@ fn extend(
     Ok(last)
 }
 
-enum News {
+enum Increment {
     Nothing(Committed),
     Part(Part),
 }
@@ -124,10 +125,10 @@ fn plans_since(
     source: &Source,
     disk: &dyn Disk,
     ordinal: usize,
-) -> Result<Option<News>, BackupError> {
+) -> Result<Option<Increment>, BackupError> {
     let end = source.view.position;
     if last.position == end {
-        return Ok(Some(News::Nothing(last.last)));
+        return Ok(Some(Increment::Nothing(last.last)));
     }
     if is_before(&end, &last.position) {
         return Ok(None);
@@ -135,7 +136,7 @@ fn plans_since(
     // Not kept any more, or another life of the store went on from somewhere before.
     let Ok(mut reader) = source.history.read(last.position, end) else { return Ok(None) };
     let Ok(first) = reader.next() else { return Ok(None) };
-    let Some(first) = first else { return Ok(Some(News::Nothing(last.last))) };
+    let Some(first) = first else { return Ok(Some(Increment::Nothing(last.last))) };
     let rest = iter::from_fn(|| reader.next().map_err(BackupError::from).transpose());
     plans(last, iter::once(Ok(first)).chain(rest), end, disk, ordinal).map(Some)
 }
@@ -147,7 +148,7 @@ fn plans(
     position: Position,
     disk: &dyn Disk,
     ordinal: usize,
-) -> Result<News, BackupError> {
+) -> Result<Increment, BackupError> {
     let name = format!("{}-{ordinal:06}", PartKind::Plans.word());
     let failed = |error| BackupError::io(&name, error);
     let mut writer = PartWriter::create(disk, &name).map_err(failed)?;
@@ -158,7 +159,7 @@ fn plans(
         last = plan.committed;
     }
     let seal = writer.finish().map_err(failed)?;
-    Ok(News::Part(Part { kind: PartKind::Plans, name, from, last, seal, position }))
+    Ok(Increment::Part(Part { kind: PartKind::Plans, name, from, last, seal, position }))
 }
 
 fn is_before(a: &Position, b: &Position) -> bool {

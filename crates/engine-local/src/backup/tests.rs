@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 use outrigger_keyspace::{
     CommitId, Direction, Entry, KeyRange, KeySpace, Level, ReadError, Transaction, Write,
-    exam::Clock,
+    conformance::Clock,
 };
 use std::{
     collections::BTreeMap,

@@ -2,14 +2,14 @@
 
 use super::{
     BackupError,
-    manifest::{FILE, Manifest, PartKind},
+    manifest::{BackupManifest, FILE, PartKind},
     restore::{open, read},
 };
 use crate::{OpenError, folder, store};
 use outrigger_kernel::disk::Disk;
 use std::{path::Path, sync::Arc};
 
-/// What was read, and found as it was written.
+/// What was read and passed its checksums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
     /// Whether it was a backup rather than a store.
@@ -30,14 +30,14 @@ pub struct Verified {
 /// The first damage, with its file; or why the folder cannot be read.
 pub fn verify(folder: &Path) -> Result<Verified, BackupError> {
     let disk = open(folder)?;
-    match Manifest::read(&disk)? {
+    match BackupManifest::read(&disk)? {
         Some(manifest) => verify_backup(&disk, &manifest),
         None if folder.join(store::FORMAT_FILE).exists() => verify_store(folder),
         None => Err(BackupError::Absent { path: folder.to_owned() }),
     }
 }
 
-fn verify_backup(disk: &dyn Disk, manifest: &Manifest) -> Result<Verified, BackupError> {
+fn verify_backup(disk: &dyn Disk, manifest: &BackupManifest) -> Result<Verified, BackupError> {
     let mut verified = Verified { is_backup: true, ..Verified::default() };
     for part in &manifest.parts {
         let count = read(disk, part, &mut |_| Ok(()))?;
@@ -57,8 +57,8 @@ fn verify_backup(disk: &dyn Disk, manifest: &Manifest) -> Result<Verified, Backu
 fn verify_store(folder: &Path) -> Result<Verified, BackupError> {
     let (disk, _lock) = folder::open(folder)?;
     let disk: Arc<dyn Disk> = Arc::new(disk);
-    let place = store::Place { disk: &disk, path: folder };
+    let location = store::Location { disk: &disk, path: folder };
     let store::Checked { rows, commits, bytes, revision } =
-        store::verify(&place).map_err(|error: OpenError| BackupError::from(error))?;
+        store::verify(&location).map_err(|error: OpenError| BackupError::from(error))?;
     Ok(Verified { is_backup: false, bytes, rows, commits, revision })
 }

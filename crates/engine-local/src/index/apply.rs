@@ -1,22 +1,22 @@
 //! Flushes a layer (memtable) to the index as the newest sorted run: one sequential write, then a new manifest.
 //!
-//! Deleted keys that lie next to each other in the index become one extent on the way ([`Widening`]). Without that, a reader that
-//! reads the head of a queue would walk over everything that was ever taken from it and not merged yet.
+//! Deleted keys that lie next to each other in the index become one extent on the way ([`ExtentJoiner`]). Without that, a
+//! reader that reads the head of a queue would walk over everything that was ever taken from it and not merged yet.
 
 use super::{
     Checkpoint, Index, IndexError, IndexView, Pace, State,
-    cell::{END, Family, Item, Says, Written, cut, encode_expiry, is_point},
+    cell::{CellRef, Content, END, Family, Item, cut, encode_expiry, is_point},
     filter,
-    merge::Merged,
+    merge::MergedRows,
     run::Run,
     table::Table,
     values::{Values, ValuesWriter},
-    writer::Writer,
+    writer::TableWriter,
 };
 use crate::{
     layer::{Cell, Key},
     planted::{self, Bug},
-    record::{self, Place},
+    record::{self, ValuePointer},
 };
 use bytes::{Bytes, BytesMut};
 use outrigger_keyspace::{Direction, ReadError};
@@ -27,7 +27,7 @@ const PACE_BYTES: usize = 256 << 10;
 
 impl Index {
     /// Takes over `cells`, a layer's in their order, and says that everything up to `checkpoint` is in the index now.
-    /// Lasts when it answers. Readers do not wait for it; of those who change the index one comes after the other. After
+    /// Durable when it returns. Readers do not wait for it; changes of the index run one after the other. After
     /// an error nothing can be changed any more until the index is opened again.
     pub(crate) fn apply<'a>(
         &self,
@@ -70,10 +70,10 @@ impl Index {
                 expiring.push((*key, *cell));
             }
         });
-        let mut rows = Tables::new(self, self.sizes.table_bytes);
+        let mut rows = RunWriter::new(self, self.sizes.table_bytes);
         rows.push_cells(state, Family::Rows, cells, pace)?;
         let rows = rows.finish(state)?;
-        let mut tables = Tables::new(self, self.sizes.table_bytes);
+        let mut tables = RunWriter::new(self, self.sizes.table_bytes);
         tables.push_cells(state, Family::Expiries, expiring.into_iter(), pace)?;
         let mut tables = tables.finish(state)?;
         tables.extend(rows);
@@ -83,11 +83,11 @@ impl Index {
 
 /// Copies of small pieces of bytes. They lie in large pieces of memory, many in each.
 #[derive(Default)]
-struct Copies(BytesMut);
+struct ByteArena(BytesMut);
 
 const PIECE_BYTES: usize = 64 << 10;
 
-impl Copies {
+impl ByteArena {
     fn keep(&mut self, bytes: &[u8]) -> Bytes {
         if self.0.capacity() < bytes.len() {
             self.0 = BytesMut::with_capacity(PIECE_BYTES.max(bytes.len()));
@@ -118,10 +118,10 @@ impl<'a, 'b> Paced<'a, 'b> {
 }
 
 /// The tables of a run being written.
-pub(super) struct Tables<'a> {
+pub(super) struct RunWriter<'a> {
     index: &'a Index,
     table_bytes: u64,
-    writer: Option<Writer>,
+    writer: Option<TableWriter>,
     values: Option<ValuesWriter>,
     /// Bytes of large values that were left with their rows.
     inline: usize,
@@ -130,7 +130,7 @@ pub(super) struct Tables<'a> {
     hidden: u64,
 }
 
-impl<'a> Tables<'a> {
+impl<'a> RunWriter<'a> {
     pub(super) fn new(index: &'a Index, table_bytes: u64) -> Self {
         Self {
             index,
@@ -143,15 +143,15 @@ impl<'a> Tables<'a> {
         }
     }
 
-    /// How long all tables are so far, with the values that stand apart from them.
+    /// How long all tables are so far, with the separated values from them.
     pub(super) fn all_bytes(&self) -> u64 {
         let done = self.done.iter().map(|table| table.info.all_bytes());
-        done.chain(self.writer.as_ref().map(Writer::all_bytes)).sum()
+        done.chain(self.writer.as_ref().map(TableWriter::all_bytes)).sum()
     }
 
     /// How long the table being written is so far.
     pub(super) fn open_bytes(&self) -> u64 {
-        self.writer.as_ref().map_or(0, Writer::bytes)
+        self.writer.as_ref().map_or(0, TableWriter::bytes)
     }
 
     /// Adds what a layer's cells say in `family`.
@@ -163,10 +163,10 @@ impl<'a> Tables<'a> {
         pace: &mut Paced<'_, '_>,
     ) -> Result<(), IndexError> {
         let below = state.runs.clone();
-        let mut widening = Widening::new(&below);
-        let mut sample = Sample::new(&below);
-        let mut narrow = Narrow::new(&below);
-        let (mut copies, mut name, mut head) = (Copies::default(), Vec::new(), Vec::new());
+        let mut widening = ExtentJoiner::new(&below);
+        let mut sample = OverwriteSample::new(&below);
+        let mut narrow = NarrowExtents::new(&below);
+        let (mut copies, mut name, mut head) = (ByteArena::default(), Vec::new(), Vec::new());
         for (key, cell) in cells {
             name.clear();
             name.push(family as u8);
@@ -186,9 +186,9 @@ impl<'a> Tables<'a> {
             };
             head.clear();
             let rest = match (family, value.expires_at) {
-                (Family::Rows, expires_at) if self.stands_apart(value.bytes.len()) => {
-                    let place = self.push_value(state, &value.bytes, pace)?;
-                    record::encode_apart(value.revision, expires_at, &place, &mut head);
+                (Family::Rows, expires_at) if self.is_separated(value.bytes.len()) => {
+                    let pointer = self.push_value(state, &value.bytes, pace)?;
+                    record::encode_separated(value.revision, expires_at, &pointer, &mut head);
                     &[]
                 }
                 (Family::Rows, expires_at) => {
@@ -204,7 +204,7 @@ impl<'a> Tables<'a> {
             if let Some(extent) = widening.take() {
                 self.push_extent(state, extent, &mut narrow, pace)?;
             }
-            let cell = Written { key: &name, says: Says::Put(&head, rest) };
+            let cell = CellRef { key: &name, content: Content::Put(&head, rest) };
             sample.look_at(&name, name.len() + value.bytes.len())?;
             self.push(state, &cell, pace)?;
         }
@@ -218,7 +218,7 @@ impl<'a> Tables<'a> {
     pub(super) fn push(
         &mut self,
         state: &mut State,
-        cell: &Written<'_>,
+        cell: &CellRef<'_>,
         pace: &mut Paced<'_, '_>,
     ) -> Result<(), IndexError> {
         if self.open_bytes() >= self.table_bytes {
@@ -228,7 +228,7 @@ impl<'a> Tables<'a> {
             Some(writer) => writer,
             none => {
                 let (disk, id) = (&*self.index.disk, Index::next_id(state));
-                none.insert(Writer::new(disk, id, self.index.sizes.block_bytes)?)
+                none.insert(TableWriter::new(disk, id, self.index.sizes.block_bytes)?)
             }
         };
         writer.push(cell)?;
@@ -236,10 +236,10 @@ impl<'a> Tables<'a> {
         Ok(())
     }
 
-    /// Whether the next value, of so many bytes, stands apart.
-    fn stands_apart(&mut self, bytes: usize) -> bool {
+    /// Whether the next value, of so many bytes, is separated.
+    fn is_separated(&mut self, bytes: usize) -> bool {
         let sizes = &self.index.sizes;
-        let large = bytes >= sizes.apart_bytes;
+        let large = bytes >= sizes.separated_bytes;
         if large && self.values.is_none() && self.inline + bytes <= sizes.inline_bytes {
             self.inline += bytes;
             return false;
@@ -247,13 +247,13 @@ impl<'a> Tables<'a> {
         large
     }
 
-    /// Adds a value that stands apart.
+    /// Adds a separated value.
     pub(super) fn push_value(
         &mut self,
         state: &mut State,
         value: &[u8],
         pace: &mut Paced<'_, '_>,
-    ) -> Result<Place, IndexError> {
+    ) -> Result<ValuePointer, IndexError> {
         if self.values.as_ref().is_some_and(|values| values.bytes() >= self.table_bytes) {
             self.end_values(state)?;
         }
@@ -261,9 +261,9 @@ impl<'a> Tables<'a> {
             Some(values) => values,
             none => none.insert(ValuesWriter::new(&*self.index.disk, Index::next_id(state))?),
         };
-        let place = values.push(value)?;
+        let pointer = values.push(value)?;
         pace.did(value.len());
-        Ok(place)
+        Ok(pointer)
     }
 
     fn end_values(&mut self, state: &mut State) -> Result<(), IndexError> {
@@ -278,7 +278,7 @@ impl<'a> Tables<'a> {
         &mut self,
         state: &mut State,
         (start, end): (Bytes, Bytes),
-        narrow: &mut Narrow<'_>,
+        narrow: &mut NarrowExtents<'_>,
         pace: &mut Paced<'_, '_>,
     ) -> Result<(), IndexError> {
         let mut hidden = 0;
@@ -290,7 +290,7 @@ impl<'a> Tables<'a> {
         if hidden == 0 {
             narrow.look_at(&start, &end)?;
         }
-        self.push(state, &Written { key: &start, says: Says::Gone(&end) }, pace)?;
+        self.push(state, &CellRef { key: &start, content: Content::Gone(&end) }, pace)?;
         self.hides(hidden);
         Ok(())
     }
@@ -329,7 +329,7 @@ fn row_bytes(below: &[Run], key: &[u8]) -> Result<u64, ReadError> {
     for run in below {
         if let Some(entry) = run.get(key, hash)? {
             return Ok(match &entry.item {
-                Item::Put(payload) => entry.bytes() as u64 + apart_bytes(&entry.key, payload),
+                Item::Put(payload) => entry.bytes() as u64 + separated_bytes(&entry.key, payload),
                 Item::Gone(_) => 0,
             });
         }
@@ -337,14 +337,14 @@ fn row_bytes(below: &[Run], key: &[u8]) -> Result<u64, ReadError> {
     Ok(0)
 }
 
-/// How long the value of a row is that stands apart.
-fn apart_bytes(key: &[u8], payload: &[u8]) -> u64 {
-    let row = Written { key, says: Says::Put(payload, &[]) };
-    row.place(payload).map_or(0, |place| place.bytes)
+/// The length of a row's separated value.
+fn separated_bytes(key: &[u8], payload: &[u8]) -> u64 {
+    let row = CellRef { key, content: Content::Put(payload, &[]) };
+    row.pointer(payload).map_or(0, |pointer| pointer.bytes)
 }
 
 /// How much of what is put replaces rows below: a few keys are looked up, the rest is taken to be like them.
-struct Sample<'a> {
+struct OverwriteSample<'a> {
     below: &'a [Run],
     rows: u64,
     bytes: u64,
@@ -356,7 +356,7 @@ struct Sample<'a> {
 const SAMPLE_ALL: u64 = 128;
 const SAMPLE_EACH: u64 = 128;
 
-impl<'a> Sample<'a> {
+impl<'a> OverwriteSample<'a> {
     fn new(below: &'a [Run]) -> Self {
         Self { below, rows: 0, bytes: 0, looked_at: 0, found: 0 }
     }
@@ -379,7 +379,7 @@ impl<'a> Sample<'a> {
 
 /// How much is hidden by extents that lie within a block or so, of which the maps know nothing: the rows of a few are
 /// counted, the rest is taken to be like them.
-struct Narrow<'a> {
+struct NarrowExtents<'a> {
     below: &'a [Run],
     extents: u64,
     looked_at: u64,
@@ -389,7 +389,7 @@ struct Narrow<'a> {
 /// Of one extent so many rows are counted.
 const NARROW_ROWS_MAX: usize = 64;
 
-impl<'a> Narrow<'a> {
+impl<'a> NarrowExtents<'a> {
     fn new(below: &'a [Run]) -> Self {
         Self { below, extents: 0, looked_at: 0, bytes: 0 }
     }
@@ -405,10 +405,10 @@ impl<'a> Narrow<'a> {
             return Ok(());
         }
         let (start, end) = (start.clone(), end.clone());
-        let mut rows = Merged::new(self.below, start, end, Direction::Forward)?;
+        let mut rows = MergedRows::new(self.below, start, end, Direction::Forward)?;
         for _ in 0..NARROW_ROWS_MAX {
             let Some((key, payload)) = rows.next_row()? else { break };
-            self.bytes += (key.len() + payload.len()) as u64 + apart_bytes(&key, &payload);
+            self.bytes += (key.len() + payload.len()) as u64 + separated_bytes(&key, &payload);
         }
         Ok(())
     }
@@ -419,7 +419,7 @@ impl<'a> Narrow<'a> {
 }
 
 /// Joins extents between which the index has no rows.
-struct Widening<'a> {
+struct ExtentJoiner<'a> {
     below: &'a [Run],
     open: Option<(Bytes, Bytes)>,
     probe: Option<Probe>,
@@ -431,7 +431,7 @@ struct Widening<'a> {
 
 /// Where the rows below are being looked at.
 struct Probe {
-    rows: Merged,
+    rows: MergedRows,
     next: Option<Bytes>,
 }
 
@@ -442,7 +442,7 @@ const MISSES_MOST: u32 = 2_048;
 /// A probe steps over so many rows before it seeks.
 const STEPS_MAX: usize = 16;
 
-impl<'a> Widening<'a> {
+impl<'a> ExtentJoiner<'a> {
     fn new(below: &'a [Run]) -> Self {
         Self { below, open: None, probe: None, luck: LUCK_MAX, misses: 0, misses_max: MISSES_MAX }
     }
@@ -497,7 +497,7 @@ impl<'a> Widening<'a> {
                 }
             }
         }
-        let mut rows = Merged::new(self.below, from.clone(), END, Direction::Forward)?;
+        let mut rows = MergedRows::new(self.below, from.clone(), END, Direction::Forward)?;
         let next = rows.next_row()?.map(|(key, _)| key);
         self.probe = Some(Probe { rows, next: next.clone() });
         Ok(next)

@@ -8,7 +8,7 @@
 //! A block carries no checksum of its own: what points at it has it (the run's table of blocks; for that table the
 //! manifest). So a block that was lost, misplaced or left over from another file is found like one with a flipped bit.
 
-use super::cell::{Entry, Item, Says, Written, after, is_point};
+use super::cell::{CellRef, Content, Entry, Item, after, is_point};
 use bytes::Bytes;
 use outrigger_keyspace::ReadError;
 
@@ -25,25 +25,25 @@ pub(super) fn checksum(bytes: &[u8], file: u64, at: u64) -> u64 {
 
 /// A block being filled, at the end of what its file gets next.
 #[derive(Debug, Default)]
-pub(super) struct Filling {
+pub(super) struct BlockBuilder {
     /// How long its cells are.
     bytes: usize,
     begins: Vec<u32>,
     first: Vec<u8>,
 }
 
-impl Filling {
+impl BlockBuilder {
     /// Takes a cell, which must come after those taken before, and appends it to `to`.
-    pub(super) fn push(&mut self, cell: &Written<'_>, to: &mut Vec<u8>) {
+    pub(super) fn push(&mut self, cell: &CellRef<'_>, to: &mut Vec<u8>) {
         if self.begins.is_empty() {
             self.first.clear();
             self.first.extend_from_slice(cell.key);
         }
         self.begins.push(u32::try_from(self.bytes).unwrap_or(u32::MAX));
-        let (kind, payload): (u8, [&[u8]; 2]) = match cell.says {
-            Says::Put(head, rest) => (KIND_PUT, [head, rest]),
-            Says::Gone(end) if is_point(cell.key, end) => (KIND_GONE_ONE, [&[], &[]]),
-            Says::Gone(end) => (KIND_GONE, [end, &[]]),
+        let (kind, payload): (u8, [&[u8]; 2]) = match cell.content {
+            Content::Put(head, rest) => (KIND_PUT, [head, rest]),
+            Content::Gone(end) if is_point(cell.key, end) => (KIND_GONE_ONE, [&[], &[]]),
+            Content::Gone(end) => (KIND_GONE, [end, &[]]),
         };
         let payload_bytes = payload[0].len() + payload[1].len();
         let mut head = [0; CELL_HEAD_BYTES];

@@ -1,7 +1,7 @@
 //! Block cache shared by all readers: bounds the memory of blocks, and of tables' block maps and Bloom filters (least
 //! recently used first). Also counts how much scans have read, which tells when runs are worth merging.
 //!
-//! A block is kept in the one place that its name comes to, until another one needs that: nothing to be counted, nothing to wait
+//! Blocks are cached direct-mapped: each has one slot, until another one needs that; nothing to be counted, nothing to wait
 //! for. What is read again and again stays, mostly; what was displaced is read once more.
 
 use super::{BLOCK_BYTES, block::Block, table::Table};
@@ -17,13 +17,13 @@ pub(super) struct BlockCache {
     clock: AtomicU64,
     /// How many runs were looked at by scans, beyond one for each, since it was last forgotten.
     scanned: AtomicU64,
-    held: Mutex<Held>,
-    blocks: Box<[ArcSwapOption<Kept>]>,
+    held: Mutex<LoadedTables>,
+    blocks: Box<[ArcSwapOption<CachedBlock>]>,
 }
 
 /// A block, and where it was read.
 #[derive(Debug)]
-struct Kept {
+struct CachedBlock {
     table: u64,
     at: u64,
     block: Block,
@@ -33,7 +33,7 @@ struct Kept {
 const BLOCKS_SHARE: usize = 8;
 
 #[derive(Debug, Default)]
-struct Held {
+struct LoadedTables {
     bytes: usize,
     tables: Vec<(Weak<Table>, usize)>,
 }
@@ -61,11 +61,11 @@ impl BlockCache {
     /// Keeps a block that was read, unless it is one of the few large ones.
     pub(super) fn keep(&self, table: u64, at: u64, block: &Block) {
         if let Some(place) = self.place(table, at).filter(|_| block.bytes() < 2 * BLOCK_BYTES) {
-            place.store(Some(Arc::new(Kept { table, at, block: block.clone() })));
+            place.store(Some(Arc::new(CachedBlock { table, at, block: block.clone() })));
         }
     }
 
-    fn place(&self, table: u64, at: u64) -> Option<&ArcSwapOption<Kept>> {
+    fn place(&self, table: u64, at: u64) -> Option<&ArcSwapOption<CachedBlock>> {
         let name = (table.rotate_left(32) ^ at).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let place = (u128::from(name) * self.blocks.len() as u128) >> 64;
         self.blocks.get(usize::try_from(place).ok()?)
@@ -93,7 +93,7 @@ impl BlockCache {
     /// `table` has been given `bytes` of memory: others are let go until all fits.
     pub(super) fn put(&self, table: &Arc<Table>, bytes: usize) {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        let Held { bytes: total, tables } = &mut *held;
+        let LoadedTables { bytes: total, tables } = &mut *held;
         tables.retain(|(other, its_bytes)| {
             // A table read by two at once is put twice, and one that is gone takes no memory.
             let keep = other.upgrade().is_some_and(|other| !Arc::ptr_eq(&other, table));

@@ -15,7 +15,7 @@
 //! cell starts inside another's extent.
 
 use super::values::{self, Values};
-use crate::record::{self, Place};
+use crate::record::{self, ValuePointer};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, ReadError, Value, limits::KEY_BYTES_MAX};
@@ -49,31 +49,31 @@ pub(super) enum Item {
 
 /// A cell that is about to be written; its parts may lie anywhere.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Written<'a> {
+pub(super) struct CellRef<'a> {
     pub(super) key: &'a [u8],
-    pub(super) says: Says<'a>,
+    pub(super) content: Content<'a>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Says<'a> {
+pub(super) enum Content<'a> {
     /// The key has this payload, which is in two pieces.
     Put(&'a [u8], &'a [u8]),
     /// As [`Item::Gone`].
     Gone(&'a [u8]),
 }
 
-impl Written<'_> {
-    /// Where its value is that has this head, if it stands apart.
-    pub(super) fn place(&self, head: &[u8]) -> Option<Place> {
-        if Family::Rows.has(self.key) { record::place_of(head) } else { None }
+impl CellRef<'_> {
+    /// Where its value is that has this head, if it is separated.
+    pub(super) fn pointer(&self, head: &[u8]) -> Option<ValuePointer> {
+        if Family::Rows.has(self.key) { record::pointer_of(head) } else { None }
     }
 
     /// Roughly the bytes it takes in a run.
     pub(super) fn bytes(&self) -> usize {
-        let more = match self.says {
-            Says::Put(head, rest) => head.len() + rest.len(),
-            Says::Gone(end) if is_point(self.key, end) => 0,
-            Says::Gone(end) => end.len(),
+        let more = match self.content {
+            Content::Put(head, rest) => head.len() + rest.len(),
+            Content::Gone(end) if is_point(self.key, end) => 0,
+            Content::Gone(end) => end.len(),
         };
         self.key.len() + more
     }
@@ -81,12 +81,12 @@ impl Written<'_> {
 
 impl Entry {
     /// As it is written.
-    pub(super) fn written(&self) -> Written<'_> {
-        let says = match &self.item {
-            Item::Put(payload) => Says::Put(payload, &[]),
-            Item::Gone(end) => Says::Gone(end),
+    pub(super) fn written(&self) -> CellRef<'_> {
+        let content = match &self.item {
+            Item::Put(payload) => Content::Put(payload, &[]),
+            Item::Gone(end) => Content::Gone(end),
         };
-        Written { key: &self.key, says }
+        CellRef { key: &self.key, content }
     }
 
     /// Whether it says something about `key`, which is not before the entry's own.
@@ -168,11 +168,11 @@ fn malformed(what: &str) -> ReadError {
 }
 
 /// A row's value as it was written. The bytes are copied, so that a value kept for long keeps no whole block alive; of one
-/// that stands apart they are read from one of `files`.
+/// that is separated they are read from one of `files`.
 pub(super) fn decode_row(payload: &[u8], files: &[Arc<Values>]) -> Result<Value, ReadError> {
     match record::decode_stored(payload).map_err(|_| malformed("a row"))? {
         (value, None) => Ok(value),
-        (value, Some(place)) => Ok(Value { bytes: values::get(files, &place)?, ..value }),
+        (value, Some(pointer)) => Ok(Value { bytes: values::get(files, &pointer)?, ..value }),
     }
 }
 
@@ -182,7 +182,7 @@ pub(super) fn decode_row_expiry(payload: &[u8]) -> Result<Option<Wall>, ReadErro
     Ok(head.0.expires_at)
 }
 
-/// The same for who has no use for damage.
+/// The same, for callers that ignore corruption.
 pub(super) fn expiry_of(payload: &[u8]) -> Option<Wall> {
     decode_row_expiry(payload).ok().flatten()
 }

@@ -1,12 +1,14 @@
 //! Compaction: merges runs to keep the index small and fast to read, in steps that fit between two layer flushes.
 //!
 //! Two rules decide. When too many runs lie above the base, or scans have read more in them than folding would, a few
-//! neighbours are folded into one: those that cost least for each run that is then less. When what runs hide in older ones comes near what there is to be seen, or folding would mean
-//! very large runs, all that lies above the base is *drained* into it: the disk holds less than twice the live data, and
-//! rows that are never replaced are not written again and again for that.
+//! neighbours are folded (merged) into one: those that cost least for each run that is then less. When what runs hide in
+//! older ones comes near what there is to be seen, or folding would mean very large runs, all that lies above the base is
+//! *drained* into it: the disk holds less than twice the live data, and rows that are never replaced are not written again
+//! and again for that.
 //!
-//! Merges refer to values that stand apart and do not copy them. When much of their files is dead, the tables that refer to
-//! the one that is dead the most are written anew with what lives of it (*gathered*), and it goes.
+//! Merges refer to separated values and do not copy them. When much of their files is dead, the tables that refer to
+//! the one that is dead the most are written anew with what lives of it (*gathered*: garbage collection of values), and it
+//! goes.
 //!
 //! While nothing is written to the store, less is allowed to be dead.
 //!
@@ -18,8 +20,8 @@
 use super::{
     BUSY, Index, IndexError, Pace, State,
     apply::{Paced, Tables},
-    cell::{END, Family, Says, Written, after, decode_expiry, decode_row, expiry_of},
-    merge::{Folding, Merged},
+    cell::{CellRef, Content, END, Family, after, decode_expiry, decode_row, expiry_of},
+    merge::{MergedCells, MergedRows},
     refs,
     run::{Cursor, Run},
     table::{HEAD_BYTES, Table},
@@ -59,7 +61,7 @@ impl Index {
     pub(crate) fn maintain(&self, pace: &mut Pace<'_>) -> Result<bool, IndexError> {
         self.change(|state| {
             let more = self.step(state, &mut Paced::new(pace))?;
-            self.bury(state)?;
+            self.remove_obsolete(state)?;
             Ok(more)
         })
     }
@@ -81,10 +83,10 @@ impl Index {
             return Ok(true);
         }
         let enough = self.sizes.step_bytes.min(free / 8).max(1);
-        match self.what_is_due(state) {
+        match self.next_compaction(state) {
             None => Ok(false),
-            Some(Due::Gather) => self.gather(state, enough, free / 2, pace),
-            Some(Due::Drain) => {
+            Some(Compaction::Gather) => self.gather(state, enough, free / 2, pace),
+            Some(Compaction::Drain) => {
                 if drained_bytes(state, enough) > free / 2 {
                     return Ok(false);
                 }
@@ -99,10 +101,10 @@ impl Index {
     }
 
     /// What should be done for room, or for fewer runs.
-    fn what_is_due(&self, state: &State) -> Option<Due> {
+    fn next_compaction(&self, state: &State) -> Option<Compaction> {
         let above = state.runs.len() - 1;
         if state.draining > 0 || above > self.sizes.runs_max {
-            return Some(Due::Drain);
+            return Some(Compaction::Drain);
         }
         let Space { live, hidden, unused } = state.space();
         let slack = self.sizes.slack_bytes;
@@ -115,8 +117,8 @@ impl Index {
         }
         let gathers = state.most_unused().is_some();
         match above > 0 && (hidden >= unused || !gathers) {
-            true => Some(Due::Drain),
-            false => gathers.then_some(Due::Gather),
+            true => Some(Compaction::Drain),
+            false => gathers.then_some(Compaction::Gather),
         }
     }
 
@@ -143,7 +145,7 @@ impl Index {
         pace: &mut Paced<'_, '_>,
     ) -> Result<(), IndexError> {
         let folded: Vec<Run> = state.runs[at.clone()].to_vec();
-        let tables = match side_by_side(&folded) {
+        let tables = match disjoint_tables(&folded) {
             Some(tables) => tables,
             None => self.fold_tables(state, &folded, pace)?,
         };
@@ -162,7 +164,7 @@ impl Index {
         pace: &mut Paced<'_, '_>,
     ) -> Result<Vec<Arc<Table>>, IndexError> {
         let mut tables = Tables::new(self, self.sizes.table_bytes);
-        let mut cells = Folding::new(folded, Bytes::new(), END)?;
+        let mut cells = MergedCells::new(folded, Bytes::new(), END)?;
         while let Some(entry) = cells.next_cell()? {
             tables.push(state, &entry.written(), pace)?;
         }
@@ -270,15 +272,15 @@ impl Index {
         cursor.seek(&[])?;
         while let Some(entry) = cursor.take() {
             let mut cell = entry.written();
-            if let Says::Put(payload, _) = cell.says
-                && let Some(place) = cell.place(payload).filter(|place| place.file == file)
+            if let Content::Put(payload, _) = cell.content
+                && let Some(pointer) = cell.pointer(payload).filter(|pointer| pointer.file == file)
             {
                 let value = decode_row(payload, &state.values)?;
-                debug_assert_eq!(value.bytes.len() as u64, place.bytes, "all of it is there");
-                let place = moved.push_value(state, &value.bytes, pace)?;
+                debug_assert_eq!(value.bytes.len() as u64, pointer.bytes, "all of it is there");
+                let pointer = moved.push_value(state, &value.bytes, pace)?;
                 row.clear();
-                record::encode_apart(value.revision, value.expires_at, &place, &mut row);
-                cell.says = Says::Put(&row, &[]);
+                record::encode_separated(value.revision, value.expires_at, &pointer, &mut row);
+                cell.content = Content::Put(&row, &[]);
             }
             tables.push(state, &cell, pace)?;
             cursor.step()?;
@@ -329,12 +331,12 @@ struct Space {
     live: u64,
     /// About what newer runs hide.
     hidden: u64,
-    /// Values that stand apart and that no row has any more.
+    /// Separated values that no row has any more.
     unused: u64,
 }
 
-/// What is worth doing.
-enum Due {
+/// A kind of compaction that is due.
+enum Compaction {
     /// What lies above the base should be drained into it.
     Drain,
     /// Values that are used should be taken out of files that are mostly not.
@@ -351,14 +353,14 @@ fn drained_bytes(state: &State, enough: u64) -> u64 {
 }
 
 /// The files of all runs in order, if no two say anything about the same keys: they are one run as they are.
-fn side_by_side(runs: &[Run]) -> Option<Vec<Arc<Table>>> {
+fn disjoint_tables(runs: &[Run]) -> Option<Vec<Arc<Table>>> {
     let mut tables: Vec<_> = runs.iter().flat_map(|run| &run.tables).cloned().collect();
     tables.sort_by(|a, b| a.info.first.cmp(&b.info.first));
-    let apart = |pair: &[Arc<Table>]| match pair {
+    let disjoint = |pair: &[Arc<Table>]| match pair {
         [before, after] => before.info.is_before(&after.info.first),
         _ => true,
     };
-    tables.windows(2).all(apart).then_some(tables)
+    tables.windows(2).all(disjoint).then_some(tables)
 }
 
 /// Which neighbours of runs with these sizes to fold: those for which least is written for each run that there is less.
@@ -481,7 +483,7 @@ impl Step<'_> {
         may_stop: bool,
         pace: &mut Paced<'_, '_>,
     ) -> Result<(), IndexError> {
-        let mut rows = Merged::through(runs, self.from.clone(), until.clone())?;
+        let mut rows = MergedRows::through(runs, self.from.clone(), until.clone())?;
         while let Some((key, payload)) = rows.next_row()? {
             if may_stop && self.is_enough() {
                 self.from = key;
@@ -490,7 +492,7 @@ impl Step<'_> {
             if self.is_dead(&key, &payload) {
                 continue;
             }
-            let cell = Written { key: &key, says: Says::Put(&payload, &[]) };
+            let cell = CellRef { key: &key, content: Content::Put(&payload, &[]) };
             self.written += cell.bytes() as u64;
             self.tables.push(state, &cell, pace)?;
         }

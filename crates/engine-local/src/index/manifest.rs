@@ -1,7 +1,7 @@
 //! The index's manifest: its tables, and the log position up to which it is complete. It is the small file `index`,
 //! rewritten for every change and replaced atomically by a rename.
 //!
-//! Format 2 is format 1 with values that stand apart; the former is read, too.
+//! Format 2 is format 1 with separated values; the former is read, too.
 //!
 //! ```text
 //!   file: copy | copy                     the second is there for the day the first is damaged
@@ -20,7 +20,7 @@ use outrigger_keyspace::{CommitId, Committed};
 
 /// The format of the manifest. A newer one is refused.
 pub(super) const FORMAT: u32 = 2;
-/// The one before, which knew no values that stand apart.
+/// The one before, which knew no separated values.
 const FORMAT_WITHOUT_VALUES: u32 = 1;
 
 const MAGIC: [u8; 8] = *b"outr.idx";
@@ -36,7 +36,7 @@ pub(super) struct Manifest {
     pub(super) runs: Vec<RunInfo>,
     /// So many runs right above the base are being merged into it. What is done lies before their `from`.
     pub(super) draining: u32,
-    /// The files of values that stand apart, by their ids.
+    /// The files of separated values, by their ids.
     pub(super) values: Vec<ValuesInfo>,
 }
 
@@ -163,7 +163,7 @@ fn decode_copy(copy: &[u8]) -> Result<Manifest, Unreadable> {
     if xxhash_rust::xxh3::xxh3_64(rest) != u64::from_le_bytes(*checksum) {
         return Err(Unreadable::Damaged);
     }
-    let mut reading = Reading { rest, has_values: true };
+    let mut reading = Decoder { rest, has_values: true };
     let magic = reading.take(MAGIC.len()).ok_or(Unreadable::Damaged)?;
     let format = reading.u32().ok_or(Unreadable::Damaged)?;
     if magic != MAGIC {
@@ -178,12 +178,12 @@ fn decode_copy(copy: &[u8]) -> Result<Manifest, Unreadable> {
 }
 
 /// What was not read yet.
-struct Reading<'a> {
+struct Decoder<'a> {
     rest: &'a [u8],
     has_values: bool,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> Decoder<'a> {
     fn take(&mut self, bytes: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.rest.split_at_checked(bytes)?;
         self.rest = rest;
@@ -227,7 +227,7 @@ impl<'a> Reading<'a> {
         })?;
         let draining = u32::try_from(self.u64()?).ok()?;
         let runs = self.list(|reading| {
-            Some(RunInfo { from: reading.bytes()?, tables: reading.list(Reading::table)? })
+            Some(RunInfo { from: reading.bytes()?, tables: reading.list(Decoder::table)? })
         })?;
         // Without a base there is nothing to merge into.
         let sound = (draining as usize) < runs.len();

@@ -1,8 +1,8 @@
 //! K-way merge of several sorted runs, for scans and for compaction.
 //!
-//! [`Merged`] yields the rows to be seen, in either direction. Where a run has an extent of keys that are gone, older runs
-//! are moved past it in one step, so hiding many rows costs a reader nothing. [`Folding`] yields the cells of one run that
-//! says the same as all of them: what a merge writes.
+//! [`MergedRows`] yields the rows to be seen, in either direction. Where a run has an extent of keys that are gone, older
+//! runs are moved past it in one step, so hiding many rows costs a reader nothing. [`MergedCells`] yields the cells of one
+//! run that says the same as all of them: what a merge writes.
 
 use super::{
     cell::{Entry, Item, after},
@@ -15,7 +15,7 @@ use std::cmp::Ordering;
 
 /// The rows of several runs between two keys.
 #[derive(Debug)]
-pub(super) struct Merged {
+pub(super) struct MergedRows {
     /// Newest first.
     cursors: Vec<Cursor>,
     /// Those that stand at a cell, as a heap: the one whose cell comes first is on top, of several at the same place the
@@ -26,7 +26,7 @@ pub(super) struct Merged {
     end: Bytes,
 }
 
-impl Merged {
+impl MergedRows {
     /// What `runs`, newest first, say about keys from `start` to `end` (excluded).
     pub(super) fn new(
         runs: &[Run],
@@ -210,8 +210,8 @@ fn compare_end_of(key: &[u8], end: &[u8]) -> Ordering {
 
 /// The cells of one run that says the same as several: extents joined, rows that are hidden left out.
 #[derive(Debug)]
-pub(super) struct Folding {
-    merged: Merged,
+pub(super) struct MergedCells {
+    merged: MergedRows,
     /// A joined extent whose end is not known yet.
     open: Option<(Bytes, Bytes)>,
     /// What comes after `open`.
@@ -221,11 +221,11 @@ pub(super) struct Folding {
     is_past: bool,
 }
 
-impl Folding {
+impl MergedCells {
     /// What `runs`, newest first, say about keys from `start` to `end` (excluded).
     pub(super) fn new(runs: &[Run], start: Bytes, end: Bytes) -> Result<Self, ReadError> {
         let done = start.clone();
-        let merged = Merged::through(runs, start, end)?;
+        let merged = MergedRows::through(runs, start, end)?;
         Ok(Self { merged, open: None, ready: None, done, is_past: false })
     }
 

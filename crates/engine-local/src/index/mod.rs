@@ -5,7 +5,7 @@
 //!                    run                   a reader looks from the newest down
 //!                    base  oldest          rows only, large, in many files
 //!   maintain: runs are merged into each other and into the base, a piece at a time
-//!   values    large ones stand apart, in files that merges refer to and do not copy
+//!   values    large ones are separated, in files that merges refer to and do not copy
 //!   `index`: which files these are, and up to where in the log they hold everything (the checkpoint)
 //! ```
 //!
@@ -107,8 +107,8 @@ struct Sizes {
     block_bytes: usize,
     /// How large a file becomes.
     table_bytes: u64,
-    /// From which size on a value stands apart.
-    apart_bytes: usize,
+    /// From which size on a value is separated.
+    separated_bytes: usize,
     /// So much of such values stays with the rows of a layer: not every layer is worth a file of values.
     inline_bytes: usize,
     /// How much one step of a merge writes, about.
@@ -125,7 +125,7 @@ impl Sizes {
         Self {
             block_bytes: BLOCK_BYTES,
             table_bytes,
-            apart_bytes: 16 << 10,
+            separated_bytes: 16 << 10,
             inline_bytes: 256 << 10,
             step_bytes: table_bytes,
             slack_bytes: layer_bytes.saturating_mul(2),
@@ -163,13 +163,13 @@ struct State {
     /// Newest first; the last is the base.
     runs: Vec<Run>,
     draining: u32,
-    /// The files of values that stand apart, by their ids.
+    /// The files of separated values, by their ids.
     values: Vec<Arc<Values>>,
     /// Those that are written and of no manifest yet.
     written: Vec<Arc<Values>>,
     /// Files of no manifest that may still be read.
-    doomed: Vec<Arc<Table>>,
-    doomed_values: Vec<Arc<Values>>,
+    obsolete: Vec<Arc<Table>>,
+    obsolete_values: Vec<Arc<Values>>,
     /// The first failure: nothing is changed after it.
     failed: Option<IndexError>,
 }
@@ -232,8 +232,8 @@ impl Index {
             draining,
             values,
             written: Vec::new(),
-            doomed: Vec::new(),
-            doomed_values: Vec::new(),
+            obsolete: Vec::new(),
+            obsolete_values: Vec::new(),
             failed: None,
         };
         let (view, state) = (Mutex::new(view), Mutex::new(state));
@@ -284,8 +284,8 @@ impl Index {
     /// Removes the files from `first_id` on that are part of nothing.
     fn clean(&self, state: &State, first_id: u64) -> Result<(), IndexError> {
         let named = |id| {
-            let mut tables = state.runs.iter().flat_map(|run| &run.tables).chain(&state.doomed);
-            let mut values = state.values.iter().chain(&state.doomed_values);
+            let mut tables = state.runs.iter().flat_map(|run| &run.tables).chain(&state.obsolete);
+            let mut values = state.values.iter().chain(&state.obsolete_values);
             tables.any(|table| table.info.id == id) || values.any(|values| values.info.id == id)
         };
         let files = (first_id..state.next_id).filter(|id| !named(*id));
@@ -340,29 +340,29 @@ impl Index {
             state.runs.iter().flat_map(|run| &run.tables).map(|table| table.info.id).collect();
         for table in before.iter().flat_map(|run| &run.tables) {
             if !kept.contains(&table.info.id)
-                && !state.doomed.iter().any(|doomed| Arc::ptr_eq(doomed, table))
+                && !state.obsolete.iter().any(|obsolete| Arc::ptr_eq(obsolete, table))
             {
-                state.doomed.push(table.clone());
+                state.obsolete.push(table.clone());
             }
         }
         drop(before);
         state.values = values;
         state.written.clear();
-        state.doomed_values.extend(unused);
+        state.obsolete_values.extend(unused);
         (state.draining, state.checkpoint) = (draining, checkpoint);
-        self.bury(state)?;
+        self.remove_obsolete(state)?;
         Ok(view)
     }
 
     /// Removes files that are not read any more.
-    fn bury(&self, state: &mut State) -> Result<(), IndexError> {
+    fn remove_obsolete(&self, state: &mut State) -> Result<(), IndexError> {
         let (gone, read): (Vec<_>, Vec<_>) =
-            state.doomed.drain(..).partition(|table| Arc::strong_count(table) == 1);
-        state.doomed = read;
+            state.obsolete.drain(..).partition(|table| Arc::strong_count(table) == 1);
+        state.obsolete = read;
         let gone = gone.iter().map(|table| table.file_name());
         let (gone_values, read): (Vec<_>, Vec<_>) =
-            state.doomed_values.drain(..).partition(|values| Arc::strong_count(values) == 1);
-        state.doomed_values = read;
+            state.obsolete_values.drain(..).partition(|values| Arc::strong_count(values) == 1);
+        state.obsolete_values = read;
         for name in gone.chain(gone_values.iter().map(|values| values.file_name())) {
             self.disk.remove(&name).map_err(|error| IndexError::failed(&error))?;
         }
@@ -370,9 +370,9 @@ impl Index {
     }
 
     /// Whether files wait to be removed until they are not read any more.
-    pub(crate) fn has_doomed(&self) -> bool {
+    pub(crate) fn has_obsolete(&self) -> bool {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        !state.doomed.is_empty() || !state.doomed_values.is_empty()
+        !state.obsolete.is_empty() || !state.obsolete_values.is_empty()
     }
 
     /// The id of the next file.

@@ -8,7 +8,7 @@ use super::{
     block::Block,
     cell::{Entry, Item},
     manifest::RunInfo,
-    table::{Guide, Piece, Table},
+    table::{ReadAhead, Table, TableMeta},
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, ReadError};
@@ -34,7 +34,7 @@ impl Run {
         self.tables.iter().map(|table| table.info.bytes).sum()
     }
 
-    /// The same, with the values that stand apart from its rows.
+    /// The same, with the separated values of its rows.
     pub(super) fn all_bytes(&self) -> u64 {
         self.tables.iter().map(|table| table.info.all_bytes()).sum()
     }
@@ -75,14 +75,14 @@ pub(super) struct Cursor {
     run: Run,
     direction: Direction,
     table: usize,
-    guide: Option<Arc<Guide>>,
+    meta: Option<Arc<TableMeta>>,
     block_at: usize,
     block: Option<Block>,
     entry_at: usize,
     current: Option<Entry>,
     /// About so much is read at once; nothing: a block at a time.
     ahead_bytes: usize,
-    piece: Option<Piece>,
+    piece: Option<ReadAhead>,
 }
 
 /// What a reader that goes on to the end reads at once.
@@ -95,7 +95,7 @@ impl Cursor {
             run: run.clone(),
             direction,
             table: 0,
-            guide: None,
+            meta: None,
             block_at: 0,
             block: None,
             entry_at: 0,
@@ -178,8 +178,8 @@ impl Cursor {
                 return Ok(());
             }
             (self.block, self.block_at, self.entry_at) = (None, self.block_at + 1, 0);
-            if self.guide.as_ref().is_none_or(|guide| self.block_at >= guide.blocks()) {
-                (self.guide, self.table, self.block_at) = (None, self.table + 1, 0);
+            if self.meta.as_ref().is_none_or(|meta| self.block_at >= meta.blocks()) {
+                (self.meta, self.table, self.block_at) = (None, self.table + 1, 0);
             }
         }
     }
@@ -196,10 +196,10 @@ impl Cursor {
                 let Some(table) = self.table.checked_sub(1) else {
                     // Past the first cell: nothing is loaded any more.
                     self.table = self.run.tables.len();
-                    self.guide = None;
+                    self.meta = None;
                     return Ok(());
                 };
-                (self.table, self.guide, self.block_at) = (table, None, usize::MAX);
+                (self.table, self.meta, self.block_at) = (table, None, usize::MAX);
             }
             let Some(block) = self.load()? else { return Ok(()) };
             self.entry_at = block.count() - 1;
@@ -223,10 +223,10 @@ impl Cursor {
     fn find(&mut self, key: &[u8], or_at: bool) -> Result<(), ReadError> {
         let table = self.run.tables_before(key, or_at).saturating_sub(1);
         if table != self.table {
-            (self.table, self.guide, self.block) = (table, None, None);
+            (self.table, self.meta, self.block) = (table, None, None);
         }
-        let Some(guide) = self.guide()? else { return Ok(()) };
-        let block_at = guide.block_before(key, or_at);
+        let Some(meta) = self.meta()? else { return Ok(()) };
+        let block_at = meta.block_before(key, or_at);
         if block_at != self.block_at {
             (self.block_at, self.block) = (block_at, None);
         }
@@ -240,23 +240,23 @@ impl Cursor {
         self.load()?.map(|block| block.entry(at)).transpose()
     }
 
-    fn guide(&mut self) -> Result<Option<Arc<Guide>>, ReadError> {
-        if self.guide.is_none() {
+    fn meta(&mut self) -> Result<Option<Arc<TableMeta>>, ReadError> {
+        if self.meta.is_none() {
             let Some(table) = self.run.tables.get(self.table) else { return Ok(None) };
-            self.guide = Some(table.guide()?);
+            self.meta = Some(table.meta()?);
         }
-        Ok(self.guide.clone())
+        Ok(self.meta.clone())
     }
 
     /// The block it is in; `None` past the last table.
     fn load(&mut self) -> Result<Option<&Block>, ReadError> {
         if self.block.is_none() {
-            let Some(guide) = self.guide()? else { return Ok(None) };
+            let Some(meta) = self.meta()? else { return Ok(None) };
             let Some(table) = self.run.tables.get(self.table) else { return Ok(None) };
-            self.block_at = self.block_at.min(guide.blocks().saturating_sub(1));
+            self.block_at = self.block_at.min(meta.blocks().saturating_sub(1));
             self.block = Some(match self.ahead_bytes {
-                0 => table.block(&guide, self.block_at)?,
-                bytes => table.block_ahead(&guide, self.block_at, bytes, &mut self.piece)?,
+                0 => table.block(&meta, self.block_at)?,
+                bytes => table.block_ahead(&meta, self.block_at, bytes, &mut self.piece)?,
             });
         }
         Ok(self.block.as_ref())

@@ -53,7 +53,7 @@ pub(super) struct TableInfo {
     pub(super) extents: u64,
     /// Roughly the bytes in older runs that its cells hide.
     pub(super) hidden_bytes: u64,
-    /// Where the values of its rows are that stand apart.
+    /// Where the separated values of its rows are.
     pub(super) refs: Refs,
     pub(super) map: Section,
     pub(super) filter: Section,
@@ -68,7 +68,7 @@ pub(super) struct Section {
 }
 
 impl TableInfo {
-    /// Its length, and that of the values that stand apart from its rows.
+    /// Its length, and that of the separated values of its rows.
     pub(super) fn all_bytes(&self) -> u64 {
         self.bytes + self.refs.values().sum::<u64>()
     }
@@ -97,30 +97,30 @@ pub(super) struct Table {
     pub(super) info: TableInfo,
     disk: Arc<dyn Disk>,
     block_cache: Arc<BlockCache>,
-    guide: ArcSwapOption<Guide>,
+    meta: ArcSwapOption<TableMeta>,
     /// When it was last used, in the block_cache's ticks.
     used: AtomicU64,
 }
 
-/// What must be in memory to read from a table.
+/// A table's block map and filter, which must be in memory to read from it.
 #[derive(Debug)]
-pub(super) struct Guide {
+pub(super) struct TableMeta {
     file: Arc<dyn DiskFile>,
     map: Bytes,
     /// Where in the map each block's entry begins.
-    spots: Vec<u32>,
+    entry_offsets: Vec<u32>,
     filter: Bytes,
 }
 
 /// Several blocks of a table as they were read, not checked yet.
 #[derive(Debug)]
-pub(super) struct Piece {
+pub(super) struct ReadAhead {
     table: u64,
     at: u64,
     bytes: Bytes,
 }
 
-impl Piece {
+impl ReadAhead {
     /// The bytes of a block, if it lies in here.
     fn get(&self, table: u64, section: Section) -> Option<Bytes> {
         let begin = usize::try_from(section.at.checked_sub(self.at)?).ok()?;
@@ -147,13 +147,13 @@ fn entry(map: &[u8]) -> Option<(Section, &[u8], &[u8])> {
     Some((section, key, rest))
 }
 
-impl Guide {
+impl TableMeta {
     fn bytes(&self) -> usize {
-        self.map.len() + self.spots.len() * size_of::<u32>() + self.filter.len() + 512
+        self.map.len() + self.entry_offsets.len() * size_of::<u32>() + self.filter.len() + 512
     }
 
     pub(super) fn blocks(&self) -> usize {
-        self.spots.len()
+        self.entry_offsets.len()
     }
 
     /// Whether a key with this hash may be in the table.
@@ -162,18 +162,18 @@ impl Guide {
     }
 
     /// Where the block `index` lies, and its first key.
-    fn spot(&self, index: usize) -> Option<(Section, &[u8])> {
-        let begin = *self.spots.get(index)? as usize;
+    fn block_entry(&self, index: usize) -> Option<(Section, &[u8])> {
+        let begin = *self.entry_offsets.get(index)? as usize;
         entry(self.map.get(begin..)?).map(|(section, key, _)| (section, key))
     }
 
     /// The block in which the last cell that starts before `key` lies, or at it when `or_at`; the first block when there
     /// is no such cell.
     pub(super) fn block_before(&self, key: &[u8], or_at: bool) -> usize {
-        let (mut low, mut high) = (0, self.spots.len());
+        let (mut low, mut high) = (0, self.entry_offsets.len());
         while low < high {
             let middle = low.midpoint(high);
-            let first = self.spot(middle).map_or(&[][..], |(_, first)| first);
+            let first = self.block_entry(middle).map_or(&[][..], |(_, first)| first);
             if first < key || (or_at && first == key) {
                 low = middle + 1;
             } else {
@@ -190,8 +190,8 @@ impl Table {
         disk: Arc<dyn Disk>,
         block_cache: Arc<BlockCache>,
     ) -> Arc<Self> {
-        let (guide, used) = (ArcSwapOption::empty(), AtomicU64::new(0));
-        Arc::new(Self { info, disk, block_cache, guide, used })
+        let (meta, used) = (ArcSwapOption::empty(), AtomicU64::new(0));
+        Arc::new(Self { info, disk, block_cache, meta, used })
     }
 
     pub(super) fn file_name(&self) -> String {
@@ -205,27 +205,27 @@ impl Table {
 
     /// Lets go of the memory that reading from it needs; it is read again when need be.
     pub(super) fn forget(&self) {
-        self.guide.store(None);
+        self.meta.store(None);
     }
 
     /// Whether what must be in memory to read from it is there.
     #[cfg(test)]
-    pub(super) fn is_at_hand(&self) -> bool {
-        self.guide.load().is_some()
+    pub(super) fn is_loaded(&self) -> bool {
+        self.meta.load().is_some()
     }
 
-    pub(super) fn guide(self: &Arc<Self>) -> Result<Arc<Guide>, ReadError> {
+    pub(super) fn meta(self: &Arc<Self>) -> Result<Arc<TableMeta>, ReadError> {
         self.used.store(self.block_cache.tick(), Ordering::Relaxed);
-        if let Some(guide) = self.guide.load_full() {
-            return Ok(guide);
+        if let Some(meta) = self.meta.load_full() {
+            return Ok(meta);
         }
-        let guide = Arc::new(self.read_guide()?);
-        self.guide.store(Some(guide.clone()));
-        self.block_cache.put(self, guide.bytes());
-        Ok(guide)
+        let meta = Arc::new(self.read_meta()?);
+        self.meta.store(Some(meta.clone()));
+        self.block_cache.put(self, meta.bytes());
+        Ok(meta)
     }
 
-    fn read_guide(&self) -> Result<Guide, ReadError> {
+    fn read_meta(&self) -> Result<TableMeta, ReadError> {
         let file = self.disk.open(&self.file_name()).map_err(|error| self.unreadable(&error))?;
         let mut head = [0; HEAD_BYTES];
         file.read_at(&mut head, 0).map_err(|error| self.unreadable(&error))?;
@@ -237,17 +237,17 @@ impl Table {
         if filter.is_empty() || filter.len() % filter::LINE_BYTES != 0 {
             return Err(self.damaged(self.info.filter.at));
         }
-        let spots = spots(&map).ok_or_else(|| self.damaged(self.info.map.at))?;
-        Ok(Guide { file, map, spots, filter })
+        let entry_offsets = entry_offsets(&map).ok_or_else(|| self.damaged(self.info.map.at))?;
+        Ok(TableMeta { file, map, entry_offsets, filter })
     }
 
     /// The block `index`.
-    pub(super) fn block(&self, guide: &Guide, index: usize) -> Result<Block, ReadError> {
-        let (section, _) = guide.spot(index).ok_or_else(|| self.damaged(self.info.map.at))?;
+    pub(super) fn block(&self, meta: &TableMeta, index: usize) -> Result<Block, ReadError> {
+        let (section, _) = meta.block_entry(index).ok_or_else(|| self.damaged(self.info.map.at))?;
         if let Some(block) = self.block_cache.block(self.info.id, section.at) {
             return Ok(block);
         }
-        let block = Block::new(self.section(&*guide.file, section)?)?;
+        let block = Block::new(self.section(&*meta.file, section)?)?;
         self.block_cache.keep(self.info.id, section.at, &block);
         Ok(block)
     }
@@ -255,25 +255,28 @@ impl Table {
     /// The same, out of `piece`; one that does not have it is read anew, with as many blocks as `bytes` hold.
     pub(super) fn block_ahead(
         &self,
-        guide: &Guide,
+        meta: &TableMeta,
         index: usize,
         bytes: usize,
-        piece: &mut Option<Piece>,
+        piece: &mut Option<ReadAhead>,
     ) -> Result<Block, ReadError> {
-        let (section, _) = guide.spot(index).ok_or_else(|| self.damaged(self.info.map.at))?;
+        let (section, _) = meta.block_entry(index).ok_or_else(|| self.damaged(self.info.map.at))?;
         if let Some(found) = piece.as_ref().and_then(|piece| piece.get(self.info.id, section)) {
             self.check(&found, section)?;
             return Block::new(found);
         }
         let end = section.at.saturating_add(bytes as u64);
-        let next = (index + 1..guide.blocks()).map_while(|index| guide.spot(index));
+        let next = (index + 1..meta.blocks()).map_while(|index| meta.block_entry(index));
         let fits = |(next, _): &(Section, &[u8])| next.at.saturating_add(next.bytes) <= end;
         let whole = next.take_while(fits).last().map_or(section, |(last, _)| Section {
             bytes: (last.at + last.bytes).saturating_sub(section.at),
             ..section
         });
-        let read =
-            Piece { table: self.info.id, at: section.at, bytes: self.read(&*guide.file, whole)? };
+        let read = ReadAhead {
+            table: self.info.id,
+            at: section.at,
+            bytes: self.read(&*meta.file, whole)?,
+        };
         let found = read.get(self.info.id, section).ok_or_else(|| self.damaged(section.at))?;
         *piece = Some(read);
         self.check(&found, section)?;
@@ -309,17 +312,17 @@ impl Table {
         if key < &self.info.first[..] || (key > &self.info.last[..] && !in_hull) {
             return Ok(None);
         }
-        let guide = self.guide()?;
-        if !in_hull && !guide.may_hold(hash) {
+        let meta = self.meta()?;
+        if !in_hull && !meta.may_hold(hash) {
             return Ok(None);
         }
-        let block = self.block(&guide, guide.block_before(key, true))?;
+        let block = self.block(&meta, meta.block_before(key, true))?;
         let Some(index) = block.before(key, true)?.checked_sub(1) else { return Ok(None) };
         let entry = block.entry(index)?;
         Ok(entry.reaches(key).then_some(entry))
     }
 
-    /// Roughly how many bytes lie between two keys, values that stand apart included.
+    /// Roughly how many bytes lie between two keys, separated values included.
     pub(super) fn bytes_between(
         self: &Arc<Self>,
         start: &[u8],
@@ -331,9 +334,9 @@ impl Table {
         if start > &self.info.last[..] || end <= &self.info.first[..] {
             return Ok(0);
         }
-        let guide = self.guide()?;
-        let spot = |key| guide.spot(guide.block_before(key, false));
-        let at = |key| spot(key).map_or(0, |(section, _)| section.at);
+        let meta = self.meta()?;
+        let block_entry = |key| meta.block_entry(meta.block_before(key, false));
+        let at = |key| block_entry(key).map_or(0, |(section, _)| section.at);
         let bytes = at(end).saturating_sub(at(start));
         Ok(bytes.saturating_mul(self.info.all_bytes().div_ceil(self.info.bytes.max(1))))
     }
@@ -370,13 +373,13 @@ pub(super) fn add_to_map(map: &mut Vec<u8>, first: &[u8], section: Section) {
 }
 
 /// Where the entries of a map begin; `None` when it is malformed.
-fn spots(map: &[u8]) -> Option<Vec<u32>> {
-    let mut spots = Vec::with_capacity(map.len() / (2 * ENTRY_HEAD_BYTES));
+fn entry_offsets(map: &[u8]) -> Option<Vec<u32>> {
+    let mut entry_offsets = Vec::with_capacity(map.len() / (2 * ENTRY_HEAD_BYTES));
     let mut rest = map;
     while !rest.is_empty() {
-        spots.push(u32::try_from(map.len() - rest.len()).ok()?);
+        entry_offsets.push(u32::try_from(map.len() - rest.len()).ok()?);
         (_, _, rest) = entry(rest)?;
     }
-    spots.shrink_to_fit();
-    (!spots.is_empty()).then_some(spots)
+    entry_offsets.shrink_to_fit();
+    (!entry_offsets.is_empty()).then_some(entry_offsets)
 }

@@ -31,7 +31,7 @@ const OPTIONS: IndexOptions = IndexOptions { cache_bytes: 1 << 20, layer_bytes: 
 const SMALL: Sizes = Sizes {
     block_bytes: 500,
     table_bytes: 3_000,
-    apart_bytes: 2_000,
+    separated_bytes: 2_000,
     inline_bytes: 0,
     step_bytes: 5_000,
     slack_bytes: 4_000,
@@ -179,7 +179,7 @@ struct Figures {
     disk_bytes: u64,
     files: usize,
     /// What only old views still read.
-    doomed_bytes: u64,
+    obsolete_bytes: u64,
 }
 
 fn figures(index: &Index) -> Figures {
@@ -198,8 +198,9 @@ fn figures(index: &Index) -> Figures {
         figures.disk_bytes += values.info.bytes;
     }
     let state = index.state.lock().unwrap();
-    let doomed = state.doomed_values.iter().map(|values| values.info.bytes);
-    figures.doomed_bytes = state.doomed.iter().map(|table| table.info.bytes).chain(doomed).sum();
+    let obsolete = state.obsolete_values.iter().map(|values| values.info.bytes);
+    figures.obsolete_bytes =
+        state.obsolete.iter().map(|table| table.info.bytes).chain(obsolete).sum();
     figures
 }
 

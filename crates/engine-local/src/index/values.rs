@@ -4,17 +4,17 @@
 //!   head (32 bytes) | value .. value          each as it was put, one right after the other
 //! ```
 //!
-//! A row whose value stands apart says where it lies and what its checksum is ([`Place`]); the manifest says which files
-//! there are, and of each table how much of which file its rows refer to. So it is known without reading how much of a file
-//! is dead: a file that nothing refers to goes with the next manifest, and out of those that are mostly dead the rest is
-//! written anew ([`super::maintain`]).
+//! A row whose value is separated says where it lies and what its checksum is ([`ValuePointer`]); the manifest says which
+//! files there are, and of each table how much of which file its rows refer to. So it is known without reading how much of
+//! a file is dead: a file that nothing refers to goes with the next manifest, and out of those that are mostly dead the
+//! rest is written anew ([`super::maintain`]).
 
 use super::{
     block::checksum,
     error,
     table::{HEAD_BYTES, head_of},
 };
-use crate::record::Place;
+use crate::record::ValuePointer;
 use bytes::Bytes;
 use outrigger_kernel::disk::{Disk, DiskFile};
 use outrigger_keyspace::ReadError;
@@ -60,16 +60,16 @@ impl Values {
         file_name(self.info.id)
     }
 
-    /// The value at `place`, which is in this file.
-    pub(super) fn get(&self, place: &Place) -> Result<Bytes, ReadError> {
+    /// The value at `pointer`, which is in this file.
+    pub(super) fn get(&self, pointer: &ValuePointer) -> Result<Bytes, ReadError> {
         // A place lies within the file: a damaged length must not ask for all memory.
-        let end = place.at.checked_add(place.bytes).filter(|end| *end <= self.info.bytes);
-        let length = end.and_then(|_| usize::try_from(place.bytes).ok());
-        let mut bytes = vec![0; length.ok_or_else(|| self.damaged(place.at))?];
+        let end = pointer.at.checked_add(pointer.bytes).filter(|end| *end <= self.info.bytes);
+        let length = end.and_then(|_| usize::try_from(pointer.bytes).ok());
+        let mut bytes = vec![0; length.ok_or_else(|| self.damaged(pointer.at))?];
         let file = self.file()?;
-        file.read_at(&mut bytes, place.at).map_err(|error| self.unreadable(&error))?;
-        if checksum(&bytes, place.file, place.at) != place.checksum {
-            return Err(self.damaged(place.at));
+        file.read_at(&mut bytes, pointer.at).map_err(|error| self.unreadable(&error))?;
+        if checksum(&bytes, pointer.file, pointer.at) != pointer.checksum {
+            return Err(self.damaged(pointer.at));
         }
         Ok(bytes.into())
     }
@@ -108,14 +108,14 @@ impl Values {
     }
 }
 
-/// The value at `place`, which is in one of `files`, ordered by id.
-pub(super) fn get(files: &[Arc<Values>], place: &Place) -> Result<Bytes, ReadError> {
-    let found = files.binary_search_by_key(&place.file, |values| values.info.id);
+/// The value at `pointer`, which is in one of `files`, ordered by id.
+pub(super) fn get(files: &[Arc<Values>], pointer: &ValuePointer) -> Result<Bytes, ReadError> {
+    let found = files.binary_search_by_key(&pointer.file, |values| values.info.id);
     match found.ok().and_then(|at| files.get(at)) {
-        Some(values) => values.get(place),
+        Some(values) => values.get(pointer),
         None => Err(ReadError::Damaged(format!(
             "file {} of the index is missing",
-            file_name(place.file)
+            file_name(pointer.file)
         ))),
     }
 }
@@ -142,12 +142,12 @@ impl ValuesWriter {
     }
 
     /// Adds a value; answers where it lies.
-    pub(super) fn push(&mut self, value: &[u8]) -> io::Result<Place> {
+    pub(super) fn push(&mut self, value: &[u8]) -> io::Result<ValuePointer> {
         let at = self.bytes();
         let checksum = checksum(value, self.id, at);
         self.pending.extend_from_slice(value);
         self.write(WRITE_BYTES)?;
-        Ok(Place { file: self.id, at, bytes: value.len() as u64, checksum })
+        Ok(ValuePointer { file: self.id, at, bytes: value.len() as u64, checksum })
     }
 
     fn write(&mut self, least: usize) -> io::Result<()> {

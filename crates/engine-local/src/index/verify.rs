@@ -16,9 +16,9 @@ use outrigger_kernel::disk::Disk;
 use outrigger_keyspace::ReadError;
 use std::sync::Arc;
 
-/// What was read, and found as it was written.
+/// What was read and passed its checksums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Verified {
+pub(crate) struct VerifiedIndex {
     pub(crate) files: u64,
     pub(crate) blocks: u64,
     pub(crate) rows: u64,
@@ -27,7 +27,7 @@ pub(crate) struct Verified {
 }
 
 /// Reads everything of the index on `disk`, which must not be open, and changes nothing. The first damage is the answer.
-pub(crate) fn verify(disk: &Arc<dyn Disk>) -> Result<(Checkpoint, Verified), IndexError> {
+pub(crate) fn verify(disk: &Arc<dyn Disk>) -> Result<(Checkpoint, VerifiedIndex), IndexError> {
     let manifest = Manifest::decode_both(&read_manifest_file(&**disk)?).map_err(unreadable)?;
     let index =
         Index::with(disk.clone(), &IndexOptions { cache_bytes: 0, layer_bytes: 0 }, manifest);
@@ -37,8 +37,8 @@ pub(crate) fn verify(disk: &Arc<dyn Disk>) -> Result<(Checkpoint, Verified), Ind
 
 impl IndexView {
     /// Reads every file from end to end. The first damage is the answer; readers and writers do not wait meanwhile.
-    pub(crate) fn verify(&self) -> Result<Verified, IndexError> {
-        let mut verified = Verified::default();
+    pub(crate) fn verify(&self) -> Result<VerifiedIndex, IndexError> {
+        let mut verified = VerifiedIndex::default();
         let base = self.runs().len().saturating_sub(1);
         for (at, run) in self.runs().iter().enumerate() {
             verify_run(run, self.values(), at == base, &mut verified)?;
@@ -57,7 +57,7 @@ fn verify_run(
     run: &Run,
     values: &[Arc<Values>],
     is_base: bool,
-    verified: &mut Verified,
+    verified: &mut VerifiedIndex,
 ) -> Result<(), IndexError> {
     let mut reached = Bytes::new();
     for table in &run.tables {
@@ -74,23 +74,23 @@ fn verify_table(
     table: &Arc<Table>,
     values: &[Arc<Values>],
     reached: &mut Bytes,
-    verified: &mut Verified,
+    verified: &mut VerifiedIndex,
 ) -> Result<(), IndexError> {
-    let guide = table.guide()?;
+    let meta = table.meta()?;
     let (mut puts, mut extents, mut last, mut refs) = (0, 0, Bytes::new(), Refs::new());
-    for index in 0..guide.blocks() {
-        let block = table.block(&guide, index)?;
+    for index in 0..meta.blocks() {
+        let block = table.block(&meta, index)?;
         for at in 0..block.count() {
             let entry = block.entry(at)?;
             verify_entry(table, values, &entry, reached)?;
-            if !guide.may_hold(filter::hash(&entry.key)) {
+            if !meta.may_hold(filter::hash(&entry.key)) {
                 return Err(malformed(table, "its filter does not know a key").into());
             }
             match &entry.item {
                 Item::Put(payload) => {
                     puts += 1;
-                    if let Some(place) = entry.written().place(payload) {
-                        *refs.entry(place.file).or_default() += place.bytes;
+                    if let Some(pointer) = entry.written().pointer(payload) {
+                        *refs.entry(pointer.file).or_default() += pointer.bytes;
                     }
                 }
                 Item::Gone(_) => extents += 1,

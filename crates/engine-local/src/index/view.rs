@@ -5,7 +5,7 @@ use super::{
     block_cache::BlockCache,
     cell::{Family, Item, decode_expiry, decode_row, decode_row_expiry},
     filter,
-    merge::Merged,
+    merge::MergedRows,
     run::Run,
     values::Values,
 };
@@ -20,7 +20,7 @@ pub(crate) struct IndexView {
     checkpoint: Checkpoint,
     /// Newest first.
     runs: Vec<Run>,
-    /// The files of values that stand apart, by their ids.
+    /// The files of separated values, by their ids.
     values: Vec<Arc<Values>>,
     block_cache: Arc<BlockCache>,
 }
@@ -74,7 +74,7 @@ impl Bottom for IndexView {
         self.row(key)?.map(|payload| decode_row(&payload, &self.values)).transpose()
     }
 
-    /// A value that stands apart is not read for this.
+    /// A separated value is not read for this.
     fn expiry(&self, key: &[u8]) -> Result<Option<Wall>, ReadError> {
         self.row(key)?.map_or(Ok(None), |payload| decode_row_expiry(&payload))
     }
@@ -82,7 +82,7 @@ impl Bottom for IndexView {
     /// Nothing is read before the first entry is asked for; after an error there are no more.
     fn range<'a>(&'a self, range: &KeyRange, direction: Direction) -> Entries<'a> {
         let (start, end) = Family::Rows.range(range);
-        Box::new(Rows { view: self, state: State::New { start, end, direction } })
+        Box::new(Rows { view: self, state: ScanState::New { start, end, direction } })
     }
 
     fn expiries(
@@ -91,7 +91,7 @@ impl Bottom for IndexView {
         visit: &mut dyn FnMut(Wall, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let (start, end) = Family::Expiries.range(range);
-        let mut merged = Merged::new(&self.runs, start, end, Direction::Forward)?;
+        let mut merged = MergedRows::new(&self.runs, start, end, Direction::Forward)?;
         while let Some((key, payload)) = merged.next_row()? {
             let due = decode_expiry(&payload)?;
             if visit(due, key.get(1..).unwrap_or_default()).is_break() {
@@ -106,24 +106,24 @@ impl Bottom for IndexView {
 #[derive(Debug)]
 struct Rows<'a> {
     view: &'a IndexView,
-    state: State,
+    state: ScanState,
 }
 
 #[derive(Debug)]
-enum State {
+enum ScanState {
     New { start: Bytes, end: Bytes, direction: Direction },
-    Open(Merged),
+    Open(MergedRows),
     Done,
 }
 
 impl Rows<'_> {
     fn read(&mut self) -> Result<Option<(Bytes, Value)>, ReadError> {
-        if let State::New { start, end, direction } = &mut self.state {
+        if let ScanState::New { start, end, direction } = &mut self.state {
             self.view.block_cache.note_scan(self.view.runs.len());
             let (start, end) = (std::mem::take(start), std::mem::take(end));
-            self.state = State::Open(Merged::new(&self.view.runs, start, end, *direction)?);
+            self.state = ScanState::Open(MergedRows::new(&self.view.runs, start, end, *direction)?);
         }
-        let State::Open(merged) = &mut self.state else { return Ok(None) };
+        let ScanState::Open(merged) = &mut self.state else { return Ok(None) };
         match merged.next_row()? {
             Some((key, payload)) => {
                 let key = Bytes::copy_from_slice(key.get(1..).unwrap_or_default());
@@ -140,7 +140,7 @@ impl Iterator for Rows<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let row = self.read().transpose();
         if !matches!(row, Some(Ok(_))) {
-            self.state = State::Done;
+            self.state = ScanState::Done;
         }
         row
     }

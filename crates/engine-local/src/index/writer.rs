@@ -1,12 +1,12 @@
 //! Table (SSTable) writer: streams ordered cells into a new file.
 //!
-//! Nothing refers to the file before the manifest does, so it may be torn in any way until [`Writer::finish`] has synced
+//! Nothing refers to the file before the manifest does, so it may be torn in any way until [`TableWriter::finish`] has synced
 //! it. It is synced now and then on the way: otherwise the last sync would have to write everything at once, and the log's
 //! own syncs would wait behind it.
 
 use super::{
-    block::{Filling, checksum},
-    cell::{Says, Written, is_point},
+    block::{BlockBuilder, checksum},
+    cell::{CellRef, Content, is_point},
     filter,
     table::{MAGIC, Section, TableInfo, add_to_map, file_name, head_of},
     values::Refs,
@@ -25,12 +25,12 @@ const WRITE_BYTES: usize = 256 << 10;
 const SYNC_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
-pub(super) struct Writer {
+pub(super) struct TableWriter {
     file: Arc<dyn DiskFile>,
     /// A block is closed before it has more. A larger value has a block of its own.
     block_bytes: usize,
     info: TableInfo,
-    block: Filling,
+    block: BlockBuilder,
     /// What was not written yet, and where it goes.
     pending: Vec<u8>,
     pending_at: u64,
@@ -41,7 +41,7 @@ pub(super) struct Writer {
     last: Vec<u8>,
 }
 
-impl Writer {
+impl TableWriter {
     /// Begins the table `id`, in a new file.
     pub(super) fn new(disk: &dyn Disk, id: u64, block_bytes: usize) -> io::Result<Self> {
         let empty = Section { at: 0, bytes: 0, checksum: 0 };
@@ -62,7 +62,7 @@ impl Writer {
                 map: empty,
                 filter: empty,
             },
-            block: Filling::default(),
+            block: BlockBuilder::default(),
             pending: head_of(MAGIC, id).to_vec(),
             pending_at: 0,
             unsynced: 0,
@@ -77,7 +77,7 @@ impl Writer {
         self.pending_at + self.pending.len() as u64
     }
 
-    /// The same, with the values that stand apart.
+    /// The same, with the separated values.
     pub(super) fn all_bytes(&self) -> u64 {
         self.bytes() + self.info.refs.values().sum::<u64>()
     }
@@ -88,11 +88,11 @@ impl Writer {
     }
 
     /// Adds a cell, which must come after those added before.
-    pub(super) fn push(&mut self, cell: &Written<'_>) -> io::Result<()> {
+    pub(super) fn push(&mut self, cell: &CellRef<'_>) -> io::Result<()> {
         let (key, bytes) = (cell.key, cell.bytes());
-        let end = match cell.says {
-            Says::Put(..) => 0,
-            Says::Gone(end) => end.len(),
+        let end = match cell.content {
+            Content::Put(..) => 0,
+            Content::Gone(end) => end.len(),
         };
         if key.len().max(end) > KEY_BYTES_MAX || bytes > ENTRY_BYTES_MAX {
             let what = "a key or row is longer than a file of the index can say";
@@ -106,16 +106,16 @@ impl Writer {
         }
         self.hashes.push(filter::hash(key));
         self.block.push(cell, &mut self.pending);
-        match cell.says {
-            Says::Put(head, _) => {
+        match cell.content {
+            Content::Put(head, _) => {
                 self.info.puts += 1;
                 self.info.put_bytes += bytes as u64;
-                if let Some(place) = cell.place(head) {
-                    *self.info.refs.entry(place.file).or_default() += place.bytes;
+                if let Some(pointer) = cell.pointer(head) {
+                    *self.info.refs.entry(pointer.file).or_default() += pointer.bytes;
                 }
             }
-            Says::Gone(end) if is_point(key, end) => self.info.extents += 1,
-            Says::Gone(end) => {
+            Content::Gone(end) if is_point(key, end) => self.info.extents += 1,
+            Content::Gone(end) => {
                 self.info.extents += 1;
                 let end = Bytes::copy_from_slice(end);
                 self.info.hull = Some(match self.info.hull.take() {

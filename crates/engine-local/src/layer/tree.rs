@@ -35,13 +35,13 @@ pub(super) struct Tree {
 
 #[derive(Clone, Debug, Default)]
 struct Node {
-    entries: Entries,
+    entries: NodeEntries,
     /// A child for each entry; none in a leaf.
     children: Vec<Arc<Node>>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Entries {
+struct NodeEntries {
     len: usize,
     /// How many bytes all the keys begin with in common, at least.
     shared: usize,
@@ -216,7 +216,7 @@ impl Node {
     }
 }
 
-impl Entries {
+impl NodeEntries {
     /// Where `key` is, or would be.
     fn search(&self, keys: &impl Keys, key: &[u8]) -> Result<usize, usize> {
         if self.len == 0 {

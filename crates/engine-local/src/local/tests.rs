@@ -53,7 +53,7 @@ impl Bottom for Endless {
 #[test]
 fn no_expiries_are_looked_up_once_the_store_is_closed() {
     let disk = Arc::new(SimDisk::new(1));
-    let (local, _hands) = Local::open_by_hand(disk, clock(), Options::default()).unwrap();
+    let (local, _driver) = Local::open_by_hand(disk, clock(), Options::default()).unwrap();
     let engine = &local.engine;
     let ((begun, has_begun), is_left) = (sync_channel(1), Arc::new(AtomicBool::new(false)));
     let index = Arc::new(Endless { begun, is_left: is_left.clone() });

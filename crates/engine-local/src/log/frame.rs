@@ -20,7 +20,7 @@
 use super::Position;
 use crate::{
     planted::{self, Bug},
-    record::{Base, Malformed, decode_plan_after, encode_plan_after},
+    record::{DeltaBase, Malformed, decode_plan_after, encode_plan_after},
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{limits::TRANSACTION_BYTES_MAX, sequencer::Plan};
@@ -148,7 +148,7 @@ pub(crate) fn decode_plans<E: From<Malformed>>(
     visit: &mut dyn FnMut(Plan) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut rest = payload;
-    let mut base = Base { revision, time: Wall(0) };
+    let mut base = DeltaBase { revision, time: Wall(0) };
     while !rest.is_empty() {
         visit(decode_plan_after(&mut rest, &mut base)?)?;
     }
@@ -161,7 +161,7 @@ pub(crate) struct Frame {
     /// Room for the header, then the payload.
     bytes: Vec<u8>,
     revision: u64,
-    base: Base,
+    base: DeltaBase,
     /// Whether the revisions do not rise.
     unordered: bool,
 }
@@ -171,7 +171,7 @@ impl Frame {
     pub(crate) fn push(&mut self, plan: &Plan) {
         if self.is_empty() {
             self.revision = plan.committed.revision;
-            self.base = Base { revision: self.revision, time: Wall(0) };
+            self.base = DeltaBase { revision: self.revision, time: Wall(0) };
             self.unordered = false;
             self.bytes.resize(HEADER_BYTES, 0);
         } else {

@@ -25,8 +25,8 @@
 //! |---|---|
 //! | `frame` | the bytes of one write, and its builder |
 //! | `segment` | the bytes of a file's header, how a file is made, the window it is read through |
-//! | `supply` | making segments ahead of need, using old ones again |
-//! | `space_budget` | what may still be decided on when the disk is full |
+//! | `segment_pool` | preallocating segments, recycling old ones |
+//! | `space_budget` | what may still be accepted when the disk is full |
 //! | `walk` | along the chain, and through the bytes behind its end |
 //! | `recover` | opening: what is torn, what is damaged |
 //! | `history` | what others read of it: backups, point in time, verification |
@@ -111,7 +111,7 @@ impl Position {
     }
 }
 
-/// Who makes segments ahead of need.
+/// Which thread preallocates segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Preparation {
     /// A thread of the log's own.
@@ -120,14 +120,14 @@ pub(crate) enum Preparation {
     Inline,
 }
 
-/// Sizes of segments, and who makes them.
+/// Sizes of segments, and which thread preallocates them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
     /// Size of the first segment: small, because the store cannot be used before it is filled.
     pub(crate) first_bytes: u64,
     /// Each segment is twice as large as the one before, up to this; larger only for a frame that needs it.
     pub(crate) max_bytes: u64,
-    /// Who makes segments ahead of need.
+    /// Which thread preallocates segments.
     pub(crate) preparation: Preparation,
 }
 
@@ -175,7 +175,7 @@ pub(crate) struct Log {
     salt: u64,
     durable: u64,
     /// What the last frame said was on disk.
-    told: u64,
+    marked: u64,
     end: Position,
     last_revision: u64,
     poisoned: Option<String>,
@@ -252,7 +252,7 @@ impl Log {
             size,
             salt: segment::salt(segment_pool.store_id, end.segment),
             durable: end.offset,
-            told: end.offset,
+            marked: end.offset,
             end,
             last_revision,
             poisoned: None,
@@ -309,7 +309,7 @@ impl Log {
     pub(crate) fn mark(&mut self) -> io::Result<bool> {
         self.guarded(|log| {
             let fits = log.end.offset + HEADER_BYTES as u64 + RESERVED_BYTES <= log.size;
-            if !fits || log.told == log.durable {
+            if !fits || log.marked == log.durable {
                 return Ok(false);
             }
             log.write(Kind::Mark, &mut Frame::note(&[]))?;
@@ -385,7 +385,7 @@ impl Log {
         let length = bytes.len() as u64;
         debug_assert_eq!(length % ALIGNMENT as u64, 0, "frames are padded");
         self.segment_pool.counters.bytes_written.fetch_add(length, Ordering::Relaxed);
-        self.told = self.durable;
+        self.marked = self.durable;
         self.end = Position { offset: self.end.offset + length, chain, ..self.end };
         Ok(())
     }
@@ -417,7 +417,7 @@ impl Log {
         self.salt = segment::salt(self.segment_pool.store_id, number);
         self.end = Position { segment: number, offset: FRAMES_START, ..self.end };
         self.durable = FRAMES_START;
-        self.told = FRAMES_START;
+        self.marked = FRAMES_START;
         self.space_budget.note(number, size, FRAMES_START);
         Ok(())
     }

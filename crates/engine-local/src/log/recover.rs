@@ -37,7 +37,7 @@ use outrigger_keyspace::{Committed, sequencer::Plan};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Segments' numbers and the sizes of their files.
-pub(crate) type Sizes = BTreeMap<u64, u64>;
+pub(crate) type SegmentSizes = BTreeMap<u64, u64>;
 
 /// A log that was read to its end, and cut there.
 #[derive(Debug)]
@@ -46,8 +46,8 @@ pub(crate) struct Recovered {
     /// The segment in which it ends.
     pub(crate) segment: SegmentReader,
     pub(crate) end: Position,
-    pub(crate) begun: Sizes,
-    pub(crate) ready: Sizes,
+    pub(crate) begun: SegmentSizes,
+    pub(crate) ready: SegmentSizes,
 }
 
 /// Reads everything from `from` on and shows it to `visit`; it is on disk when this returns. The disk is changed only when
@@ -59,7 +59,7 @@ pub(crate) fn recover<E: From<LogError>>(
     visit: &mut dyn FnMut(Plan) -> Result<(), E>,
     visit_record: &mut dyn FnMut(&[u8]),
 ) -> Result<Recovered, E> {
-    let ReadLog { files, mut walker, opened, cut, unsure } =
+    let ReadLog { files, mut walker, opened, cut, unsynced } =
         read(disk, store_id, from, visit, visit_record)?;
     for file in &files.unfinished {
         disk.remove(file).map_err(LogError::io(file))?;
@@ -68,7 +68,7 @@ pub(crate) fn recover<E: From<LogError>>(
         cut.apply()?;
     }
     if !planted::is(Bug::ShowUnsyncedTail) {
-        confirm(&**disk, &mut walker, &unsure)?;
+        confirm(&**disk, &mut walker, &unsynced)?;
     }
     let (begun, ready) = files.sizes(&**disk, walker.at.segment)?;
     Ok(Recovered { opened, end: walker.at, segment: walker.segment, begun, ready })
@@ -109,13 +109,13 @@ struct ReadLog {
     /// What is torn there.
     cut: Option<Cut>,
     /// What of it is not known to be on disk.
-    unsure: Unsure,
+    unsynced: UnsyncedTail,
 }
 
 /// The last frames of a log: the process that wrote them may have died before they were synced. A segment's are all on disk once
 /// something was written to the next one.
 #[derive(Clone, Copy)]
-struct Unsure {
+struct UnsyncedTail {
     /// The segment they are in, ..
     segment: u64,
     /// .. where the first of them begins, ..
@@ -135,7 +135,7 @@ fn read<E: From<LogError>>(
     let mut walker = reach(disk, store_id, from)?;
     let mut opened = Opened::default();
     let mut closed = false;
-    let mut unsure = Unsure { segment: from.segment, from: from.offset, to: from.offset };
+    let mut unsynced = UnsyncedTail { segment: from.segment, from: from.offset, to: from.offset };
     while let Some(header) = walker.look()? {
         closed = header.kind == Kind::Close;
         if header.kind == Kind::Plans {
@@ -144,13 +144,13 @@ fn read<E: From<LogError>>(
             visit_record(walker.payload(&header)?);
         }
         opened.bytes += header.frame_bytes() as u64;
-        if unsure.segment != walker.at.segment {
+        if unsynced.segment != walker.at.segment {
             let Position { segment, offset, .. } = walker.at;
-            unsure = Unsure { segment, from: offset, to: offset };
+            unsynced = UnsyncedTail { segment, from: offset, to: offset };
         }
-        unsure.from = unsure.from.max(header.durable.min(walker.at.offset));
+        unsynced.from = unsynced.from.max(header.durable.min(walker.at.offset));
         walker.pass(&header);
-        unsure.to = walker.at.offset;
+        unsynced.to = walker.at.offset;
         if header.kind == Kind::Turn {
             walker.turn()?;
         }
@@ -160,7 +160,7 @@ fn read<E: From<LogError>>(
     opened.clean = closed && opened.torn_bytes == 0;
     let end = walker.at.segment;
     opened.segments = files.numbers.iter().filter(|number| **number <= end).count();
-    Ok(ReadLog { files, walker, opened, cut, unsure })
+    Ok(ReadLog { files, walker, opened, cut, unsynced })
 }
 
 /// The files of a log.
@@ -191,7 +191,7 @@ impl Files {
     }
 
     /// The sizes of the segments up to `end`, and of those after it, which were never written to or are cut to nothing.
-    fn sizes(&self, disk: &dyn Disk, end: u64) -> Result<(Sizes, Sizes), LogError> {
+    fn sizes(&self, disk: &dyn Disk, end: u64) -> Result<(SegmentSizes, SegmentSizes), LogError> {
         let mut begun = BTreeMap::new();
         for number in &self.numbers {
             let name = segment::name(*number);
@@ -371,27 +371,27 @@ impl Cut {
 }
 
 /// Makes what was read and what was cut last: the process may have ended before it was synced, or because it could not be.
-fn confirm(disk: &dyn Disk, walker: &mut Walker, unsure: &Unsure) -> Result<(), LogError> {
+fn confirm(disk: &dyn Disk, walker: &mut Walker, unsynced: &UnsyncedTail) -> Result<(), LogError> {
     disk.sync_folder().map_err(LogError::io("the folder"))?;
-    if unsure.segment != walker.at.segment {
+    if unsynced.segment != walker.at.segment {
         // The frame that turned to this segment is the newest.
-        let mut before = walker.segment_at(unsure.segment)?;
-        write_again(&mut before, unsure)?;
+        let mut before = walker.segment_at(unsynced.segment)?;
+        write_again(&mut before, unsynced)?;
         before.file.sync().map_err(LogError::io(&before.name))?;
     } else {
-        write_again(&mut walker.segment, unsure)?;
+        write_again(&mut walker.segment, unsynced)?;
     }
     walker.segment.file.sync().map_err(LogError::io(&walker.segment.name))
 }
 
 /// Writes frames over themselves, so that the next sync is about them.
-fn write_again(segment: &mut SegmentReader, unsure: &Unsure) -> Result<(), LogError> {
+fn write_again(segment: &mut SegmentReader, unsynced: &UnsyncedTail) -> Result<(), LogError> {
     if planted::is(Bug::TrustWhatIsShown) {
         return Ok(());
     }
     let file = Arc::clone(&segment.file);
-    let mut at = unsure.from;
-    while at < unsure.to {
+    let mut at = unsynced.from;
+    while at < unsynced.to {
         // They are read a second time here, and only what is as sound as it was is written.
         let Some(header) = frame_at(segment, at)? else {
             let what = "what is read here is not what was read a moment ago";

@@ -127,7 +127,7 @@ impl SegmentHeader {
 
 /// How a file is filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum FillPace {
     /// In pieces that are synced each: small syncs of others wait behind one of them, not behind a whole segment.
     Gentle,
     /// As fast as it goes: a commit waits for it.
@@ -141,7 +141,7 @@ pub(crate) fn fill(
     disk: &dyn Disk,
     unfinished: &str,
     header: &SegmentHeader,
-    pace: &dyn Fn() -> Pace,
+    pace: &dyn Fn() -> FillPace,
 ) -> Result<(), Unprepared> {
     match disk.remove(unfinished) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -155,14 +155,14 @@ pub(crate) fn fill(
     while at < header.bytes {
         let pace = pace();
         let most = match pace {
-            Pace::Gentle => GENTLE_BYTES,
-            Pace::Fast => PIECE_BYTES,
-            Pace::Stop => return Err(Unprepared::Stopped),
+            FillPace::Gentle => GENTLE_BYTES,
+            FillPace::Fast => PIECE_BYTES,
+            FillPace::Stop => return Err(Unprepared::Stopped),
         };
         let piece = (header.bytes - at).min(most as u64);
         file.write_at(&zeros[..piece as usize], at)?;
         at += piece;
-        if pace == Pace::Gentle {
+        if pace == FillPace::Gentle {
             file.sync().map_err(Unprepared::Sync)?;
         }
     }

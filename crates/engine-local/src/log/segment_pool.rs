@@ -13,7 +13,7 @@
 
 use super::{
     Counters, Options, Preparation,
-    segment::{self, Pace, SegmentHeader, Unprepared},
+    segment::{self, FillPace, SegmentHeader, Unprepared},
 };
 use outrigger_kernel::disk::{Disk, DiskFile};
 use std::{
@@ -36,7 +36,7 @@ pub(crate) struct SegmentPool {
     pub(crate) store_id: [u8; 16],
     pub(crate) options: Options,
     pub(crate) counters: Arc<Counters>,
-    state: Mutex<State>,
+    state: Mutex<PoolState>,
     /// Held while files are made or unmade.
     work: Mutex<()>,
     /// The thread that does it, or did.
@@ -47,7 +47,7 @@ pub(crate) struct SegmentPool {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct PoolState {
     /// Segments that were begun, and their sizes.
     begun: BTreeMap<u64, u64>,
     /// Segments that can be begun.
@@ -81,7 +81,7 @@ struct WantedSegment {
 
 /// How it stands with a segment that will be needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum NextSegment {
     /// It is there, of so many bytes.
     Ready(u64),
     /// It is being made.
@@ -98,16 +98,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A commit waits, for as long as this is held.
-struct Hurry<'a>(&'a AtomicBool);
+/// Signals that a commit is waiting, for as long as this is held.
+struct UrgentGuard<'a>(&'a AtomicBool);
 
-impl Drop for Hurry<'_> {
+impl Drop for UrgentGuard<'_> {
     fn drop(&mut self) {
         self.0.store(false, Ordering::SeqCst);
     }
 }
 
-impl State {
+impl PoolState {
     /// Segments before this one may be used again.
     fn free_below(&self) -> u64 {
         let pinned = self.pins.keys().next().copied().unwrap_or(u64::MAX);
@@ -127,7 +127,7 @@ impl SegmentPool {
         begun: BTreeMap<u64, u64>,
         ready: BTreeMap<u64, u64>,
     ) -> Self {
-        let state = State { begun, ready, ..State::default() };
+        let state = PoolState { begun, ready, ..PoolState::default() };
         Self {
             disk,
             store_id,
@@ -158,16 +158,16 @@ impl SegmentPool {
     }
 
     /// How it stands with segment `number`.
-    pub(crate) fn next(&self, number: u64) -> Next {
+    pub(crate) fn next(&self, number: u64) -> NextSegment {
         let state = lock(&self.state);
         let is_coming = state.coming == Some(number)
             || state.wanted.is_some_and(|wanted| wanted.number == number);
         match (state.begun.get(&number), state.ready.get(&number)) {
-            _ if state.broken.is_some() => Next::Broken,
-            (Some(bytes), _) => Next::Begun(*bytes),
-            (None, Some(bytes)) => Next::Ready(*bytes),
-            (None, None) if is_coming => Next::Coming,
-            (None, None) => Next::Absent,
+            _ if state.broken.is_some() => NextSegment::Broken,
+            (Some(bytes), _) => NextSegment::Begun(*bytes),
+            (None, Some(bytes)) => NextSegment::Ready(*bytes),
+            (None, None) if is_coming => NextSegment::Coming,
+            (None, None) => NextSegment::Absent,
         }
     }
 
@@ -244,17 +244,17 @@ impl SegmentPool {
         self.stop.store(true, Ordering::SeqCst);
         let worker = lock(&self.worker).take();
         if let Some(worker) = worker {
-            // It has told its troubles already.
+            // It has reported its errors already.
             let _ended = worker.join();
         }
     }
 
     /// The right to make files, for a commit that waits: a file that is being made is finished first, fast.
-    fn hurried(&self) -> (MutexGuard<'_, ()>, Hurry<'_>) {
+    fn hurried(&self) -> (MutexGuard<'_, ()>, UrgentGuard<'_>) {
         self.hurry.store(true, Ordering::SeqCst);
         let work = lock(&self.work);
         self.hurry.store(true, Ordering::SeqCst);
-        (work, Hurry(&self.hurry))
+        (work, UrgentGuard(&self.hurry))
     }
 
     /// Lets segments before `before` be used again, but for the newest of them that fit in `keep_bytes`.
@@ -436,13 +436,13 @@ impl SegmentPool {
         Ok(header.bytes)
     }
 
-    fn pace(&self) -> Pace {
+    fn pace(&self) -> FillPace {
         if self.stop.load(Ordering::SeqCst) {
-            Pace::Stop
+            FillPace::Stop
         } else if self.hurry.load(Ordering::SeqCst) {
-            Pace::Fast
+            FillPace::Fast
         } else {
-            Pace::Gentle
+            FillPace::Gentle
         }
     }
 

@@ -15,7 +15,7 @@
 
 use super::{
     FRAMES_START, HEADER_BYTES, RESERVED_BYTES,
-    segment_pool::{Next, SegmentPool},
+    segment_pool::{NextSegment, SegmentPool},
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,11 +28,11 @@ const TRY_AGAIN_AFTER: u32 = 256;
 #[derive(Debug)]
 pub(crate) struct SpaceBudget {
     segment_pool: Arc<SegmentPool>,
-    state: Mutex<State>,
+    state: Mutex<BudgetState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct BudgetState {
     /// The segment that is written to, its size and what is left of it.
     segment: u64,
     size: u64,
@@ -40,11 +40,11 @@ struct State {
     /// Bytes of frames that were decided on and are not in the log yet.
     promised: u64,
     /// The last time that no segment could be made.
-    starved: Option<Starved>,
+    starved: Option<NoSpace>,
 }
 
 #[derive(Debug)]
-struct Starved {
+struct NoSpace {
     /// How large it should have been at least, and what was free.
     bytes: u64,
     free_bytes: u64,
@@ -57,7 +57,7 @@ impl SpaceBudget {
         Self { segment_pool, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, BudgetState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -79,7 +79,7 @@ impl SpaceBudget {
         state.left = size.saturating_sub(offset + RESERVED_BYTES + SLACK_BYTES);
     }
 
-    /// Gives up what the log keeps to look back, and nothing needs any more.
+    /// Releases the log's retained history, and nothing needs any more.
     pub(crate) fn release_kept(&self) {
         self.segment_pool.release_kept();
     }
@@ -99,18 +99,18 @@ impl SpaceBudget {
             let bytes_min = FRAMES_START + total + RESERVED_BYTES + SLACK_BYTES;
             let bytes_min = bytes_min.next_multiple_of(FRAMES_START);
             match self.segment_pool.next(number) {
-                Next::Ready(size) if fits || size >= bytes_min => return false,
+                NextSegment::Ready(size) if fits || size >= bytes_min => return false,
                 // The log is about to note that it has turned.
-                Next::Begun(size) if size >= bytes_min => return false,
-                Next::Begun(_) => continue,
-                Next::Coming if fits => return false,
-                Next::Broken => return false,
-                Next::Ready(_) | Next::Coming | Next::Absent => {}
+                NextSegment::Begun(size) if size >= bytes_min => return false,
+                NextSegment::Begun(_) => continue,
+                NextSegment::Coming if fits => return false,
+                NextSegment::Broken => return false,
+                NextSegment::Ready(_) | NextSegment::Coming | NextSegment::Absent => {}
             }
             if fits && !self.segment_pool.lacks_room() {
                 // The writer asks for it in time, unless that has failed before.
                 self.segment_pool.want(number, self.next_size());
-                if self.segment_pool.next(number) != Next::Absent {
+                if self.segment_pool.next(number) != NextSegment::Absent {
                     return false;
                 }
             }
@@ -124,7 +124,7 @@ impl SpaceBudget {
                     return false;
                 }
                 let free_bytes = self.free_bytes();
-                let starved = Starved { bytes: bytes_min, free_bytes, refused: 0 };
+                let starved = NoSpace { bytes: bytes_min, free_bytes, refused: 0 };
                 self.state().starved = Some(starved);
                 return true;
             }

@@ -1,8 +1,8 @@
 //! Every record comes back as it was, and bytes that are no record are refused without harm.
 
 use super::{
-    Base, Malformed, decode_plan, decode_plan_after, decode_value, encode_plan, encode_plan_after,
-    encode_value,
+    DeltaBase, Malformed, decode_plan, decode_plan_after, decode_value, encode_plan,
+    encode_plan_after, encode_value,
 };
 use bytes::Bytes;
 use outrigger_kernel::Wall;
@@ -66,12 +66,12 @@ proptest! {
     #[test]
     fn plans_of_a_frame_come_back(plans in vec(any_plan(), 0..5), first in number()) {
         let mut bytes = Vec::new();
-        let mut base = Base { revision: first, time: Wall(0) };
+        let mut base = DeltaBase { revision: first, time: Wall(0) };
         for plan in &plans {
             encode_plan_after(plan, &mut base, &mut bytes);
         }
         let mut rest = &bytes[..];
-        let mut base = Base { revision: first, time: Wall(0) };
+        let mut base = DeltaBase { revision: first, time: Wall(0) };
         for plan in plans {
             prop_assert_eq!(decode_plan_after(&mut rest, &mut base), Ok(plan));
         }
@@ -135,7 +135,7 @@ fn a_put_costs_little() {
             value: Some(Value { bytes: Bytes::from_static(b"value"), revision, expires_at: None }),
         }],
     };
-    let mut base = Base { revision: 1_000_000, time: Wall(0) };
+    let mut base = DeltaBase { revision: 1_000_000, time: Wall(0) };
     let mut bytes = Vec::new();
     encode_plan_after(&put(1_000_000), &mut base, &mut bytes);
     assert_eq!(bytes.len(), 11 + 8);

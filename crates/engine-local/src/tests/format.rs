@@ -3,7 +3,7 @@
 //! The fixture is text, so that a change of it can be read: each file of the folder by name and length, then its bytes in
 //! rows of 32 that are not all zero. It was copied from a running store, so the log holds commits that the index has not.
 //! A release that changes the format adds a fixture of its own and keeps these opening. The second was added when large
-//! values came to stand apart in the index.
+//! values came to be separated in the index.
 
 use super::{clock, get, key, now, open, put, text, write};
 use crate::Local;
@@ -18,15 +18,15 @@ use std::{
 };
 
 const FIXTURE: &str = include_str!("../../tests/fixtures/format-2.txt");
-const FIXTURE_WITH_VALUES_APART: &str = include_str!("../../tests/fixtures/format-2-values.txt");
-/// So many values stand apart in a store: more than stay with their rows.
-const APART: u8 = 20;
+const FIXTURE_WITH_VALUE_FILES: &str = include_str!("../../tests/fixtures/format-2-values.txt");
+/// So many values are separated in a store: more than stay with their rows.
+const LARGE_VALUES: u8 = 20;
 const ROW_BYTES: usize = 32;
 /// Far later than any test's clock.
 const LATE: Wall = Wall(7_000_000_000_000);
 
 /// A large value that takes few lines of the fixture.
-fn apart(n: u8) -> Vec<u8> {
+fn large_value(n: u8) -> Vec<u8> {
     let mut value = vec![0; 16 << 10];
     value[usize::from(n) * 100] = n + 1;
     value
@@ -47,10 +47,10 @@ async fn fill(dir: &Path) -> Arc<Local> {
             write(&engine, vec![put("large", &large)]).await.unwrap();
             let put = |n| Write::Put {
                 key: key(&format!("apart/{n:02}")),
-                value: apart(n).into(),
+                value: large_value(n).into(),
                 expires_at: None,
             };
-            write(&engine, (0..APART).map(put).collect()).await.unwrap();
+            write(&engine, (0..LARGE_VALUES).map(put).collect()).await.unwrap();
         }
         let expires_at = Some(LATE);
         let lease = Write::Put { key: key("lease"), value: key("held"), expires_at };
@@ -115,10 +115,10 @@ fn to_folder(text: &str, dir: &Path) {
     end(file);
 }
 
-async fn check_apart(engine: &Local) {
-    for n in 0..APART {
+async fn check_large_values(engine: &Local) {
+    for n in 0..LARGE_VALUES {
         let value = get(engine, &format!("apart/{n:02}")).await.unwrap();
-        assert_eq!(value.bytes[..], apart(n)[..]);
+        assert_eq!(value.bytes[..], large_value(n)[..]);
     }
 }
 
@@ -163,13 +163,13 @@ async fn a_store_of_format_2_is_opened_and_goes_on() {
 }
 
 #[tokio::test]
-async fn a_store_of_format_2_with_values_apart_is_opened() {
+async fn a_store_of_format_2_with_value_files_is_opened() {
     let folder = tempfile::tempdir().unwrap();
-    to_folder(FIXTURE_WITH_VALUES_APART, folder.path());
-    assert!(FIXTURE_WITH_VALUES_APART.contains("file values-"));
+    to_folder(FIXTURE_WITH_VALUE_FILES, folder.path());
+    assert!(FIXTURE_WITH_VALUE_FILES.contains("file values-"));
     let engine = open(folder.path(), &clock());
     check(&engine).await;
-    check_apart(&engine).await;
+    check_large_values(&engine).await;
     engine.close().await;
 }
 
@@ -182,7 +182,7 @@ async fn what_is_written_today_reads_like_the_fixture() {
     engine.close().await;
     let engine = open(copy.path(), &clock());
     check(&engine).await;
-    check_apart(&engine).await;
+    check_large_values(&engine).await;
     engine.close().await;
 }
 

@@ -5,11 +5,12 @@ use crate::{Driver, Local, Options};
 use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Mono, TaskHandle, Wall, World};
 use outrigger_keyspace::{
-    Direction, KeyRange, KeySpace, Level, ReadError, Snapshot, Space, Transaction, exam::Clock,
+    Direction, KeyRange, KeySpace, Level, ReadError, Snapshot, Space, Transaction,
+    conformance::Clock,
 };
 use outrigger_sim::{
     SimWorld,
-    disk::{Kind, SimDisk, Trouble},
+    disk::{IoFault, Kind, SimDisk},
 };
 use std::{
     sync::{Arc, Condvar, Mutex},
@@ -183,31 +184,31 @@ async fn a_layer_is_written_while_expiries_are_looked_up() {
 async fn expiries_that_cannot_be_read_are_asked_for_again() {
     let mut held = Held::new(true);
     assert!(!held.has_read());
-    held.disk.plan_from(Kind::Read, 0, Trouble::Fails);
+    held.disk.plan_from(Kind::Read, 0, IoFault::Fails);
     let before = held.disk.seen(Kind::Read);
     assert!(held.driver.tidy());
     assert!(held.disk.seen(Kind::Read) > before, "it was tried");
     while held.driver.turn() {}
     assert!(!held.has_read(), "it is not known what should be gone");
-    held.disk.calm();
+    held.disk.clear_faults();
     held.ends();
 }
 
 /// A clock that keeps the committer waiting while the gate is shut: a disk that does not answer.
-struct Gated {
+struct BlockingClock {
     clock: Arc<Clock>,
     shut: Mutex<bool>,
     opened: Condvar,
 }
 
-impl Gated {
+impl BlockingClock {
     fn set(&self, shut: bool) {
         *self.shut.lock().unwrap() = shut;
         self.opened.notify_all();
     }
 }
 
-impl World for Gated {
+impl World for BlockingClock {
     fn wall(&self) -> Wall {
         if thread::current().name() == Some("committer") {
             drop(self.opened.wait_while(self.shut.lock().unwrap(), |shut| *shut).unwrap());
@@ -239,8 +240,8 @@ struct Kept {
 impl World for Kept {
     fn wall(&self) -> Wall {
         if thread::current().id() == self.thread {
-            let (shut, patience) = (self.shut.lock().unwrap(), Duration::from_secs(30));
-            let waited = self.opened.wait_timeout_while(shut, patience, |shut| *shut).unwrap();
+            let (shut, timeout) = (self.shut.lock().unwrap(), Duration::from_secs(30));
+            let waited = self.opened.wait_timeout_while(shut, timeout, |shut| *shut).unwrap();
             assert!(!waited.1.timed_out(), "relief was not asked for");
         }
         self.clock.wall()
@@ -291,7 +292,7 @@ async fn relief_is_asked_for_a_caller_whose_own_commit_takes_long() {
 async fn a_reader_does_not_wait_for_a_disk_that_is_away() {
     let folder = tempfile::tempdir().unwrap();
     let (shut, opened) = (Mutex::new(false), Condvar::new());
-    let world = Arc::new(Gated { clock: clock(), shut, opened });
+    let world = Arc::new(BlockingClock { clock: clock(), shut, opened });
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
     let due = world.clock.wall().plus(Duration::from_millis(10));
     let first = write(&engine, vec![put("stays", "1"), put_until("due", due)]).await.unwrap();
@@ -307,7 +308,7 @@ async fn a_reader_does_not_wait_for_a_disk_that_is_away() {
         assert_eq!(text(&engine, "due").await, None);
         assert_eq!(text(&engine, "stays").await.as_deref(), Some("1"));
     }
-    // Who saw it gone sees it gone, whatever the clock and the level.
+    // A reader that saw it gone sees it gone, whatever the clock and the level.
     world.clock.jump_wall_ms(-10);
     for level in [Level::Linearizable, Level::AtLeast(first.revision), Level::Local] {
         let snapshot = engine.snapshot(level).await.unwrap();

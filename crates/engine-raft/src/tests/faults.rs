@@ -14,8 +14,8 @@ use futures_util::FutureExt;
 use outrigger_keyspace::{Direction, Entry, KeyRange, KeySpace};
 use outrigger_sim::{
     Stream,
-    disk::{Kind, SimDisk, Survivors, Trouble},
-    simulation::Weather,
+    disk::{IoFault, Kind, SimDisk, Survivors},
+    simulation::LinkQuality,
 };
 use std::{
     collections::BTreeMap,
@@ -114,7 +114,7 @@ impl Run {
     fn heal(&mut self) {
         self.hosts.simulation.network().heal();
         for at in 0..self.count {
-            self.hosts.host(at).machine.go_on();
+            self.hosts.host(at).machine.resume();
             self.hosts.all()[at].disk_time = FAST_DISK;
             if self.is_troubled[at] {
                 self.crash(at);
@@ -198,13 +198,13 @@ impl Run {
                 self.is_troubled[at] = true;
                 let kind =
                     self.random.pick(&[Kind::Sync, Kind::SyncFolder, Kind::Write, Kind::Name]);
-                let trouble =
-                    if kind == Kind::Sync { Trouble::FailsAndForgets } else { Trouble::Fails };
-                host.disk.plan(kind, self.random.below(8), trouble);
+                let fault =
+                    if kind == Kind::Sync { IoFault::FailsAndForgets } else { IoFault::Fails };
+                host.disk.plan(kind, self.random.below(8), fault);
             }
             25..27 => {
                 let latency = (Duration::from_millis(1), Duration::from_millis(20));
-                network.set_weather(Weather {
+                network.set_quality(LinkQuality {
                     latency,
                     loss: 20,
                     duplication: 0,

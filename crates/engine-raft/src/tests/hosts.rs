@@ -117,14 +117,14 @@ impl Hosts {
         at: usize,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        let (tell, mut told) = mpsc::channel(1);
-        let task = async move { drop(tell.try_send(work.await)) };
+        let (sender, mut receiver) = mpsc::channel(1);
+        let task = async move { drop(sender.try_send(work.await)) };
         drop(self.host(at).machine.process().spawn("test", Box::pin(task)));
         assert!(
-            self.simulation.run_until(Duration::from_secs(60), || !told.is_empty()),
+            self.simulation.run_until(Duration::from_secs(60), || !receiver.is_empty()),
             "no answer"
         );
-        told.try_recv().unwrap()
+        receiver.try_recv().unwrap()
     }
 
     #[track_caller]
@@ -170,22 +170,22 @@ impl Transport for Wire {
     ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
         let (at, hosts) = (address.parse::<usize>().unwrap(), self.hosts.clone());
         let host = move || hosts.upgrade().unwrap().lock().unwrap()[at].clone();
-        let (from, (tell, mut told)) = (self.from.node(), mpsc::channel(1));
+        let (from, (sender, mut receiver)) = (self.from.node(), mpsc::channel(1));
         // A lost message is silence, not an error.
-        let open = tell.clone();
+        let open = sender.clone();
         self.from.send(&host().machine, "request", move || {
             let Host { machine, node: Some(node), .. } = host() else { return };
-            let (request, tell, from, process) =
-                (request.clone(), tell.clone(), from.clone(), machine.process());
+            let (request, sender, from, process) =
+                (request.clone(), sender.clone(), from.clone(), machine.process());
             let answering = async move {
                 let reply = node.answer(request).await;
-                process.send(&from, "reply", move || drop(tell.try_send(reply.clone())));
+                process.send(&from, "reply", move || drop(sender.try_send(reply.clone())));
             };
             drop(machine.process().spawn("answer", Box::pin(answering)));
         });
         Box::pin(async move {
             let _open = open;
-            Ok(told.recv().await.unwrap())
+            Ok(receiver.recv().await.unwrap())
         })
     }
 }

@@ -4,7 +4,7 @@ use crate::Cluster;
 use bytes::Bytes;
 use outrigger_keyspace::{
     CommitError, Entry, KeySpace, Level, Transaction, Write,
-    exam::history::append::{self, Fate, Op},
+    conformance::history::append::{self, Fate, Op},
 };
 use std::{
     sync::{Arc, Mutex},

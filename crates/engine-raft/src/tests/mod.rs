@@ -1,6 +1,6 @@
 //! Tests of the cluster engine, with the durable engine's storage on simulated disks.
 
-mod exam;
+mod conformance;
 mod faults;
 mod hosts;
 mod load;

@@ -38,7 +38,7 @@ pub(crate) async fn connect(
         stream.write_all(&wire::greeting(wire::VERSION)).await?;
         let mut theirs = [0; wire::GREETING_BYTES];
         stream.read_exact(&mut theirs).await?;
-        let theirs = wire::greeted(theirs).map_err(io::Error::other)?;
+        let theirs = wire::peer_version(theirs).map_err(io::Error::other)?;
         if theirs != wire::VERSION {
             return Ok(Err(ShareError::Version { theirs }));
         }

@@ -144,7 +144,7 @@ impl Connection {
         state: &FollowerState,
         world: &dyn World,
     ) -> io::Result<()> {
-        // Callers are told even if this is dropped half-way.
+        // Callers are notified even if this is dropped half-way.
         let _closing = Closing(self);
         let mut heartbeat = world.sleep(HEARTBEAT_EVERY);
         let mut heartbeats = 0;
@@ -183,8 +183,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Asks how the engine fares, which also takes along what was in no hurry, and gives up what took too long. Answers when to
-    /// do so again.
+    /// Asks for the engine's status, which also takes along what was in no hurry, and gives up what took too long. Answers
+    /// when to do so again.
     fn heartbeat(&self, number: u64, state: &FollowerState, world: &dyn World) -> Duration {
         let now = world.mono();
         let is_late = |caller: &Caller| caller.until.is_some_and(|until| until.expired(now));

@@ -1,7 +1,7 @@
 //! The client, used by a follower: a key space whose engine is in another process.
 //!
 //! A call takes the connection that there is, waits for the next one while there is none, and is sent again when its connection
-//! breaks, until it times out. `crate::shared::failover` sees to it that there is a connection, or that the engine is in this
+//! breaks, until it times out. `crate::shared::failover` ensures that there is a connection, or that the engine is in this
 //! process after all.
 
 mod commit;

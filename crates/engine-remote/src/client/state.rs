@@ -109,7 +109,7 @@ impl FollowerState {
         }
     }
 
-    /// Registers all watches with `connection`. What they missed meanwhile they are told at once.
+    /// Registers all watches with `connection`. They are notified at once of what they missed meanwhile.
     pub(super) fn attach(&self, connection: &Arc<Connection>) {
         let mut watches = lock(&self.watches);
         for (at, (number, watch)) in watches.by_number.iter_mut().enumerate() {

@@ -40,7 +40,7 @@ impl WatchSource for Source {
                         revision
                     }
                     (None, Some(watch)) => watch.changed().await,
-                    (None, None) => self.told_or_taken_over(seen).await,
+                    (None, None) => self.notified_or_taken_over(seen).await,
                 };
                 if revision > seen {
                     return revision;
@@ -52,14 +52,14 @@ impl WatchSource for Source {
 
 impl Source {
     /// Waits for news from the holder, or for the engine to come here. Answers 0 then.
-    async fn told_or_taken_over(&mut self, seen: u64) -> u64 {
+    async fn notified_or_taken_over(&mut self, seen: u64) -> u64 {
         let mut engine = self.follower.engine();
         let is_own = |engine: &Engine| matches!(engine, Engine::At(Route::Own(_)));
         let own = tokio::select! {
             biased;
             // The sender is with the follower, which is held here.
-            told = self.latest.wait_for(|latest| *latest > seen) => {
-                return told.map_or(seen + 1, |latest| *latest);
+            changed = self.latest.wait_for(|latest| *latest > seen) => {
+                return changed.map_or(seen + 1, |latest| *latest);
             }
             Ok(engine) = engine.wait_for(is_own) => engine.clone(),
         };

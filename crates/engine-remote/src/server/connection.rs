@@ -2,7 +2,7 @@
 
 use super::{
     snapshots::{self, Snapshots},
-    watches::Watches,
+    watches::ServedWatches,
 };
 use crate::{
     limits::{REMEMBERED_COMMITS, REQUEST_BYTES_MAX, REQUESTS_MAX, UNSENT_BYTES_MAX},
@@ -25,7 +25,7 @@ const UNSENT_BEFORE_CHANGES_MAX: usize = 4 * 1024;
 /// A request's id, its size and its answer.
 type Done = (u64, usize, Answer);
 
-pub(super) struct Connection {
+pub(super) struct ServedConnection {
     receiver: FrameReceiver,
     sender: FrameSender,
     engine: Arc<dyn KeySpace>,
@@ -35,10 +35,10 @@ pub(super) struct Connection {
     /// Those that are given up when the client asks. Commits happen anyway.
     reads: HashMap<u64, AbortHandle>,
     snapshots: Snapshots,
-    watches: Watches,
+    watches: ServedWatches,
 }
 
-impl Connection {
+impl ServedConnection {
     pub(super) fn new(stream: UnixStream, engine: Arc<dyn KeySpace>) -> io::Result<Self> {
         let (receiver, sender) = socket::split(stream)?;
         let connection = Self {
@@ -49,7 +49,7 @@ impl Connection {
             request_bytes: 0,
             reads: HashMap::new(),
             snapshots: Snapshots::default(),
-            watches: Watches::default(),
+            watches: ServedWatches::default(),
         };
         connection.heartbeat(true);
         Ok(connection)
@@ -89,7 +89,7 @@ impl Connection {
     /// Answers what is under way. Reads are not: they are asked for again, elsewhere.
     pub(super) async fn drain(&mut self) -> io::Result<()> {
         self.reads.values().for_each(AbortHandle::abort);
-        (self.snapshots, self.watches) = (Snapshots::default(), Watches::default());
+        (self.snapshots, self.watches) = (Snapshots::default(), ServedWatches::default());
         loop {
             self.sender.flush_all().await?;
             let Some(done) = self.requests.next().await else { break };
@@ -172,7 +172,7 @@ impl Connection {
         self.sender.push(|out| answer.put(out));
     }
 
-    /// Says how the engine fares. Its status may take a look at a disk, so not every time.
+    /// Sends a heartbeat. The engine's status may take a look at a disk, so not every time.
     fn heartbeat(&self, status: bool) {
         let status = status.then(|| {
             let Status { durable, disk_bytes, failed, .. } = self.engine.status();

@@ -12,7 +12,7 @@ use crate::{
     socket_path,
     wire::{self, Answer},
 };
-use connection::Connection;
+use connection::ServedConnection;
 pub(crate) use connection::{commit, revision_of};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::KeySpace;
@@ -101,18 +101,19 @@ impl Server {
         let (draining, busy) = (self.draining.subscribe(), self.busy.clone());
         let connection = async move {
             let _ended = ended;
-            if let Err(error) = talk(stream, engine, &*world, draining, busy, before).await {
+            if let Err(error) = serve_client(stream, engine, &*world, draining, busy, before).await
+            {
                 tracing::debug!(%error, "a connection to the data folder ended");
             }
         };
         drop(self.world.spawn("data folder connection", Box::pin(connection)));
     }
 
-    /// Reads no further requests and waits until those under way are answered, for at most `patience`. Whether they are.
-    pub async fn drain(&self, patience: Duration) -> bool {
+    /// Reads no further requests and waits until those under way are answered, for at most `timeout`. Whether they are.
+    pub async fn drain(&self, timeout: Duration) -> bool {
         self.draining.send_replace(true);
         let mut busy = self.busy.subscribe();
-        let deadline = Deadline::after(&*self.world, patience);
+        let deadline = Deadline::after(&*self.world, timeout);
         within(&*self.world, deadline, busy.wait_for(|busy| *busy == 0)).await.is_ok()
     }
 }
@@ -123,7 +124,7 @@ impl fmt::Debug for Server {
     }
 }
 
-async fn talk(
+async fn serve_client(
     mut stream: UnixStream,
     engine: Arc<dyn KeySpace>,
     world: &dyn World,
@@ -143,7 +144,7 @@ async fn talk(
     // Counted before it looks whether the server drains: either the server sees this one, or this one sees that.
     busy.send_modify(|busy| *busy += 1);
     let busy = OnDrop(move || busy.send_modify(|busy| *busy -= 1));
-    let mut connection = Connection::new(stream, engine)?;
+    let mut connection = ServedConnection::new(stream, engine)?;
     tokio::select! {
         biased;
         // An error is a server that is gone, and with it the engine.
@@ -161,7 +162,7 @@ async fn greet(stream: &mut UnixStream) -> io::Result<()> {
     let mut theirs = [0; wire::GREETING_BYTES];
     stream.read_exact(&mut theirs).await?;
     stream.write_all(&wire::greeting(wire::VERSION)).await?;
-    match wire::greeted(theirs).map_err(io::Error::other)? {
+    match wire::peer_version(theirs).map_err(io::Error::other)? {
         wire::VERSION => Ok(()),
         version => Err(io::Error::other(format!("it speaks version {version}"))),
     }

@@ -12,11 +12,11 @@ use outrigger_keyspace::{KeySpace, Level, ReadError, Snapshot, limits};
 use std::{collections::HashMap, sync::Arc};
 use tokio::sync::OnceCell;
 
-pub(super) type Pinned = Arc<OnceCell<Arc<dyn Snapshot>>>;
+pub(super) type SnapshotCell = Arc<OnceCell<Arc<dyn Snapshot>>>;
 
 /// By the client's number, with the time of the last read.
 #[derive(Default)]
-pub(super) struct Snapshots(HashMap<u64, (Pinned, Mono)>);
+pub(super) struct Snapshots(HashMap<u64, (SnapshotCell, Mono)>);
 
 impl Snapshots {
     /// The snapshot for the read `id`; or the answer that there is none.
@@ -26,14 +26,14 @@ impl Snapshots {
         snapshot: u64,
         at: ReadAt,
         now: Mono,
-    ) -> Result<Pinned, Answer> {
+    ) -> Result<SnapshotCell, Answer> {
         if let Some((pinned, used)) = self.0.get_mut(&snapshot)
             && now.since(*used) < SNAPSHOT_IDLE
         {
             *used = now;
             return Ok(pinned.clone());
         }
-        if at == ReadAt::Pinned {
+        if at == ReadAt::SnapshotCell {
             return Err(Answer::Gone { id });
         }
         if self.0.len() >= SNAPSHOTS_MAX {
@@ -43,7 +43,7 @@ impl Snapshots {
             let why = format!("{SNAPSHOTS_MAX} snapshots of this process are in use");
             return Err(Answer::ReadFailed { id, error: ReadError::Unavailable(why) });
         }
-        let pinned = Pinned::default();
+        let pinned = SnapshotCell::default();
         self.0.insert(snapshot, (pinned.clone(), now));
         Ok(pinned)
     }
@@ -68,12 +68,12 @@ pub(super) async fn read(
     let level = match at {
         ReadAt::Fresh(level) => level,
         // Pinned by an answer that the client has seen, so this is not asked.
-        ReadAt::Pinned => Level::Linearizable,
+        ReadAt::SnapshotCell => Level::Linearizable,
     };
     let snapshot = pinned.get_or_try_init(|| engine.snapshot(level)).await?;
     // The revision comes last: an engine may know it only after reading.
     Ok(match read {
-        Read::Pin => Answer::Pinned { id, revision: snapshot.revision() },
+        Read::Pin => Answer::SnapshotCell { id, revision: snapshot.revision() },
         Read::Get(key) => {
             let value = snapshot.get(&key).await?;
             Answer::Value { id, revision: snapshot.revision(), value }

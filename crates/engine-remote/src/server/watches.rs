@@ -12,15 +12,15 @@ use outrigger_keyspace::{KeyRange, KeySpace, Watch};
 use std::collections::HashMap;
 
 /// A watch's number, up to which revision its range has changed, and the watch itself.
-type Change = (u64, u64, Watch);
+type WatchChange = (u64, u64, Watch);
 
 #[derive(Default)]
-pub(super) struct Watches {
+pub(super) struct ServedWatches {
     standing: HashMap<u64, AbortHandle>,
-    waiting: FuturesUnordered<Abortable<BoxFuture<'static, Change>>>,
+    waiting: FuturesUnordered<Abortable<BoxFuture<'static, WatchChange>>>,
 }
 
-impl Watches {
+impl ServedWatches {
     /// Watches from this moment on. With `tell`, says at once what has been reached: the client has watched elsewhere and
     /// cannot know what it missed in between.
     pub(super) fn begin(
@@ -43,7 +43,7 @@ impl Watches {
         Ok(())
     }
 
-    fn wait(&mut self, watch: u64, change: impl Future<Output = Change> + Send + 'static) {
+    fn wait(&mut self, watch: u64, change: impl Future<Output = WatchChange> + Send + 'static) {
         let (change, handle) = futures_util::future::abortable(Box::pin(change) as BoxFuture<_>);
         if let Some(replaced) = self.standing.insert(watch, handle) {
             replaced.abort();
@@ -73,7 +73,7 @@ impl Watches {
     }
 }
 
-async fn next(number: u64, mut watch: Watch) -> Change {
+async fn next(number: u64, mut watch: Watch) -> WatchChange {
     let revision = watch.changed().await;
     (number, revision, watch)
 }

@@ -5,7 +5,7 @@ use crate::client::Engine;
 use std::fmt;
 use tokio::sync::watch::Receiver;
 
-/// News of the processes of a folder. What happened more than once since the last time is told once.
+/// News of the processes of a folder. What happened more than once since the last call is reported once.
 pub struct Changes {
     engine: Receiver<Engine>,
     departures: Receiver<u64>,

@@ -211,7 +211,7 @@ impl Task {
         }
     }
 
-    /// Between attempts: of different length, so that those who wait do not come all at once.
+    /// Between attempts: of different length, so that waiting processes do not retry all at once.
     fn pause(&self, attempt: u32) -> impl Future<Output = ()> + use<> {
         let shortest_ms = if attempt < HURRIED_ATTEMPTS { 10 } else { 50 };
         let pause_ms = shortest_ms + self.world.random() % shortest_ms;

@@ -59,7 +59,7 @@ async fn served(world: Arc<dyn World>) -> Served {
     Served { folder, engine, remote }
 }
 
-fn steady() -> Arc<dyn World> {
+fn normal_world() -> Arc<dyn World> {
     SimWorld::new(3)
 }
 
@@ -109,7 +109,7 @@ const FRESH: ReadAt = ReadAt::Fresh(Level::Linearizable);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_requests_at_once_are_all_answered() {
-    let served = served(steady()).await;
+    let served = served(normal_world()).await;
     let adds = (0..3_000).map(|_| {
         write(&*served.remote, vec![Write::Add { key: Bytes::from_static(b"n"), delta: 1 }])
     });
@@ -122,7 +122,7 @@ async fn thousands_of_requests_at_once_are_all_answered() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_are_bounded() {
-    let served = served(steady()).await;
+    let served = served(normal_world()).await;
     let mut held = Vec::new();
     for _ in 0..SNAPSHOTS_MAX {
         let snapshot = served.remote.snapshot(Level::Linearizable).await.unwrap();
@@ -145,9 +145,9 @@ async fn a_snapshot_that_is_not_read_from_ends() {
     raw.say(read(2, 7, ReadAt::Pinned, "a")).await;
     assert!(matches!(raw.hear().await, Answer::Value { id: 2, revision: 0, value: None }));
     // Every question keeps it, so they come further and further apart.
-    let patient = SimWorld::new(0);
+    let unhurried = SimWorld::new(0);
     for pause_ms in (200..).step_by(100).take(40) {
-        patient.sleep(Duration::from_millis(pause_ms)).await;
+        unhurried.sleep(Duration::from_millis(pause_ms)).await;
         raw.say(read(3, 7, ReadAt::Pinned, "a")).await;
         if let Answer::Gone { id: 3 } = raw.hear().await {
             return;
@@ -175,7 +175,7 @@ async fn watches_beyond_the_bound_are_woken_all_the_same() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_does_not_read_its_news_gets_the_last_of_them() {
-    let served = served(steady()).await;
+    let served = served(normal_world()).await;
     let mut slow = Raw::connect(&served).await;
     slow.say(Request::Watch { watch: 1, tell: true, range: KeyRange::all() }).await;
     assert!(matches!(slow.hear().await, Answer::Changed { watch: 1, revision: 0 }));
@@ -199,7 +199,7 @@ async fn a_client_that_does_not_read_its_news_gets_the_last_of_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_does_not_read_its_answers_is_not_read_from() {
-    let served = served(steady()).await;
+    let served = served(normal_world()).await;
     let big = Write::Put {
         key: Bytes::from_static(b"big"),
         value: vec![5; 1_000_000].into(),
@@ -234,7 +234,7 @@ async fn a_wait_that_is_given_up_is_given_up_there_too() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_over_a_bound_does_not_travel() {
-    let served = served(steady()).await;
+    let served = served(normal_world()).await;
     let writes = vec![put("", "1")];
     let refused = served.remote.commit(Transaction { writes, ..Transaction::default() }).await;
     assert_eq!(refused, Err(CommitError::KeyEmpty));

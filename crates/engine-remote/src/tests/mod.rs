@@ -1,6 +1,6 @@
-//! Engines over sockets, in one process: the exam, the bounds, what happens when a holder goes.
+//! Engines over sockets, in one process: conformance tests, the bounds, what happens when a holder goes.
 
-mod exam;
+mod conformance;
 mod greeting;
 mod limits;
 mod sharing;

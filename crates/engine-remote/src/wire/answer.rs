@@ -45,7 +45,7 @@ layout! { Answer, "there is no such answer":
 /// The last tag of those that answer a request; their id comes first.
 const LAST_WITH_ID: u8 = 9;
 
-/// How the engine fares.
+/// The engine's current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     pub(crate) now: Wall,

@@ -1,6 +1,6 @@
 //! The wire protocol between the processes that share a data folder.
 //!
-//! Both sides begin with eight letters and the version of the protocol, in 12 bytes that no version will ever change; a
+//! Both sides begin with eight magic bytes and the version of the protocol, in 12 bytes that no version will ever change; a
 //! server that speaks another version says so and hangs up. After that everything is a frame: its length in 4 bytes, little
 //! endian, a tag, and the fields that belong to the tag. Requests carry an id that their answer repeats, so answers come in any
 //! order. Numbers are varints, byte strings have their length in front, counters and ids of commits have a fixed width.
@@ -37,7 +37,7 @@ pub(crate) fn greeting(version: u32) -> [u8; GREETING_BYTES] {
 }
 
 /// The version that the other side speaks, if it speaks this protocol at all.
-pub(crate) fn greeted(bytes: [u8; GREETING_BYTES]) -> Result<u32, Malformed> {
+pub(crate) fn peer_version(bytes: [u8; GREETING_BYTES]) -> Result<u32, Malformed> {
     let [magic @ .., a, b, c, d] = bytes;
     if magic != MAGIC {
         return Err(Malformed("the other side does not speak this protocol"));

@@ -2,7 +2,7 @@
 
 use super::{
     Answer, Commit, EngineStatus, Heartbeat, Malformed, Read, ReadAt, Request, VERSION, frame,
-    greeted, greeting, take_frame,
+    greeting, peer_version, take_frame,
 };
 use crate::limits::FRAME_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
@@ -323,7 +323,7 @@ fn texts_are_cut_between_letters() {
 
 #[test]
 fn greetings() {
-    assert_eq!(greeted(greeting(VERSION)), Ok(VERSION));
-    assert_eq!(greeted(greeting(77)), Ok(77));
-    assert!(greeted(*b"GET / HTTP/1").is_err());
+    assert_eq!(peer_version(greeting(VERSION)), Ok(VERSION));
+    assert_eq!(peer_version(greeting(77)), Ok(77));
+    assert!(peer_version(*b"GET / HTTP/1").is_err());
 }

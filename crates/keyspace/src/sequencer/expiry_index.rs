@@ -101,7 +101,7 @@ impl ExpiryIndex {
         Some((*at, Bytes::copy_from_slice(key)))
     }
 
-    /// Everything has been told that expires before `horizon`. What was taken in beyond it does no harm.
+    /// Everything has been restored that expires before `horizon`. What was taken in beyond it does no harm.
     pub(super) fn end_filling(&mut self, horizon: Option<(Wall, Bytes)>) {
         let horizon = horizon.map(|(at, key)| (at, Arc::from(&key[..])));
         self.horizon = earlier(horizon, self.forgotten.take());

@@ -153,7 +153,7 @@ impl Sequencer {
     }
 
     /// Tells that the stored `key` may expire at `expires_at`; for an engine that opens existing data. Entries that are
-    /// overtaken do no harm as long as the key's true expiry, if it has one, is told too, in whatever order.
+    /// overtaken do no harm as long as the key's true expiry, if it has one, is restored too, in whatever order.
     pub fn restore_expiry(&mut self, key: &[u8], expires_at: Wall) {
         self.expiry_index.restore(key, expires_at);
     }
@@ -190,14 +190,14 @@ impl Sequencer {
     }
 
     /// Answers from which expiry on (and for equal ones from which key on) they have to be looked up in the newest state, if
-    /// any were forgotten. Everything planned from here on is taken in; what is found is told with
+    /// any were forgotten. Everything planned from here on is taken in; what is found is passed to
     /// [`Sequencer::restore_expiry`] and then [`Sequencer::end_filling`].
     pub fn fill(&mut self) -> Option<(Wall, Bytes)> {
         self.expiry_index.fill()
     }
 
-    /// All that expires before `horizon` has been told. The horizon is an earlier one if expiries before that were forgotten
-    /// meanwhile.
+    /// All that expires before `horizon` has been restored. The horizon is an earlier one if expiries before that were
+    /// forgotten meanwhile.
     pub fn end_filling(&mut self, horizon: Option<(Wall, Bytes)>) {
         self.expiry_index.end_filling(horizon);
     }

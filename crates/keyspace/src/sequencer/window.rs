@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A key that was read costs one look at a table of hashes. Two keys of one hash can only make a transaction read
-//! again, and the hash is seeded, so it cannot be aimed for. A range that was read is held against the keys written
+//! again, and the hash is seeded, so it cannot be forced to collide. A range that was read is held against the keys written
 //! since, in the order they were written: few, unless the transaction took long. A slice that is walked often is sorted.
 //!
 //! A *clear* (a range delete) is one entry, whatever it removes: it counts as a write of every key in its range.
@@ -36,10 +36,10 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct Window {
     hashing: Hashing,
-    points: HashMap<u64, u64, BuildHasherDefault<Already>>,
+    points: HashMap<u64, u64, BuildHasherDefault<IdentityHasher>>,
     /// Never empty; the last one is being filled.
     slices: VecDeque<Slice>,
-    commits: VecDeque<Commit>,
+    commits: VecDeque<CommitSize>,
     /// Clears in all slices.
     clears: usize,
     floor: u64,
@@ -49,7 +49,7 @@ pub(super) struct Window {
 
 /// How much of the slices a commit takes.
 #[derive(Debug)]
-struct Commit {
+struct CommitSize {
     revision: u64,
     at: Mono,
     entries: usize,
@@ -89,7 +89,7 @@ impl Window {
         clears: &[KeyRange],
     ) {
         let clears = if planted::is(Bug::ForgetClears) { &[] } else { clears };
-        let mut commit = Commit { revision, at, entries: clears.len(), bytes: 0 };
+        let mut commit = CommitSize { revision, at, entries: clears.len(), bytes: 0 };
         for clear in clears {
             commit.bytes += range_bytes(clear);
             self.active().push_clear(revision, clear);
@@ -183,9 +183,9 @@ fn range_bytes(range: &KeyRange) -> usize {
 
 /// What is hashed already is not hashed again.
 #[derive(Default)]
-struct Already(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Already {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }

@@ -11,20 +11,20 @@ use std::{
 };
 
 /// Which cell.
-pub(super) type Place = usize;
+pub(super) type CellId = usize;
 
 #[derive(Default)]
 pub(super) struct WatchIndex {
     /// Cells by place; the free ones are listed in `free`.
     cells: Vec<Option<Cell>>,
-    free: Vec<Place>,
-    by_prefix: HashMap<Bytes, Vec<Place>, Hashing>,
+    free: Vec<CellId>,
+    by_prefix: HashMap<Bytes, Vec<CellId>, Hashing>,
     /// The prefixes in order.
     prefixes: BTreeSet<Bytes>,
     /// How many prefixes there are, by their length.
     lengths: BTreeMap<usize, usize>,
     /// Cells that the call under way touches. Kept for its room.
-    touched: Vec<Place>,
+    touched: Vec<CellId>,
 }
 
 struct Cell {
@@ -46,24 +46,24 @@ impl WatchIndex {
         [self.cells.capacity(), watches, self.prefixes.len(), self.touched.capacity()]
     }
 
-    pub(super) fn insert(&mut self, range: KeyRange, slot: Arc<Slot>) -> Place {
+    pub(super) fn insert(&mut self, range: KeyRange, slot: Arc<Slot>) -> CellId {
         let prefix = common_prefix(&range);
         let Self { cells, by_prefix, .. } = self;
-        let same = |place: &&Place| cells[**place].as_ref().is_some_and(|c| c.range == range);
-        let found = by_prefix.get(&prefix).and_then(|places| places.iter().find(same)).copied();
-        let place = found.unwrap_or_else(|| self.add(prefix, range));
-        if let Some(cell) = &mut self.cells[place] {
+        let same = |cell_id: &&CellId| cells[**cell_id].as_ref().is_some_and(|c| c.range == range);
+        let found = by_prefix.get(&prefix).and_then(|cell_ids| cell_ids.iter().find(same)).copied();
+        let cell_id = found.unwrap_or_else(|| self.add(prefix, range));
+        if let Some(cell) = &mut self.cells[cell_id] {
             cell.watches.push(slot);
         }
-        place
+        cell_id
     }
 
-    fn add(&mut self, prefix: Bytes, range: KeyRange) -> Place {
+    fn add(&mut self, prefix: Bytes, range: KeyRange) -> CellId {
         let cell = Some(Cell { range, watches: Vec::with_capacity(1), touched: 0 });
-        let place = match self.free.pop() {
-            Some(place) => {
-                self.cells[place] = cell;
-                place
+        let cell_id = match self.free.pop() {
+            Some(cell_id) => {
+                self.cells[cell_id] = cell;
+                cell_id
             }
             None => {
                 self.cells.push(cell);
@@ -73,23 +73,23 @@ impl WatchIndex {
         if self.prefixes.insert(prefix.clone()) {
             *self.lengths.entry(prefix.len()).or_default() += 1;
         }
-        self.by_prefix.entry(prefix).or_insert_with(|| Vec::with_capacity(1)).push(place);
-        place
+        self.by_prefix.entry(prefix).or_insert_with(|| Vec::with_capacity(1)).push(cell_id);
+        cell_id
     }
 
     /// Forgets a watch, and its cell with the last one.
-    pub(super) fn remove(&mut self, place: Place, slot: &Arc<Slot>) {
-        let Some(Some(cell)) = self.cells.get_mut(place) else { return };
+    pub(super) fn remove(&mut self, cell_id: CellId, slot: &Arc<Slot>) {
+        let Some(Some(cell)) = self.cells.get_mut(cell_id) else { return };
         cell.watches.retain(|watch| !Arc::ptr_eq(watch, slot));
         if !cell.watches.is_empty() {
             return;
         }
         let prefix = common_prefix(&cell.range);
-        self.cells[place] = None;
-        self.free.push(place);
-        let Some(places) = self.by_prefix.get_mut(&prefix) else { return };
-        places.retain(|index| *index != place);
-        if !places.is_empty() {
+        self.cells[cell_id] = None;
+        self.free.push(cell_id);
+        let Some(cell_ids) = self.by_prefix.get_mut(&prefix) else { return };
+        cell_ids.retain(|index| *index != cell_id);
+        if !cell_ids.is_empty() {
             return;
         }
         self.by_prefix.remove(&prefix);
@@ -105,8 +105,8 @@ impl WatchIndex {
     pub(super) fn touch_key(&mut self, revision: u64, key: &[u8]) {
         let Self { cells, by_prefix, lengths, touched, .. } = self;
         for (&length, _) in lengths.range(..=key.len()) {
-            for &place in by_prefix.get(&key[..length]).into_iter().flatten() {
-                touch(cells, touched, place, revision, |range| range.contains(key));
+            for &cell_id in by_prefix.get(&key[..length]).into_iter().flatten() {
+                touch(cells, touched, cell_id, revision, |range| range.contains(key));
             }
         }
     }
@@ -123,16 +123,16 @@ impl WatchIndex {
         let end = cleared.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
         let inside = prefixes.range::<[u8], _>((Bound::Included(start), end));
         let inside = inside.filter_map(|prefix| by_prefix.get(prefix));
-        for &place in above.chain(inside).flatten() {
-            touch(cells, touched, place, revision, |range| {
+        for &cell_id in above.chain(inside).flatten() {
+            touch(cells, touched, cell_id, revision, |range| {
                 !range.is_empty() && range.intersects(cleared)
             });
         }
     }
 
     pub(super) fn wake_touched(&mut self) {
-        for place in self.touched.drain(..) {
-            let Some(Some(cell)) = self.cells.get_mut(place) else { continue };
+        for cell_id in self.touched.drain(..) {
+            let Some(Some(cell)) = self.cells.get_mut(cell_id) else { continue };
             let revision = std::mem::take(&mut cell.touched);
             for watch in &cell.watches {
                 watch.raise(revision);
@@ -143,15 +143,15 @@ impl WatchIndex {
 
 fn touch(
     cells: &mut [Option<Cell>],
-    touched: &mut Vec<Place>,
-    place: Place,
+    touched: &mut Vec<CellId>,
+    cell_id: CellId,
     revision: u64,
     is_hit: impl Fn(&KeyRange) -> bool,
 ) {
-    let Some(Some(cell)) = cells.get_mut(place) else { return };
+    let Some(Some(cell)) = cells.get_mut(cell_id) else { return };
     if cell.touched < revision && is_hit(&cell.range) {
         if cell.touched == 0 {
-            touched.push(place);
+            touched.push(cell_id);
         }
         cell.touched = revision;
     }

@@ -9,9 +9,9 @@ use std::{ffi::OsString, path::Path};
 pub(crate) enum Name {
     /// Our own, or any other.
     Outrigger,
-    /// The reference's CLI.
+    /// Dapr's CLI.
     Dapr,
-    /// The reference's sidecar.
+    /// Dapr's sidecar.
     Daprd,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn normalise(name: Name, arguments: Vec<OsString>) -> Vec<OsString> {
     let mut command = Vec::new();
     if name == Name::Dapr && line.get(1).is_some_and(|verb| verb == "run") {
         let flags;
-        (flags, command) = apart(line.split_off(2));
+        (flags, command) = split_flags(line.split_off(2));
         line.extend(flags);
     }
     if ended || !command.is_empty() {
@@ -60,7 +60,7 @@ pub(super) fn normalise(name: Name, arguments: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// The flags of `dapr run`, wherever they stand, and the other words, which are the app's command.
-fn apart(words: Vec<OsString>) -> (Vec<OsString>, Vec<OsString>) {
+fn split_flags(words: Vec<OsString>) -> (Vec<OsString>, Vec<OsString>) {
     let (mut flags, mut command) = (Vec::new(), Vec::new());
     let mut words = words.into_iter();
     while let Some(word) = words.next() {

@@ -102,7 +102,7 @@ pub(super) struct RestoreArgs {
     #[arg(long, value_name = "N", conflicts_with = "time")]
     revision: Option<u64>,
     /// As it was at this time: 2026-11-21T10:30:00Z, or without a zone (UTC) or a time (the start of the day).
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     time: Option<Timestamp>,
     /// Restore into this empty database: postgres://USER@HOST/DATABASE [default: that of `outrigger run`].
     #[arg(long, value_name = "URL", conflicts_with = "data_dir")]
@@ -114,11 +114,11 @@ pub(super) struct RestoreArgs {
 }
 
 /// A moment as people write it. What is not said is UTC and 0 o'clock, as the times that commands print are UTC.
-fn moment(text: &str) -> Result<Timestamp, String> {
+fn parse_time(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
     let in_utc = || text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok();
-    let moment = text.parse().ok().or_else(|| Some(in_utc()?.timestamp()));
-    moment.ok_or_else(|| {
+    let parse_time = text.parse().ok().or_else(|| Some(in_utc()?.timestamp()));
+    parse_time.ok_or_else(|| {
         "write it as 2026-11-21, 2026-11-21T10:30 or 2026-11-21T10:30:00Z".to_owned()
     })
 }
@@ -138,9 +138,9 @@ pub(super) async fn restore(args: RestoreArgs, context: Context) -> Outcome {
         None => args.data.database(&context)?.map(|database| database.url),
         named => named,
     };
-    let (restored, field, place) = if let Some(url) = url {
+    let (restored, field, destination) = if let Some(url) = url {
         let database = postgres::Database::read(&url)?;
-        (database.restore(unpack, &context).await?, "store", database.place)
+        (database.restore(unpack, &context).await?, "store", database.destination)
     } else {
         let data = args.data.folder(&context)?;
         (unpack(&data)?, "dataDir", data.display().to_string())
@@ -148,9 +148,9 @@ pub(super) async fn restore(args: RestoreArgs, context: Context) -> Outcome {
     let (revision, time) = (restored.last.revision, output::time(restored.last.time.0));
     output::done(
         args.output.form(),
-        &format!("{place} is as it was at revision {revision}, {time}"),
+        &format!("{destination} is as it was at revision {revision}, {time}"),
         "revision",
-        &json!({ field: place, "revision": revision, "time": time, "commits": restored.commits }),
+        &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits }),
     );
     Ok(ExitCode::SUCCESS)
 }
@@ -189,8 +189,8 @@ pub(super) fn verify(args: &VerifyArgs, context: &Context) -> Outcome {
 }
 
 fn failed(folder: &Path, what: &str) -> Failure {
-    let told = format!("{} cannot be {what}", folder.display());
-    Failure::new("OUTR-0031", Exit::Failed, told)
+    let message = format!("{} cannot be {what}", folder.display());
+    Failure::new("OUTR-0031", Exit::Failed, message)
 }
 
 fn refused(folder: &Path, what: &str, error: &BackupError) -> Failure {
@@ -207,7 +207,7 @@ fn refused(folder: &Path, what: &str, error: &BackupError) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::moment;
+    use super::parse_time;
 
     #[test]
     fn moments_as_people_write_them() {
@@ -217,8 +217,8 @@ mod tests {
             ("2026-12-01T10:30:05", "2026-12-01T10:30:05Z"),
             ("2026-12-01T10:30:00+02:00", "2026-12-01T08:30:00Z"),
         ] {
-            assert_eq!(moment(text).unwrap().to_string(), read, "{text}");
+            assert_eq!(parse_time(text).unwrap().to_string(), read, "{text}");
         }
-        assert!(moment("yesterday").unwrap_err().contains("2026-11-21"));
+        assert!(parse_time("yesterday").unwrap_err().contains("2026-11-21"));
     }
 }

@@ -5,7 +5,7 @@
 use super::{
     Context, Outcome,
     backup::DataArgs,
-    output::{self, Column, Form, OutputArgs},
+    output::{self, Column, OutputArgs, OutputFormat},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -263,7 +263,7 @@ impl Store {
     }
 
     /// What a host trusts that has joined an authority elsewhere.
-    async fn show_joined(&self, form: Form) -> Outcome {
+    async fn show_joined(&self, form: OutputFormat) -> Outcome {
         let unreadable = |error: String| Failure::new("OUTR-0034", Exit::Failed, error);
         let joined = Enrolments::new(self.space.clone(), self.seal.clone()).all().await;
         let joined = joined.map_err(unreadable)?;
@@ -273,7 +273,7 @@ impl Store {
         let mut roots = Vec::new();
         for Enrolled { authority, credentials } in &joined {
             let identity = credentials.identity();
-            if form == Form::Table {
+            if form == OutputFormat::Table {
                 output::note(&format!("{identity} has joined the authority at {authority}"));
             }
             let known = credentials.roots().map_err(|refused| unreadable(refused.to_string()))?;
@@ -302,11 +302,11 @@ impl Store {
         let kept = Enrolments::new(self.space.clone(), self.seal.clone()).put(&enrolled).await;
         kept.map_err(|error| failed(&error))?;
         let identity = enrolled.credentials.identity();
-        let told = format!(
+        let message = format!(
             "joined as {identity}; run the app with --ca {} and without a token from now on",
             args.ca
         );
-        output::done(args.output.form(), &told, "identity", &of(&enrolled.credentials)?);
+        output::done(args.output.form(), &message, "identity", &of(&enrolled.credentials)?);
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -319,7 +319,7 @@ const ROOTS: [Column; 5] = [
     Column("NOT AFTER", "notAfter"),
 ];
 
-fn show(form: Form, status: Result<AuthorityStatus, AuthorityError>) -> Outcome {
+fn show(form: OutputFormat, status: Result<AuthorityStatus, AuthorityError>) -> Outcome {
     let status = status.map_err(source_failed)?;
     let rows: Vec<_> =
         status.roots.iter().map(|root| root_row(&status.trust_domain, root)).collect();
@@ -351,7 +351,7 @@ async fn token(authority: &Authority, args: &TokenArgs) -> Outcome {
     let token = authority.token(namespace, app_id).await.map_err(source_failed)?;
     // The token alone, so that it can be passed on; what to do with it goes to people.
     let text = token.text();
-    if args.output.form() == Form::Table {
+    if args.output.form() == OutputFormat::Table {
         let joins = if args.store {
             "a runtime that uses this data folder within 15 minutes: outrigger run --store outrigger://HOST:PORT".to_owned()
         } else {
@@ -376,8 +376,8 @@ async fn issue(authority: &Authority, args: &IssueArgs) -> Outcome {
             .why(error)
     })?;
     let identity = issued.identity();
-    let told = format!("{} has the key and the certificate of {identity}", out.display());
-    output::done(args.output.form(), &told, "identity", &of(&issued)?);
+    let message = format!("{} has the key and the certificate of {identity}", out.display());
+    output::done(args.output.form(), &message, "identity", &of(&issued)?);
     Ok(ExitCode::SUCCESS)
 }
 

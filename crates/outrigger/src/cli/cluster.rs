@@ -7,7 +7,7 @@ pub(super) use survey::Survey;
 use super::{
     Context, Outcome,
     backup::DataArgs,
-    output::{self, Column, Form, OutputArgs},
+    output::{self, Column, OutputArgs, OutputFormat},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -129,7 +129,7 @@ pub(super) async fn run(ClusterArgs { verb }: ClusterArgs, context: Context) -> 
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(survey: &Survey, file: &ClusterFile, form: Form) -> Outcome {
+fn show(survey: &Survey, file: &ClusterFile, form: OutputFormat) -> Outcome {
     output::rows(form, &COLUMNS, &survey.rows());
     if survey.0.iter().all(|node| node.member.address != file.address) {
         output::note(
@@ -139,7 +139,7 @@ fn show(survey: &Survey, file: &ClusterFile, form: Form) -> Outcome {
     survey.leader().map(|_| ExitCode::SUCCESS).ok_or_else(no_leader)
 }
 
-fn rejoin(folder: &Path, form: Form, context: &Context) -> Outcome {
+fn rejoin(folder: &Path, form: OutputFormat, context: &Context) -> Outcome {
     if !folder.is_dir() {
         return Err(Failure::new(
             "OUTR-0022",
@@ -149,11 +149,11 @@ fn rejoin(folder: &Path, form: Form, context: &Context) -> Outcome {
     }
     let aside = folder.join(format!("aside-{}", context.world.wall().0));
     replica::move_aside(folder, &aside).map_err(failed)?;
-    let told = format!(
+    let message = format!(
         "the data is in {}; start the node, and delete that folder once it has joined",
         aside.display()
     );
-    output::done(form, &told, "aside", &json!({ "aside": aside }));
+    output::done(form, &message, "aside", &json!({ "aside": aside }));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -162,7 +162,7 @@ fn recover(
     file: ClusterFile,
     survey: &Survey,
     accept_loss: bool,
-    form: Form,
+    form: OutputFormat,
     context: &Context,
 ) -> Outcome {
     if let Some(leader) = survey.leader() {
@@ -177,10 +177,10 @@ fn recover(
     let last = raft::recover(storage, &file.address, &*context.world).map_err(failed)?;
     ClusterFile { nodes: vec![file.address.clone()], ..file }.write(folder).map_err(failed)?;
     let (revision, time) = (last.revision, output::time(last.time.0));
-    let told = format!(
+    let message = format!(
         "this node is a cluster of its own, with all commits up to revision {revision}, {time}; start it, and let new nodes join"
     );
-    output::done(form, &told, "revision", &json!({ "revision": revision, "time": time }));
+    output::done(form, &message, "revision", &json!({ "revision": revision, "time": time }));
     Ok(ExitCode::SUCCESS)
 }
 

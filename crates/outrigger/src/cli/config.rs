@@ -5,7 +5,7 @@ mod values;
 
 use super::{
     Context, Outcome,
-    output::{self, Column, Form, OutputArgs},
+    output::{self, Column, OutputArgs, OutputFormat},
 };
 use crate::settings::{
     catalogue::{CATALOGUE, Setting, Shape},
@@ -70,7 +70,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
         }));
     }
     match args.output.form() {
-        Form::Env => {
+        OutputFormat::Env => {
             for row in rows.iter().filter(|row| !row["value"].is_null()) {
                 let value = match &row["value"] {
                     Value::Array(items) => {
@@ -84,7 +84,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
         }
         form => output::rows(form, &COLUMNS, &rows),
     }
-    if args.output.form() == Form::Table {
+    if args.output.form() == OutputFormat::Table {
         let file = file.map_or_else(|| "none found".to_owned(), |path| path.display().to_string());
         output::note(&format!("settings file: {file}"));
     }

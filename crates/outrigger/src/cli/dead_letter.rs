@@ -2,8 +2,8 @@
 
 use super::{
     Context, Outcome,
-    output::{self, Column, OutputArgs},
-    target::{TargetArgs, data},
+    output::{self, Column},
+    target::{ClientArgs, data},
 };
 use crate::client::segment;
 use http::Method;
@@ -18,17 +18,9 @@ pub(super) struct DeadLetterArgs {
     verb: Verb,
 }
 
-#[derive(Clone, Debug, clap::Args)]
-struct Talk {
-    #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    runtime: TargetArgs,
-}
-
 /// Which topic.
 #[derive(Clone, Debug, clap::Args)]
-struct At {
+struct TopicName {
     /// The broker.
     pubsub: String,
     /// The dead-letter topic.
@@ -37,7 +29,7 @@ struct At {
 
 /// Which of its dead letters.
 #[derive(Clone, Debug, clap::Args)]
-struct Choice {
+struct Selection {
     /// Only those with this text in the event.
     #[arg(long)]
     text: Option<String>,
@@ -55,7 +47,7 @@ struct Choice {
     until: Option<String>,
 }
 
-impl Choice {
+impl Selection {
     fn fields(&self) -> impl Iterator<Item = (&'static str, &String)> {
         let Self { text, reason, group, from, until } = self;
         [("text", text), ("reason", reason), ("group", group), ("from", from), ("until", until)]
@@ -69,9 +61,9 @@ enum Verb {
     /// Print dead letters, the oldest first.
     List {
         #[command(flatten)]
-        at: At,
+        at: TopicName,
         #[command(flatten)]
-        choice: Choice,
+        choice: Selection,
         /// Only those after this id.
         #[arg(long, value_name = "ID")]
         after: Option<String>,
@@ -79,28 +71,28 @@ enum Verb {
         #[arg(long, short = 'n', value_name = "COUNT", default_value = "100")]
         limit: usize,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Print one with its event.
     Show {
         #[command(flatten)]
-        at: At,
+        at: TopicName,
         /// The dead letter.
         id: String,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Give them back to the group that gave them up, and to no other.
     Redrive {
         #[command(flatten)]
-        at: At,
+        at: TopicName,
         /// The dead letters.
         ids: Vec<String>,
         /// Every one that fits.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        choice: Choice,
+        choice: Selection,
         /// So many events a second.
         #[arg(long, value_name = "COUNT")]
         rate: Option<f64>,
@@ -108,21 +100,21 @@ enum Verb {
         #[arg(long, value_name = "JSON")]
         data: Option<String>,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Delete them.
     Discard {
         #[command(flatten)]
-        at: At,
+        at: TopicName,
         /// The dead letters.
         ids: Vec<String>,
         /// Every one that fits.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        choice: Choice,
+        choice: Selection,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
 }
 
@@ -135,22 +127,22 @@ const LETTERS: [Column; 6] = [
     Column("REASON", "reason"),
 ];
 
-fn path(at: &At) -> String {
+fn path(at: &TopicName) -> String {
     format!("/v1.0-alpha1/dead-letters/{}/{}", segment(&at.pubsub), segment(&at.topic))
 }
 
 pub(super) async fn run(args: DeadLetterArgs, context: Context) -> Outcome {
     match args.verb {
-        Verb::List { at, choice, after, limit, talk } => {
-            list(&at, &choice, after, limit, &talk, &context).await?;
+        Verb::List { at, choice, after, limit, client_args } => {
+            list(&at, &choice, after, limit, &client_args, &context).await?;
         }
-        Verb::Show { at, id, talk } => {
-            let (client, asked) = (talk.runtime.client(&context)?, path(&at));
+        Verb::Show { at, id, client_args } => {
+            let (client, asked) = (client_args.runtime.client(&context)?, path(&at));
             let asked = format!("{asked}?id={}", segment(&id));
-            let told = client.ask(Method::GET, &asked, "", &format!("dead letter {id}")).await?;
-            output::detail(talk.output.form(), "id", &told);
+            let reply = client.ask(Method::GET, &asked, "", &format!("dead letter {id}")).await?;
+            output::detail(client_args.output.form(), "id", &reply);
         }
-        Verb::Redrive { at, ids, all, choice, rate, data: given, talk } => {
+        Verb::Redrive { at, ids, all, choice, rate, data: given, client_args } => {
             let mut asked = asked(&ids, all, &choice);
             if let Some(given) = given {
                 let given = data(&given)?;
@@ -160,17 +152,17 @@ pub(super) async fn run(args: DeadLetterArgs, context: Context) -> Outcome {
             if let Some(rate) = rate {
                 asked["rate"] = rate.into();
             }
-            settle(&at, "redrive", "redriven", asked, rate, &talk, &context).await?;
+            settle(&at, "redrive", "redriven", asked, rate, &client_args, &context).await?;
         }
-        Verb::Discard { at, ids, all, choice, talk } => {
+        Verb::Discard { at, ids, all, choice, client_args } => {
             let asked = asked(&ids, all, &choice);
-            settle(&at, "discard", "discarded", asked, None, &talk, &context).await?;
+            settle(&at, "discard", "discarded", asked, None, &client_args, &context).await?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn asked(ids: &[String], all: bool, choice: &Choice) -> Value {
+fn asked(ids: &[String], all: bool, choice: &Selection) -> Value {
     let mut asked = json!({ "ids": ids, "all": all });
     choice.fields().for_each(|(name, value)| asked[name] = value.as_str().into());
     asked
@@ -178,28 +170,28 @@ fn asked(ids: &[String], all: bool, choice: &Choice) -> Value {
 
 /// Prints up to `limit` dead letters, page by page.
 async fn list(
-    at: &At,
-    choice: &Choice,
+    at: &TopicName,
+    choice: &Selection,
     mut after: Option<String>,
     limit: usize,
-    talk: &Talk,
+    client_args: &ClientArgs,
     context: &Context,
 ) -> Result<(), crate::failure::Failure> {
-    let client = talk.runtime.client(context)?;
+    let client = client_args.runtime.client(context)?;
     let mut found = Vec::new();
     while found.len() < limit {
         let mut asked = format!("{}?limit={}", path(at), (limit - found.len()).min(1_000));
         for (name, value) in choice.fields().chain(after.as_ref().map(|after| ("after", after))) {
             asked.push_str(&format!("&{name}={}", segment(value)));
         }
-        let told = client.ask(Method::GET, &asked, "", "dead letters").await?;
-        found.extend_from_slice(output::items(&told["deadLetters"]));
-        after = told["next"].as_str().map(ToOwned::to_owned);
+        let reply = client.ask(Method::GET, &asked, "", "dead letters").await?;
+        found.extend_from_slice(output::items(&reply["deadLetters"]));
+        after = reply["next"].as_str().map(ToOwned::to_owned);
         if after.is_none() {
             break;
         }
     }
-    output::rows(talk.output.form(), &LETTERS, &found);
+    output::rows(client_args.output.form(), &LETTERS, &found);
     if let Some(after) = after {
         output::note(&format!("there may be more: --after {after}"));
     }
@@ -208,31 +200,31 @@ async fn list(
 
 /// Moves all that are meant, page by page.
 async fn settle(
-    at: &At,
+    at: &TopicName,
     verb: &str,
     done: &str,
     mut asked: Value,
     rate: Option<f64>,
-    talk: &Talk,
+    client_args: &ClientArgs,
     context: &Context,
 ) -> Result<(), crate::failure::Failure> {
-    let client = talk.runtime.client(context)?;
+    let client = client_args.runtime.client(context)?;
     let (world, mut moved, mut stayed) = (&context.world, 0, 0);
     let begun = world.mono();
     loop {
         let path = format!("{}/{verb}", path(at));
-        let told = client.ask(Method::POST, &path, asked.to_string(), "dead letters").await?;
-        moved += told[done].as_u64().unwrap_or_default();
-        stayed += told["withoutGroup"].as_u64().unwrap_or_default();
+        let reply = client.ask(Method::POST, &path, asked.to_string(), "dead letters").await?;
+        moved += reply[done].as_u64().unwrap_or_default();
+        stayed += reply["withoutGroup"].as_u64().unwrap_or_default();
         if let Some(rate) = rate {
             // From the first page on, not from the next one.
             let passed = world.mono().since(begun).as_secs_f64();
             asked["delayInSeconds"] = (moved as f64 / rate - passed).max(0.0).into();
         }
-        if told["next"].is_null() {
+        if reply["next"].is_null() {
             break;
         }
-        asked["after"] = told["next"].clone();
+        asked["after"] = reply["next"].clone();
     }
     let mut text = format!("{moved} {done}");
     if stayed > 0 {
@@ -240,6 +232,11 @@ async fn settle(
             "; {stayed} stay: the group that gave them up is not there any more"
         ));
     }
-    output::done(talk.output.form(), &text, done, &json!({ done: moved, "withoutGroup": stayed }));
+    output::done(
+        client_args.output.form(),
+        &text,
+        done,
+        &json!({ done: moved, "withoutGroup": stayed }),
+    );
     Ok(())
 }

@@ -3,7 +3,7 @@
 use super::{
     Context, Outcome,
     cluster::Survey,
-    output::{self, Form, OutputArgs},
+    output::{self, OutputArgs, OutputFormat},
     postgres, registry,
 };
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
         cluster::ClusterFile,
         resolution::{Resolution, in_words},
     },
-    ports::{Ours, WhenTaken, bind},
+    ports::{ReservedPorts, WhenTaken, bind},
     settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
 };
 use outrigger_engine_postgres::{Replication, Standby};
@@ -45,7 +45,7 @@ const WORKFLOWS_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Grade {
-    Good,
+    Passed,
     Warning,
     Bad,
 }
@@ -60,11 +60,11 @@ struct Finding {
 /// A check that is good, unless there is a hint to warn with.
 fn checked(group: &'static str, check: impl Into<String>, hint: impl Into<String>) -> Finding {
     let hint = hint.into();
-    let grade = if hint.is_empty() { Grade::Good } else { Grade::Warning };
+    let grade = if hint.is_empty() { Grade::Passed } else { Grade::Warning };
     Finding { group, check: check.into(), grade, hint }
 }
 
-fn good(group: &'static str, check: impl Into<String>) -> Finding {
+fn passed(group: &'static str, check: impl Into<String>) -> Finding {
     checked(group, check, "")
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
         Ok((layers, file)) => {
             let from = file
                 .map_or_else(|| "no settings file".to_owned(), |path| path.display().to_string());
-            findings.push(good("settings", format!("the settings can be read ({from})")));
+            findings.push(passed("settings", format!("the settings can be read ({from})")));
             data_folder(&layers, context, &mut findings);
             database(&layers, context, &mut findings).await;
             ports(&layers, context, &mut findings);
@@ -111,7 +111,7 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
         Err(error) => return findings.push(bad(group, "its nodes can be asked", error)),
     };
     findings.push(match survey.leader() {
-        Some(leader) => good(group, format!("it has a leader ({leader})")),
+        Some(leader) => passed(group, format!("it has a leader ({leader})")),
         None => bad(group, "it has a leader", "start the nodes that do not answer"),
     });
     let voters = survey.0.iter().filter(|node| node.member.is_voter).count();
@@ -134,25 +134,26 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
 async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
     let group = "runtimes";
     let running = context.running();
-    let registry::Known { instances, hosts } = registry::ask_all(&running, context).await;
+    let registry::RegistryReport { instances, hosts } = registry::ask_all(&running, context).await;
     for runtime in &running {
-        let told = instances.get(&i64::from(runtime.pid)).and_then(|told| told.first());
+        let reported = instances.get(&i64::from(runtime.pid)).and_then(|reported| reported.first());
         let check = format!("process {} is heard", runtime.pid);
-        match told {
-            Some(told) if told["health"] != "silent" => findings.push(good(group, check)),
+        match reported {
+            Some(reported) if reported["health"] != "silent" => findings.push(passed(group, check)),
             _ => findings.push(checked(
                 group,
                 check,
                 "calls pass it over; it is stopped (kill -CONT wakes it), or the machine is too busy".to_owned(),
             )),
         }
-        let ahead = told.and_then(|told| told["clockSkewMs"].as_i64()).unwrap_or_default();
+        let ahead =
+            reported.and_then(|reported| reported["clockSkewMs"].as_i64()).unwrap_or_default();
         if ahead.abs() >= SKEW_MAX_MS {
             let check = format!("its clock agrees with the others ({ahead} ms ahead)");
             findings.push(checked(group, check, "let a time service set the clock".to_owned()));
         }
     }
-    for (place, host) in hosts {
+    for (address, host) in hosts {
         let ahead = host["clockSkewMs"].as_i64().unwrap_or_default();
         let hint = if host["silentMs"].as_u64().is_some_and(|silent| silent > HOST_SILENT_MAX_MS) {
             "its runtime does not answer; is it running, and does the network lead there?"
@@ -161,7 +162,7 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
         } else {
             ""
         };
-        let check = format!("host {place} is heard, and its clock agrees ({ahead} ms ahead)");
+        let check = format!("host {address} is heard, and its clock agrees ({ahead} ms ahead)");
         findings.push(checked(group, check, hint));
     }
 }
@@ -179,10 +180,10 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
         if !asked.insert((store, app.clone())) {
             continue;
         }
-        let told = registry::ask(port, "workflows/stuck", WORKFLOWS_WITHIN, context).await;
-        let Some(stuck) = told["workflows"].as_array() else { continue };
+        let reported = registry::ask(port, "workflows/stuck", WORKFLOWS_WITHIN, context).await;
+        let Some(stuck) = reported["workflows"].as_array() else { continue };
         if stuck.is_empty() {
-            findings.push(good(group, format!("those of {app} make progress")));
+            findings.push(passed(group, format!("those of {app} make progress")));
         }
         for one in stuck.iter().take(STUCK_MAX) {
             let (id, why) = (output::cell(&one["instanceID"]), output::cell(&one["why"]));
@@ -194,7 +195,7 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
             let hint = "they are named once those above make progress";
             findings.push(checked(group, format!("{more} more of {app} make progress"), hint));
         }
-        if told["all"] == false {
+        if reported["all"] == false {
             let hint = "so many are under way that only a part of them was looked at";
             findings.push(checked(group, format!("all of {app} were looked at"), hint));
         }
@@ -220,7 +221,7 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
     let shown = folder.display();
     let existing = folder.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(Path::new("/"));
     match nix::unistd::access(existing, nix::unistd::AccessFlags::W_OK) {
-        Ok(()) => findings.push(good(group, format!("{shown} can be written"))),
+        Ok(()) => findings.push(passed(group, format!("{shown} can be written"))),
         Err(error) => findings.push(bad(
             group,
             format!("{shown} can be written"),
@@ -233,8 +234,8 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
     let used = context.running();
     let used = used.iter().find(|runtime| runtime.data_dir.as_deref() == Some(&folder));
     match used {
-        None => findings.push(good(group, "no runtime has it open".to_owned())),
-        Some(runtime) => findings.push(good(
+        None => findings.push(passed(group, "no runtime has it open".to_owned())),
+        Some(runtime) => findings.push(passed(
             group,
             format!("process {} has it open; the next `run` shares it", runtime.pid),
         )),
@@ -288,8 +289,8 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
             format!("port {} is free ({what})", port.number),
             format!("port {} is taken ({what})", port.number),
         );
-        match bind(&app.ports.addresses, port, WhenTaken::Fail, &Ours::default()) {
-            Ok(_) => findings.push(good(group, check)),
+        match bind(&app.ports.addresses, port, WhenTaken::Fail, &ReservedPorts::default()) {
+            Ok(_) => findings.push(passed(group, check)),
             Err(_) if port.number != 0 => {
                 let holder = crate::procfs::holder(port.number);
                 let ours = holder.as_ref().is_some_and(|holder| ours.contains(&holder.pid));
@@ -315,14 +316,14 @@ fn resources(layers: &Layers, findings: &mut Vec<Finding>) {
     let asked = layers.list("resources.paths").into_iter().map(Into::into).collect::<Vec<_>>();
     let paths = node::resource_paths(&asked, Path::new(""));
     if paths.is_empty() {
-        findings.push(good(group, "no resource folder; the defaults are used".to_owned()));
+        findings.push(passed(group, "no resource folder; the defaults are used".to_owned()));
         return;
     }
     let (found, issues) = outrigger_resources::load(&paths);
     let shown: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
     let check = format!("{} resources in {} can be used", found.len(), shown.join(", "));
     if issues.is_empty() {
-        return findings.push(good(group, check));
+        return findings.push(passed(group, check));
     }
     for issue in issues {
         let hint = format!("{}\n{}", issue, issue.remedy);
@@ -354,16 +355,16 @@ async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut V
     };
     findings.push(match lookup.look(id, namespace).await {
         Err(error) => bad(group, check, error),
-        Ok(found) if found.places.is_empty() => {
+        Ok(found) if found.endpoints.is_empty() => {
             checked(group, check, "name resolution knows no place of it".to_owned())
         }
         Ok(found) => {
-            let places: Vec<String> = found.places.iter().map(in_words).collect();
+            let places: Vec<String> = found.endpoints.iter().map(in_words).collect();
             let time = found.valid_for.map_or_else(
                 || "until the configuration changes".to_owned(),
                 |time| format!("for {time:?}"),
             );
-            good(group, format!("{app} is at {} ({time})", places.join(", ")))
+            passed(group, format!("{app} is at {} ({time})", places.join(", ")))
         }
     });
 }
@@ -389,11 +390,11 @@ fn machine(findings: &mut Vec<Finding>) {
     findings.push(checked(group, check, if proc { "" } else { hint }));
 }
 
-fn show(form: Form, findings: &[Finding]) {
-    if form != Form::Table {
+fn show(form: OutputFormat, findings: &[Finding]) {
+    if form != OutputFormat::Table {
         let row = |finding: &Finding| {
             let result = match finding.grade {
-                Grade::Good => "ok",
+                Grade::Passed => "ok",
                 Grade::Warning => "warning",
                 Grade::Bad => "error",
             };
@@ -411,7 +412,7 @@ fn show(form: Form, findings: &[Finding]) {
             output::line(&format!("{group}\n{}", "-".repeat(group.len())));
         }
         let (mark, code) = match finding.grade {
-            Grade::Good => ("\u{221a}", 32),
+            Grade::Passed => ("\u{221a}", 32),
             Grade::Warning => ("\u{203c}", 33),
             Grade::Bad => ("\u{d7}", 31),
         };

@@ -34,7 +34,7 @@ enum Verb {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Print a flag's document, and how its roll-out fares.
+    /// Print a flag's document, and the state of its roll-out.
     Get {
         /// The flag.
         name: String,
@@ -53,7 +53,7 @@ enum Verb {
         #[arg(long, value_name = "VERSION")]
         if_version: Option<u64>,
         #[command(flatten)]
-        how: ChangeArgs,
+        how: FlagChangeArgs,
     },
     /// Let a flag serve what its document says; `on` to all users, if that is only `off`. Makes one that is not there, and
     /// removes a roll-out that was stopped.
@@ -61,14 +61,14 @@ enum Verb {
         /// The flag.
         name: String,
         #[command(flatten)]
-        how: ChangeArgs,
+        how: FlagChangeArgs,
     },
     /// Switch a flag off for all users, at once. What its document says stays for when it is on again.
     Off {
         /// The flag.
         name: String,
         #[command(flatten)]
-        how: ChangeArgs,
+        how: FlagChangeArgs,
     },
     /// Give a variant to more and more keys, while the others keep another; stopped by itself when it fails more than that.
     Rollout {
@@ -84,7 +84,7 @@ enum Verb {
         #[arg(long, conflicts_with = "steps")]
         stop: bool,
         #[command(flatten)]
-        how: ChangeArgs,
+        how: FlagChangeArgs,
     },
     /// Print the variant that a user gets.
     Evaluate {
@@ -114,13 +114,13 @@ enum Verb {
         /// The flag.
         name: String,
         #[command(flatten)]
-        how: ChangeArgs,
+        how: FlagChangeArgs,
     },
 }
 
 /// What goes for every change.
 #[derive(Clone, Debug, clap::Args)]
-struct ChangeArgs {
+struct FlagChangeArgs {
     /// Why; kept with the history.
     #[arg(long, value_name = "TEXT", default_value = "")]
     note: String,
@@ -157,7 +157,7 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
         let client = target.client_of_store(None, &context)?;
         client.ask(Method::GET, &format!("{FLAGS}{path}"), "", WHAT).await
     };
-    let change = |how: ChangeArgs| -> Result<Change, Failure> {
+    let change = |how: FlagChangeArgs| -> Result<Change, Failure> {
         let author = segment(context.environment.get("USER").unwrap_or_default());
         let signature = format!("author={author}&note={}", segment(&how.note));
         Ok(Change { client: how.target.client_of_store(None, &context)?, signature })
@@ -169,8 +169,8 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
             output::rows(output.form(), &LISTED, &rows);
         }
         Verb::Get { name, output, target } => {
-            let told = get(target, &format!("/{}", segment(&name))).await?;
-            output::detail(output.form(), "name", &told);
+            let reply = get(target, &format!("/{}", segment(&name))).await?;
+            output::detail(output.form(), "name", &reply);
         }
         Verb::Set { name, document, if_version, how } => {
             change(how)?.put(&name, data(&document)?, if_version).await?;
@@ -193,8 +193,8 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
             let path = format!("/ofrep/v1/evaluate/flags/{}", segment(&name));
             let (body, what) = (json!({ "context": about }), format!("evaluating the flag {name}"));
             let client = target.client_of_store(None, &context)?;
-            let told = client.ask(Method::POST, &path, body.to_string(), &what).await?;
-            output::rows(output.form(), &EVALUATED, &[told]);
+            let reply = client.ask(Method::POST, &path, body.to_string(), &what).await?;
+            output::rows(output.form(), &EVALUATED, &[reply]);
         }
         Verb::History { name, output, target } => {
             let past = get(target, &format!("/{}/history", segment(&name))).await?;
@@ -239,9 +239,9 @@ impl Change {
         let (mut flag, version) = if is_new {
             (json!({}), 0)
         } else {
-            let mut told = answer.json(&format!("reading the flag {name}"))?;
-            let version = told["version"].as_str().and_then(|version| version.parse().ok());
-            (told["flag"].take(), version.unwrap_or_default())
+            let mut reply = answer.json(&format!("reading the flag {name}"))?;
+            let version = reply["version"].as_str().and_then(|version| version.parse().ok());
+            (reply["flag"].take(), version.unwrap_or_default())
         };
         change(&mut flag);
         self.put(name, flag.to_string().into(), Some(version)).await?;
@@ -318,8 +318,8 @@ fn read_steps(text: &str) -> Result<Vec<Value>, Failure> {
 }
 
 /// A flag as a row of the list.
-fn listed(told: &Value) -> Value {
-    let flag = &told["flag"];
+fn listed(reply: &Value) -> Value {
+    let flag = &reply["flag"];
     let mut serves = match &flag["default"] {
         Value::String(variant) => variant.clone(),
         shares => shares.to_string(),
@@ -333,11 +333,11 @@ fn listed(told: &Value) -> Value {
         serves = format!("{serves}, rolling out {variant}");
     }
     json!({
-        "name": told["name"],
+        "name": reply["name"],
         "enabled": flag["enabled"],
         "serves": serves,
         "owner": flag["owner"],
         "expires": flag["expires"],
-        "version": told["version"],
+        "version": reply["version"],
     })
 }

@@ -85,7 +85,7 @@ pub(super) async fn run(args: GroupArgs, context: Context) -> Outcome {
         Verb::Status { key: Some(key), .. } => path += &format!("?key={}", segment(key)),
         _ => {}
     }
-    let told = client.ask(Method::GET, &path, "", &what).await?;
-    output::rows(group.output.form(), columns, output::items(&told[field]));
+    let reply = client.ask(Method::GET, &path, "", &what).await?;
+    output::rows(group.output.form(), columns, output::items(&reply[field]));
     Ok(ExitCode::SUCCESS)
 }

@@ -21,7 +21,7 @@ pub(super) struct InvokeArgs {
     /// The method: a path of the app.
     #[arg(value_name = "METHOD", required_unless_present = "method")]
     method_word: Option<String>,
-    /// The app, as the reference's CLI names it.
+    /// The app, as Dapr's CLI names it.
     #[arg(
         short = 'a',
         long = "app-id",
@@ -30,7 +30,7 @@ pub(super) struct InvokeArgs {
         hide = true
     )]
     app: Option<String>,
-    /// The method, as the reference's CLI names it.
+    /// The method, as Dapr's CLI names it.
     #[arg(
         short = 'm',
         long = "method",
@@ -66,7 +66,7 @@ pub(super) struct InvokeArgs {
 
 pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
     let app = args.app.or(args.app_word).unwrap_or_default();
-    // As in the reference's CLI, a folder of sockets has the one beside the app that is called.
+    // As in Dapr's CLI, a folder of sockets has the one beside the app that is called.
     let beside = args.from.as_deref().or(args.port.sockets.as_ref().map(|_| &*app));
     let client = args.port.client(beside, &context)?;
     let method = args.method.or(args.method_word).unwrap_or_default();

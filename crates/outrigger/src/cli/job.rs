@@ -2,8 +2,8 @@
 
 use super::{
     Context, Outcome,
-    output::{self, Column, OutputArgs},
-    target::{TargetArgs, data},
+    output::{self, Column},
+    target::{ClientArgs, data},
 };
 use crate::client::segment;
 use http::Method;
@@ -17,14 +17,6 @@ pub(super) struct JobArgs {
     verb: Verb,
 }
 
-#[derive(Clone, Debug, clap::Args)]
-struct Talk {
-    #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    runtime: TargetArgs,
-}
-
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Verb {
     /// Print the app's jobs, and when each is due.
@@ -33,14 +25,14 @@ enum Verb {
         #[arg(default_value = "")]
         prefix: String,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Print one job with its data.
     Show {
         /// The job.
         name: String,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Add a job: the app gets `POST /job/NAME`.
     Add {
@@ -65,14 +57,14 @@ enum Verb {
         #[arg(long)]
         overwrite: bool,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Remove a job.
     Delete {
         /// The job.
         name: String,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
 }
 
@@ -86,17 +78,18 @@ const JOBS: [Column; 4] = [
 pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
     let path = |name: &str| format!("/v1.0/jobs/{}", segment(name));
     match args.verb {
-        Verb::List { prefix, talk } => {
+        Verb::List { prefix, client_args } => {
             let asked = format!("/v1.0-alpha1/jobs?prefix={}", segment(&prefix));
-            let told = talk.runtime.client(&context)?.ask(Method::GET, &asked, "", "jobs").await?;
-            output::rows(talk.output.form(), &JOBS, output::items(&told["jobs"]));
+            let reply =
+                client_args.runtime.client(&context)?.ask(Method::GET, &asked, "", "jobs").await?;
+            output::rows(client_args.output.form(), &JOBS, output::items(&reply["jobs"]));
         }
-        Verb::Show { name, talk } => {
-            let (client, what) = (talk.runtime.client(&context)?, format!("job {name}"));
-            let told = client.ask(Method::GET, &path(&name), "", &what).await?;
-            output::detail(talk.output.form(), "name", &told);
+        Verb::Show { name, client_args } => {
+            let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
+            let reply = client.ask(Method::GET, &path(&name), "", &what).await?;
+            output::detail(client_args.output.form(), "name", &reply);
         }
-        Verb::Add { name, schedule, due, repeats, data: given, missed, overwrite, talk } => {
+        Verb::Add { name, schedule, due, repeats, data: given, missed, overwrite, client_args } => {
             let mut job = json!({ "missed": missed, "overwrite": overwrite });
             let given = given.as_deref().map(data).transpose()?;
             // What is no JSON is a text.
@@ -114,16 +107,16 @@ pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
                     job[field] = value;
                 }
             }
-            let (client, what) = (talk.runtime.client(&context)?, format!("job {name}"));
+            let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
             client.ask(Method::POST, &path(&name), job.to_string(), &what).await?;
-            let told = format!("{name} was added");
-            output::done(talk.output.form(), &told, "name", &json!({ "name": name }));
+            let message = format!("{name} was added");
+            output::done(client_args.output.form(), &message, "name", &json!({ "name": name }));
         }
-        Verb::Delete { name, talk } => {
-            let (client, what) = (talk.runtime.client(&context)?, format!("job {name}"));
+        Verb::Delete { name, client_args } => {
+            let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
             client.ask(Method::DELETE, &path(&name), "", &what).await?;
-            let told = format!("{name} is gone");
-            output::done(talk.output.form(), &told, "name", &json!({ "name": name }));
+            let message = format!("{name} is gone");
+            output::done(client_args.output.form(), &message, "name", &json!({ "name": name }));
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -2,7 +2,7 @@
 
 use super::{
     Context, Outcome,
-    output::{self, Column, Form, OutputArgs},
+    output::{self, Column, OutputArgs, OutputFormat},
     registry,
 };
 use serde_json::{Value, json};
@@ -32,17 +32,17 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
     let instances = registry::ask_all(&running, &context).await.instances;
     let mut rows = Vec::new();
     for runtime in &running {
-        let told = instances.get(&i64::from(runtime.pid)).into_iter().flatten();
+        let reported = instances.get(&i64::from(runtime.pid)).into_iter().flatten();
         for app in &runtime.apps {
-            let told = told.clone().find(|one| one["appId"] == app.app_id.as_str());
-            let told = told.unwrap_or(&Value::Null);
+            let reported = reported.clone().find(|one| one["appId"] == app.app_id.as_str());
+            let reported = reported.unwrap_or(&Value::Null);
             rows.push(json!({
-                "health": told["health"].as_str().unwrap_or("no answer"),
-                "zone": told["zone"],
-                "weight": told["weight"],
-                "version": told["version"],
-                "incarnation": told["incarnation"],
-                "suspicions": told["suspicions"],
+                "health": reported["health"].as_str().unwrap_or("no answer"),
+                "zone": reported["zone"],
+                "weight": reported["weight"],
+                "version": reported["version"],
+                "incarnation": reported["incarnation"],
+                "suspicions": reported["suspicions"],
                 "appId": app.app_id,
                 "httpPort": app.http_port,
                 "grpcPort": app.grpc_port,
@@ -60,7 +60,7 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
             }));
         }
     }
-    if rows.is_empty() && args.output.form() == Form::Table {
+    if rows.is_empty() && args.output.form() == OutputFormat::Table {
         output::note("nothing is running; start something with `outrigger run`");
     } else {
         output::rows(args.output.form(), &COLUMNS, &rows);

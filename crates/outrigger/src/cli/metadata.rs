@@ -19,7 +19,7 @@ pub(super) struct MetadataArgs {
 
 pub(super) async fn run(args: MetadataArgs, context: Context) -> Outcome {
     let client = args.target.client(&context)?;
-    let told = client.ask(Method::GET, "/v1.0/metadata", "", "reading metadata").await?;
-    output::detail(args.output.form(), "id", &told);
+    let reply = client.ask(Method::GET, "/v1.0/metadata", "", "reading metadata").await?;
+    output::detail(args.output.form(), "id", &reply);
     Ok(ExitCode::SUCCESS)
 }

@@ -1,7 +1,7 @@
 //! The command line: one file per command, its flags, help, work and errors together.
 //!
 //! The binary answers to three names: its own, `daprd` (then it is `sidecar`) and `dapr` (then its own commands, printed
-//! the way tools that drive the reference's CLI expect). Data goes to stdout, everything else to stderr, and the exit
+//! the way tools that drive Dapr's CLI expect). Data goes to stdout, everything else to stderr, and the exit
 //! code says what to do next ([`crate::failure::Exit`]).
 
 mod argv;
@@ -10,11 +10,11 @@ mod ca;
 mod cluster;
 mod completion;
 mod config;
+mod dapr_commands;
 mod dead_letter;
 mod doctor;
 mod explain;
 mod flag;
-mod foreign_words;
 mod group;
 mod invoke;
 mod job;
@@ -64,7 +64,7 @@ use std::{
     arg_required_else_help = true,
     disable_help_subcommand = true
 )]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
@@ -114,7 +114,7 @@ enum Verb {
     Completion(completion::CompletionArgs),
     Version(version::VersionArgs),
     #[command(flatten)]
-    Reference(foreign_words::Word),
+    Dapr(dapr_commands::DaprCommand),
     /// One service of the demo.
     #[command(hide = true)]
     DemoService {
@@ -167,7 +167,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let name = Name::of(arguments.first());
     let shown: Vec<_> = arguments.iter().skip(1).map(|word| word.to_string_lossy()).collect();
     let shown = shown.join(" ");
-    let line = match Line::try_parse_from(argv::normalise(name, arguments)) {
+    let line = match CommandLine::try_parse_from(argv::normalise(name, arguments)) {
         Ok(line) => line,
         Err(error) => {
             // Help and version are answers, not errors: clap knows which stream and code each takes.
@@ -186,7 +186,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 
 /// Runs a command on a runtime of its own: on two to four threads where it serves, so that an idle runtime is small and a busy
 /// one still uses a laptop, and on this one where it makes a few calls and ends.
-fn run(Line { global, verb }: Line, name: Name, shown: String) -> Outcome {
+fn run(CommandLine { global, verb }: CommandLine, name: Name, shown: String) -> Outcome {
     let mut builder = match verb {
         Verb::Run(_) | Verb::Sidecar(_) | Verb::Demo(_) => {
             let cores = std::thread::available_parallelism().map_or(2, usize::from);
@@ -214,9 +214,9 @@ fn dispatch(verb: Verb, context: Context) -> Pin<Box<dyn Future<Output = Outcome
     match verb {
         Verb::Run(args) => Box::pin(run::run(*args, context)),
         Verb::Sidecar(args) => Box::pin(sidecar::run(*args, context)),
-        Verb::Demo(args) => Box::pin(async { told(demo::run(args, context.world).await) }),
+        Verb::Demo(args) => Box::pin(async { with_code(demo::run(args, context.world).await) }),
         Verb::DemoService { name } => Box::pin(async move {
-            told(demo::service(&name, context.world).await.map(|()| ExitCode::SUCCESS))
+            with_code(demo::service(&name, context.world).await.map(|()| ExitCode::SUCCESS))
         }),
         Verb::Invoke(args) => Box::pin(invoke::run(args, context)),
         Verb::State(args) => Box::pin(state::run(args, context)),
@@ -242,14 +242,14 @@ fn dispatch(verb: Verb, context: Context) -> Pin<Box<dyn Future<Output = Outcome
         Verb::Policy(args) => Box::pin(policy::run(*args, context)),
         Verb::K8s(args) => Box::pin(ready(k8s::run(&args))),
         Verb::Explain(args) => Box::pin(ready(explain::run(&args))),
-        Verb::Completion(args) => Box::pin(ready(completion::run(&args, Line::command()))),
+        Verb::Completion(args) => Box::pin(ready(completion::run(&args, CommandLine::command()))),
         Verb::Version(args) => Box::pin(ready(version::run(&args))),
-        Verb::Reference(word) => Box::pin(ready(foreign_words::run(&word))),
+        Verb::Dapr(word) => Box::pin(ready(dapr_commands::run(&word))),
     }
 }
 
 /// An error without a code of its own, from code that is not ours to give codes to.
-fn told(outcome: anyhow::Result<ExitCode>) -> Outcome {
+fn with_code(outcome: anyhow::Result<ExitCode>) -> Outcome {
     outcome.map_err(|error| {
         let failure = Failure::new("OUTR-0030", Exit::Failed, error.to_string());
         error.chain().skip(1).fold(failure, |failure, cause| failure.why(cause))

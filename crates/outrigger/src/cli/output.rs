@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use serde_json::Value;
 use std::io::{self, IsTerminal, Write};
 
-/// The form of an answer.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum Form {
+pub(super) enum OutputFormat {
     /// Columns for people.
     #[default]
     Table,
@@ -29,15 +29,15 @@ pub(super) enum Form {
 pub(super) struct OutputArgs {
     /// Form of the answer.
     #[arg(short = 'o', long = "output", value_enum, default_value_t, value_name = "FORM")]
-    form: Form,
+    form: OutputFormat,
     /// Short for `-o json`.
     #[arg(long, conflicts_with = "form")]
     json: bool,
 }
 
 impl OutputArgs {
-    pub(super) fn form(self) -> Form {
-        if self.json { Form::Json } else { self.form }
+    pub(super) fn form(self) -> OutputFormat {
+        if self.json { OutputFormat::Json } else { self.form }
     }
 }
 
@@ -45,16 +45,16 @@ impl OutputArgs {
 pub(super) struct Column(pub(super) &'static str, pub(super) &'static str);
 
 /// Prints `rows`, which are objects. The first column is the name.
-pub(super) fn rows(form: Form, columns: &[Column], rows: &[Value]) {
+pub(super) fn rows(form: OutputFormat, columns: &[Column], rows: &[Value]) {
     match form {
-        Form::Table => in_columns(columns, rows),
-        Form::Json | Form::Yaml => document(form, &Value::Array(rows.to_vec())),
-        Form::Jsonl => rows.iter().for_each(|row| line(&row.to_string())),
-        Form::Name => {
+        OutputFormat::Table => in_columns(columns, rows),
+        OutputFormat::Json | OutputFormat::Yaml => document(form, &Value::Array(rows.to_vec())),
+        OutputFormat::Jsonl => rows.iter().for_each(|row| line(&row.to_string())),
+        OutputFormat::Name => {
             let name = columns.first().map_or("", |column| column.1);
             rows.iter().for_each(|row| line(&cell(&row[name])));
         }
-        Form::Env => {
+        OutputFormat::Env => {
             for (index, row) in rows.iter().enumerate() {
                 let suffix = if rows.len() > 1 { format!("_{index}") } else { String::new() };
                 for (field, value) in row.as_object().into_iter().flatten() {
@@ -65,30 +65,30 @@ pub(super) fn rows(form: Form, columns: &[Column], rows: &[Value]) {
     }
 }
 
-/// Prints what was done: `told` for people, the field `name` of `done` or all of them for programs.
-pub(super) fn done(form: Form, told: &str, name: &str, done: &Value) {
+/// Prints what was done: `message` for people, the field `name` of `done` or all of them for programs.
+pub(super) fn done(form: OutputFormat, message: &str, name: &str, done: &Value) {
     match form {
-        Form::Table => line(told),
-        Form::Name => line(&cell(&done[name])),
-        Form::Env => rows(form, &[], std::slice::from_ref(done)),
+        OutputFormat::Table => line(message),
+        OutputFormat::Name => line(&cell(&done[name])),
+        OutputFormat::Env => rows(form, &[], std::slice::from_ref(done)),
         form => document(form, done),
     }
 }
 
 /// Prints one thing with all that is known of it, whose `name` is a field: YAML for people.
-pub(super) fn detail(form: Form, name: &str, value: &Value) {
+pub(super) fn detail(form: OutputFormat, name: &str, value: &Value) {
     match form {
-        Form::Table => document(Form::Yaml, value),
+        OutputFormat::Table => document(OutputFormat::Yaml, value),
         form => done(form, "", name, value),
     }
 }
 
 /// Prints one document: JSON indented for people and one line for programs, or YAML.
-pub(super) fn document(form: Form, value: &Value) {
+pub(super) fn document(form: OutputFormat, value: &Value) {
     let text = match form {
-        Form::Yaml => serde_saphyr::to_string(value).unwrap_or_else(|_| value.to_string()),
-        Form::Jsonl => value.to_string(),
-        _ if io::stdout().is_terminal() || form == Form::Table => {
+        OutputFormat::Yaml => serde_saphyr::to_string(value).unwrap_or_else(|_| value.to_string()),
+        OutputFormat::Jsonl => value.to_string(),
+        _ if io::stdout().is_terminal() || form == OutputFormat::Table => {
             serde_json::to_string_pretty(value).unwrap_or_else(|_| value.to_string())
         }
         _ => value.to_string(),

@@ -3,7 +3,7 @@
 
 use super::{
     Context, Outcome,
-    output::{self, Column, Form, OutputArgs},
+    output::{self, Column, OutputArgs, OutputFormat},
     target::TargetArgs,
 };
 use crate::{
@@ -36,7 +36,7 @@ pub(super) struct PolicyArgs {
 #[derive(Clone, Debug, Subcommand)]
 enum Verb {
     /// Print the policy of a target, outermost part first, and where each part comes from.
-    Explain(ExplainArgs),
+    Explain(PolicyExplainArgs),
     /// Print how the policy of a target stands in a running runtime: breakers, faults, cache.
     Status(LiveArgs),
     /// Hold the circuit breakers of a target open: nothing is called any more.
@@ -74,7 +74,7 @@ struct LiveArgs {
 }
 
 #[derive(Clone, Debug, clap::Args)]
-struct ExplainArgs {
+struct PolicyExplainArgs {
     /// An app's id, the name of an HTTP endpoint, or the name of a component.
     target: String,
     #[command(flatten)]
@@ -83,7 +83,7 @@ struct ExplainArgs {
     flags: Flags,
 }
 
-/// Who calls, where nobody says.
+/// The caller, where none is named.
 const CALLER: &str = "app";
 
 pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
@@ -91,7 +91,7 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
         Verb::Explain(args) => return explain(args, &context),
         Verb::Settings(args) => return settings(args),
         Verb::Schema => {
-            output::document(Form::Table, &resiliency_schema());
+            output::document(OutputFormat::Table, &resiliency_schema());
             return Ok(ExitCode::SUCCESS);
         }
         Verb::Status(live) => (None, live),
@@ -107,8 +107,8 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
         Some(verb) => (Method::POST, format!("{path}/{verb}")),
     };
     let client = live.runtime.client(&context)?;
-    let told = client.ask(method, &path, "", &format!("the policy of {}", live.target)).await?;
-    output::rows(live.output.form(), &STANDING, &standing(&told));
+    let reply = client.ask(method, &path, "", &format!("the policy of {}", live.target)).await?;
+    output::rows(live.output.form(), &STATUS_COLUMNS, &status_rows(&reply));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -139,7 +139,7 @@ fn settings(args: &SettingsArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-const STANDING: [Column; 4] = [
+const STATUS_COLUMNS: [Column; 4] = [
     Column("PART", "part"),
     Column("OPERATION", "operation"),
     Column("STATE", "stands"),
@@ -147,14 +147,14 @@ const STANDING: [Column; 4] = [
 ];
 
 /// How a policy stands, a row for each part.
-fn standing(told: &Value) -> Vec<Value> {
+fn status_rows(reply: &Value) -> Vec<Value> {
     let mut rows = Vec::new();
     let mut add = |part: &str, operation: &str, stands: &str, detail: String| {
         let row =
             json!({ "part": part, "operation": operation, "stands": stands, "detail": detail });
         rows.push(row);
     };
-    let breakers = &told["breakers"];
+    let breakers = &reply["breakers"];
     if breakers.is_object() {
         add("breakers", "", breakers["forced"].as_str().unwrap_or_default(), String::new());
     }
@@ -165,7 +165,7 @@ fn standing(told: &Value) -> Vec<Value> {
         let wait = if wait > 0 { format!(", {wait}ms to go") } else { String::new() };
         add("breaker", &text("operation"), &text("phase"), format!("opened {opened} times{wait}"));
     }
-    let faults = &told["faults"];
+    let faults = &reply["faults"];
     if faults.is_object() {
         let count = |name: &str| faults[name].as_u64().unwrap_or_default();
         let active = faults["active"].as_bool().unwrap_or_default();
@@ -180,13 +180,13 @@ fn standing(told: &Value) -> Vec<Value> {
         );
         add("faults", "", if active { "on" } else { "off" }, detail);
     }
-    if let Some(addresses) = told["cache"]["addresses"].as_u64() {
+    if let Some(addresses) = reply["cache"]["addresses"].as_u64() {
         add("cache", "", "on", format!("answers of {addresses} addresses"));
     }
     rows
 }
 
-fn explain(args: &ExplainArgs, context: &Context) -> Outcome {
+fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
     let (layers, _) = context.layers(&args.flags)?;
     let mut app = AppSettings::read(&layers, CALLER, false)?;
     if app.resources.is_empty() {
@@ -201,12 +201,12 @@ fn explain(args: &ExplainArgs, context: &Context) -> Outcome {
     for issue in loaded.issues.iter().filter(|issue| issue.severity != Severity::Error) {
         output::note(&Notice::from(issue).text);
     }
-    for told in out_of_scope(&loaded.resources, &app) {
-        output::note(&told);
+    for warning in out_of_scope(&loaded.resources, &app) {
+        output::note(&warning);
     }
     let bodies: Vec<&Body> = loaded.applying(&app.id, &app.namespace).collect();
     let without_effect = ineffective(&bodies, &loaded.resources, &app);
-    without_effect.iter().for_each(|told| output::note(told));
+    without_effect.iter().for_each(|warning| output::note(warning));
     let resiliencies = bodies.iter().filter_map(|body| match body {
         Body::Resiliency(resiliency) => Some(&**resiliency),
         _ => None,
@@ -229,7 +229,7 @@ fn explain(args: &ExplainArgs, context: &Context) -> Outcome {
         }
     };
     print(args.output.form(), &rows);
-    if args.output.form() == Form::Table && rows.is_empty() {
+    if args.output.form() == OutputFormat::Table && rows.is_empty() {
         output::note("no policy applies: there is one attempt, and it ends when its caller says");
     }
     Ok(ExitCode::SUCCESS)
@@ -240,7 +240,7 @@ fn out_of_scope(resources: &[Resource], app: &AppSettings) -> Vec<String> {
     let namespace = Some(app.namespace.as_str());
     let policies = resources.iter().filter(|one| matches!(one.body, Body::Resiliency(_)));
     let others = policies.filter(|one| !one.applies_to(&app.id, namespace));
-    let told = others.filter_map(|one| {
+    let warnings = others.filter_map(|one| {
         let head = one.head();
         let first = head.scopes.first()?;
         Some(format!(
@@ -250,7 +250,7 @@ fn out_of_scope(resources: &[Resource], app: &AppSettings) -> Vec<String> {
             head.scopes.join(", ")
         ))
     });
-    told.collect()
+    warnings.collect()
 }
 
 /// The running app that is meant: the one named, by id or port, else the first.
@@ -271,10 +271,10 @@ fn explained(way: &str, part: &Explained) -> Value {
 /// What ends every call.
 fn end(layers: &Layers, app: &AppSettings) -> Explained {
     let is_set = layers.is_set("calls.timeout");
-    let silence = app.api.call_timeout;
+    let idle_timeout = app.api.call_timeout;
     let (says, from) = match layers.origin("calls.timeout") {
         origin if is_set => (
-            format!("when its caller says, else after {silence:?} in which nothing moves"),
+            format!("when its caller says, else after {idle_timeout:?} in which nothing moves"),
             format!("calls.timeout: {origin}"),
         ),
         _ => ("when its caller says, or leaves".to_owned(), "built-in default".to_owned()),
@@ -293,7 +293,9 @@ fn of_calls(
     let mut parts = vec![end];
     parts.extend(effective.explained());
     for breaker in parts.iter_mut().filter(|part| part.part == "breaker") {
-        breaker.says.push_str("; one for each path, and one for all when nobody can be reached");
+        breaker
+            .says
+            .push_str("; one for each path, and one for all when no instance can be reached");
     }
     if effective.policy.retry.is_none() && !is_outside {
         parts.push(policies.reconnect_explained()?);
@@ -323,7 +325,7 @@ fn of_component(policies: &Policies<'_>, target: &str, block: &str) -> Result<Ve
     Ok(rows)
 }
 
-fn print(form: Form, rows: &[Value]) {
+fn print(form: OutputFormat, rows: &[Value]) {
     let columns = [
         Column("PART", "part"),
         Column("WAY", "way"),
@@ -343,12 +345,12 @@ mod tests {
     fn policies_of_other_callers_are_named() {
         let text = "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nmetadata: {name: shop}\nspec: {}\nscopes: [cart]\n";
         let (resources, _) = outrigger_resources::parse(Path::new("r.yaml"), text.as_bytes());
-        let told = |id| {
+        let warnings = |id| {
             let app = AppSettings::read(&Layers::default(), id, false).unwrap();
             out_of_scope(&resources, &app)
         };
-        assert!(told("app")[0].contains("--app-id cart"));
-        assert!(told("cart").is_empty());
+        assert!(warnings("app")[0].contains("--app-id cart"));
+        assert!(warnings("cart").is_empty());
     }
 
     #[test]

@@ -13,7 +13,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
 pub(super) struct Database {
     /// Address and name, without the password.
-    pub(super) place: String,
+    pub(super) destination: String,
     connect: Connect,
 }
 
@@ -29,14 +29,21 @@ impl Database {
             .why(why)
             .help("give postgres://USER@HOST/DATABASE")
         })?;
-        Ok(Self { place: server.place().to_owned(), connect: Arc::new(move || server.connect()) })
+        Ok(Self {
+            destination: server.destination().to_owned(),
+            connect: Arc::new(move || server.connect()),
+        })
     }
 
     pub(super) async fn replication(&self, context: &Context) -> Result<Replication, Failure> {
         let world = &*context.world;
         let asked = Replication::read(&self.connect, world);
         let failed = || {
-            Failure::new("OUTR-0036", Exit::Unavailable, format!("{} cannot be used", self.place))
+            Failure::new(
+                "OUTR-0036",
+                Exit::Unavailable,
+                format!("{} cannot be used", self.destination),
+            )
         };
         match within(world, Deadline::after(world, ANSWER_WITHIN), asked).await {
             Ok(answer) => answer.map_err(|error| failed().why(error)),
@@ -54,7 +61,7 @@ impl Database {
             Failure::new(
                 "OUTR-0031",
                 Exit::Failed,
-                format!("{} cannot be restored into", self.place),
+                format!("{} cannot be restored into", self.destination),
             )
         };
         let temporary = tempfile::tempdir().map_err(|error| {

@@ -26,13 +26,13 @@ pub(super) struct PublishArgs {
     /// The event: text, @FILE, or - for stdin.
     #[arg(value_name = "DATA")]
     data_word: Option<String>,
-    /// The broker, as the reference's CLI names it.
+    /// The broker, as Dapr's CLI names it.
     #[arg(short = 'p', long, conflicts_with = "pubsub_word", hide = true)]
     pubsub: Option<String>,
-    /// The topic, as the reference's CLI names it.
+    /// The topic, as Dapr's CLI names it.
     #[arg(short = 't', long, conflicts_with = "topic_word", hide = true)]
     topic: Option<String>,
-    /// The event, as the reference's CLI names it.
+    /// The event, as Dapr's CLI names it.
     #[arg(short = 'd', long, conflicts_with = "data_word", hide = true)]
     data: Option<String>,
     /// The event from a file.
@@ -44,7 +44,7 @@ pub(super) struct PublishArgs {
     /// The content type [default: that of a CloudEvent, of JSON or of text, by what it is].
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
-    /// Publish as this app, as the reference's CLI names it.
+    /// Publish as this app, as Dapr's CLI names it.
     #[arg(short = 'i', long = "publish-app-id", value_name = "APP", hide = true)]
     publish_app: Option<String>,
     #[command(flatten)]
@@ -91,7 +91,7 @@ fn event_type(event: &[u8]) -> &'static str {
     }
 }
 
-/// `name=value`, or as the reference's CLI takes it: `{"name": "value"}`.
+/// `name=value`, or as Dapr's CLI takes it: `{"name": "value"}`.
 fn metadata(given: &str) -> Result<Vec<(String, String)>, Failure> {
     if !given.trim_start().starts_with('{') {
         let (name, value) = given.split_once('=').unwrap_or((given, ""));

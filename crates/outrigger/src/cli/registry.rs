@@ -14,30 +14,30 @@ use std::{
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What runtimes know.
-pub(super) struct Known {
+pub(super) struct RegistryReport {
     /// The instances of a process, by its id: what it says itself, or else what others say of it.
     pub(super) instances: HashMap<i64, Vec<Value>>,
     /// The other hosts whose apps are called, by place.
     pub(super) hosts: BTreeMap<String, Value>,
 }
 
-pub(super) async fn ask_all(running: &[Running], context: &Context) -> Known {
+pub(super) async fn ask_all(running: &[Running], context: &Context) -> RegistryReport {
     let ports = running.iter().filter_map(|runtime| Some(runtime.apps.first()?.http_port));
     let answers = join_all(ports.map(|port| ask(port, "registry", TIMEOUT, context))).await;
     let mut instances: HashMap<i64, Vec<Value>> = HashMap::new();
     for own in [false, true] {
         for answer in &answers {
-            let mut told: HashMap<i64, Vec<Value>> = HashMap::new();
+            let mut reported: HashMap<i64, Vec<Value>> = HashMap::new();
             for instance in items(&answer["instances"]).iter().filter(|one| one["own"] == own) {
                 let pid = instance["pid"].as_i64().unwrap_or_default();
-                told.entry(pid).or_default().push(instance.clone());
+                reported.entry(pid).or_default().push(instance.clone());
             }
-            instances.extend(told);
+            instances.extend(reported);
         }
     }
     let hosts = answers.iter().flat_map(|answer| items(&answer["hosts"]));
     let placed = |host: &Value| Some((host["host"].as_str()?.to_owned(), host.clone()));
-    Known { instances, hosts: hosts.filter_map(placed).collect() }
+    RegistryReport { instances, hosts: hosts.filter_map(placed).collect() }
 }
 
 /// One that is stopped, of another release, or wants a token that was not given says nothing.

@@ -9,7 +9,7 @@ use crate::{
     failure::{Exit, Failure},
     launch,
     lifecycle::Options,
-    logging::{Shape, Sink},
+    logging::{LineFormat, Sink},
     node::Notice,
     ports::WhenTaken,
     settings::flags::Flags,
@@ -41,26 +41,27 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
             ));
     }
     let (mut layers, _) = context.layers(&args.flags)?;
-    let as_reference = context.name == Name::Dapr;
+    let as_dapr = context.name == Name::Dapr;
     let launch = match &args.run_file {
         Some(path) => {
             let ignored = layers.drop_flags(&launch::OF_ONE_APP);
             let mut launch = launch::all_of_file(&layers, &context.environment, path)?;
             if !ignored.is_empty() {
-                launch.notices.push(ignored_flags(&ignored, as_reference));
+                launch.notices.push(ignored_flags(&ignored, as_dapr));
             }
             launch
         }
         None => {
-            if as_reference && args.command.is_empty() {
+            if as_dapr && args.command.is_empty() {
                 output::line("WARNING: no application command found.");
             }
             launch::one_app(&layers, &context.environment, &args.command)?
         }
     };
-    let mut log = log_settings(&layers, &context, &launch, ("text", Shape::Short, Sink::Stderr));
-    if !layers.is_set("log.level") && log.shape == Shape::Short {
-        // The screen belongs to the apps; what the person must see is told as notices.
+    let mut log =
+        log_settings(&layers, &context, &launch, ("text", LineFormat::Short, Sink::Stderr));
+    if !layers.is_set("log.level") && log.shape == LineFormat::Short {
+        // The screen belongs to the apps; what the person must see is printed as notices.
         "warn".clone_into(&mut log.level);
         if launch.apps.iter().any(|app| app.settings.api.log_requests) {
             log.level.push_str(",outrigger::api=info");
@@ -70,7 +71,7 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
         line: context.line,
         environment: context.environment,
         banner: true,
-        as_reference,
+        as_dapr,
         restart: args.restart,
         when_taken: WhenTaken::Forward,
     };
@@ -78,10 +79,10 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
 }
 
 /// Flags of one app say nothing about those of a run file.
-fn ignored_flags(flags: &[String], as_reference: bool) -> Notice {
-    if as_reference {
-        let told = "The following flags are ignored when using --run-file and should be configured in the run file instead";
-        dapr_output::say(Mark::Warning, &format!("{told}: {}", flags.join(", ")));
+fn ignored_flags(flags: &[String], as_dapr: bool) -> Notice {
+    if as_dapr {
+        let message = "The following flags are ignored when using --run-file and should be configured in the run file instead";
+        dapr_output::say(Mark::Warning, &format!("{message}: {}", flags.join(", ")));
     }
     let flags = flags.join(", --");
     let text = format!("--{flags}: no effect here, since a run file says it for each app");

@@ -4,7 +4,7 @@ use super::{Context, Name, Outcome, output};
 use crate::{
     launch::{self, Launch},
     lifecycle::{self, Options},
-    logging::{self, LogSettings, Shape, Sink},
+    logging::{self, LineFormat, LogSettings, Sink},
     ports::WhenTaken,
     settings::{Layers, flags::Flags},
 };
@@ -42,15 +42,15 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
         return lifecycle::wait_until_ready(port, context.world).await;
     }
     let mut launch = launch::sidecar(&layers, &context.environment)?;
-    // As the reference: what the files say and no more.
+    // As Dapr: what the files say and no more.
     launch.node.default_components = context.name != Name::Daprd;
     let format = if context.name == Name::Daprd { "text" } else { "auto" };
-    let log = log_settings(&layers, &context, &launch, (format, Shape::Logfmt, Sink::Stdout));
+    let log = log_settings(&layers, &context, &launch, (format, LineFormat::Logfmt, Sink::Stdout));
     let options = Options {
         line: context.line,
         environment: context.environment,
         banner: false,
-        as_reference: false,
+        as_dapr: false,
         restart: false,
         when_taken: WhenTaken::Fail,
     };
@@ -77,7 +77,7 @@ pub(super) fn log_settings(
     layers: &Layers,
     context: &Context,
     launch: &Launch,
-    (format, text, sink): (&str, Shape, Sink),
+    (format, text, sink): (&str, LineFormat, Sink),
 ) -> LogSettings {
     let app_id = match &launch.apps[..] {
         [only] => only.settings.id.clone(),

@@ -4,7 +4,7 @@ mod copy;
 
 use super::{
     Context, Outcome,
-    output::{self, Form, OutputArgs},
+    output::{self, OutputArgs, OutputFormat},
     target::{TargetArgs, data, seconds},
 };
 use crate::{
@@ -25,12 +25,12 @@ pub(super) struct StateArgs {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Verb {
     #[command(flatten)]
-    OfKey(OfKey),
+    KeyVerb(KeyVerb),
     Copy(Box<copy::CopyArgs>),
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum OfKey {
+enum KeyVerb {
     /// Print the value of a key.
     Get {
         #[command(flatten)]
@@ -74,15 +74,15 @@ struct KeyArgs {
 pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
     let verb = match args.verb {
         Verb::Copy(args) => return copy::run(*args, context).await,
-        Verb::OfKey(verb) => verb,
+        Verb::KeyVerb(verb) => verb,
     };
-    let (OfKey::Get { at, .. } | OfKey::Set { at, .. } | OfKey::Delete { at, .. }) = &verb;
+    let (KeyVerb::Get { at, .. } | KeyVerb::Set { at, .. } | KeyVerb::Delete { at, .. }) = &verb;
     let KeyArgs { store, key, target } = at;
     let client = target.client(&context)?;
     let path = format!("/v1.0/state/{}", segment(store));
     let of_key = format!("{path}/{}", segment(key));
     match &verb {
-        OfKey::Get { output, .. } => {
+        KeyVerb::Get { output, .. } => {
             let answer = client.send(Method::GET, &of_key, &[], "").await?;
             if answer.status == StatusCode::NO_CONTENT {
                 let what = format!("{store} has no key {key:?}");
@@ -90,16 +90,16 @@ pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
             }
             let etag = answer.etag.clone();
             let stored = answer.success(&format!("reading {key:?} of {store}"))?;
-            if output.form() == Form::Table {
+            if output.form() == OutputFormat::Table {
                 output::raw(&stored);
             } else {
                 let text = || Value::String(String::from_utf8_lossy(&stored).into_owned());
                 let value = serde_json::from_slice(&stored).unwrap_or_else(|_| text());
-                let told = json!({ "key": key, "value": value, "etag": etag });
-                output::detail(output.form(), "key", &told);
+                let reply = json!({ "key": key, "value": value, "etag": etag });
+                output::detail(output.form(), "key", &reply);
             }
         }
-        OfKey::Set { value, etag, ttl, .. } => {
+        KeyVerb::Set { value, etag, ttl, .. } => {
             let given = data(value)?;
             let value = serde_json::from_slice(&given)
                 .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&given).into_owned()));
@@ -118,7 +118,7 @@ pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
                 client.send(Method::POST, &path, &headers, json!([item]).to_string()).await?;
             answer.success(&format!("setting {key:?} of {store}"))?;
         }
-        OfKey::Delete { etag, .. } => {
+        KeyVerb::Delete { etag, .. } => {
             let headers: Vec<_> = etag.iter().map(|etag| ("if-match", etag.as_str())).collect();
             let answer = client.send(Method::DELETE, &of_key, &headers, "").await?;
             answer.success(&format!("deleting {key:?} of {store}"))?;

@@ -25,7 +25,7 @@ pub(super) struct StopArgs {
     /// The apps, by id. The others of their run file go on.
     #[arg(value_name = "APP", required_unless_present_any = ["all", "run_file", "apps"])]
     words: Vec<String>,
-    /// The apps, as the reference's CLI names them.
+    /// The apps, as Dapr's CLI names them.
     #[arg(short = 'a', long = "app-id", value_name = "APP", hide = true)]
     apps: Vec<String>,
     /// Everything that runs.
@@ -110,9 +110,9 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
         } else if file.is_some() {
             dapr_output::say(Mark::Success, "Dapr and app processes stopped successfully");
         } else {
-            let told =
+            let report =
                 |id| dapr_output::say(Mark::Success, &format!("app stopped successfully: {id}"));
-            ids.into_iter().for_each(told);
+            ids.into_iter().for_each(report);
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -1,8 +1,8 @@
 //! Selects the runtime that a command talks to, and reads data given on the command line.
 
-use super::Context;
+use super::{Context, output::OutputArgs};
 use crate::{
-    client::{Client, Place, StoreInFolder},
+    client::{Address, Client, StoreInFolder},
     failure::{Exit, Failure},
     node::{resource_paths, resources, socket_name},
     running::RunningApp,
@@ -16,6 +16,15 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+
+// The output format, and the runtime to talk to. No doc comment: clap would show it as help.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct ClientArgs {
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
+    #[command(flatten)]
+    pub(super) runtime: TargetArgs,
+}
 
 /// Which runtime to talk to.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -71,8 +80,8 @@ impl TargetArgs {
             Some(name) => Some(name.to_owned()),
             None => store_of_flags(&layers)?,
         };
-        let place = Place::Folder(StoreInFolder { folder, name });
-        Ok(Client::new(place, None, *timeout, Arc::clone(&context.world) as _))
+        let address = Address::Folder(StoreInFolder { folder, name });
+        Ok(Client::new(address, None, *timeout, Arc::clone(&context.world) as _))
     }
 }
 
@@ -100,16 +109,16 @@ impl PortArgs {
     ) -> Result<Client, Failure> {
         let token = context.environment.get("DAPR_API_TOKEN").map(ToOwned::to_owned);
         let client =
-            |place| Client::new(place, token, self.timeout, Arc::clone(&context.world) as _);
+            |address| Client::new(address, token, self.timeout, Arc::clone(&context.world) as _);
         if let Some(folder) = &self.sockets {
-            return Ok(client(Place::Socket(socket(folder, app_id)?)));
+            return Ok(client(Address::Socket(socket(folder, app_id)?)));
         }
         let port = match (self.http_port, app_id) {
             (_, Some(id)) => find(context, id)?.http_port,
             (Some(port), None) => port,
             (None, None) => context.running_apps().next().map_or(3500, |app| app.http_port),
         };
-        Ok(client(Place::Port(port)))
+        Ok(client(Address::Port(port)))
     }
 }
 
@@ -173,7 +182,7 @@ pub(super) fn bytes(given: &str) -> Result<Bytes, Failure> {
 /// The same as text in UTF-8, whatever a Windows editor or shell made of it.
 ///
 /// # Errors
-/// Also when it is in an encoding that cannot be told: kept, it would be garbled.
+/// Also when it is in an encoding that cannot be detected: kept, it would be garbled.
 pub(super) fn data(given: &str) -> Result<Bytes, Failure> {
     let given_bytes = bytes(given)?;
     let text = spellings::text(&given_bytes).map_err(|error| unread(given, &error))?;

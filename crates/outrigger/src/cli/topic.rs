@@ -3,7 +3,7 @@
 
 use super::{
     Context, Outcome,
-    output::{self, Column, Form, OutputArgs},
+    output::{self, Column, OutputArgs, OutputFormat},
     target::{TargetArgs, find},
 };
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     failure::{Exit, Failure},
     node::peers::connect,
     running,
-    topic_tail::{self, PROTOCOL, Question},
+    topic_tail::{self, PROTOCOL, TailRequest},
 };
 use http::Method;
 use outrigger_kernel::{Deadline, within};
@@ -37,7 +37,7 @@ enum Verb {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Print how a topic and its groups fare.
+    /// Print the state of a topic and its groups.
     Show {
         /// The broker.
         pubsub: String,
@@ -57,16 +57,16 @@ enum Verb {
         /// The group.
         group: String,
         #[command(flatten)]
-        place: Place,
+        place: Position,
         #[command(flatten)]
         target: TargetArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
     /// Have the consumers of a group get nothing new, until it is resumed.
-    Pause(GroupArgs),
+    Pause(ConsumerGroupArgs),
     /// Have a paused group go on.
-    Resume(GroupArgs),
+    Resume(ConsumerGroupArgs),
     /// Print events, one per line: stored ones and new ones. Consumes none.
     Tail {
         /// The broker.
@@ -85,7 +85,7 @@ enum Verb {
 
 /// A group of a topic.
 #[derive(Clone, Debug, clap::Args)]
-struct GroupArgs {
+struct ConsumerGroupArgs {
     /// The broker.
     pubsub: String,
     /// The topic.
@@ -98,10 +98,10 @@ struct GroupArgs {
     output: OutputArgs,
 }
 
-/// Where a group goes on.
+/// The position that a group continues from.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-struct Place {
+struct Position {
     /// At the earliest event that is stored.
     #[arg(long)]
     start: bool,
@@ -136,24 +136,24 @@ pub(super) async fn run(args: TopicArgs, context: Context) -> Outcome {
     match args.verb {
         Verb::List { pubsub, target, output } => {
             let asked = format!("/v1.0-alpha1/topics/{}", segment(&pubsub));
-            let told = target.client(&context)?.ask(Method::GET, &asked, "", "topics").await?;
-            output::rows(output.form(), &TOPICS, output::items(&told["topics"]));
+            let reply = target.client(&context)?.ask(Method::GET, &asked, "", "topics").await?;
+            output::rows(output.form(), &TOPICS, output::items(&reply["topics"]));
         }
         Verb::Show { pubsub, topic, target, output } => {
             let (client, what) = (target.client(&context)?, format!("topic {topic}"));
-            let told = client.ask(Method::GET, &path(&pubsub, &topic), "", &what).await?;
-            output::detail(output.form(), "topic", &told);
+            let reply = client.ask(Method::GET, &path(&pubsub, &topic), "", &what).await?;
+            output::detail(output.form(), "topic", &reply);
         }
         Verb::Replay { pubsub, topic, group, place, target, output } => {
-            let Place { start, end, offset, from, event } = place;
+            let Position { start, end, offset, from, event } = place;
             let word = if start { Some("start") } else { end.then_some("end") };
             let asked = json!({ "group": group, "place": word, "offset": offset, "time": from, "event": event });
             let (client, asked) = (target.client(&context)?, asked.to_string());
             let path = format!("{}/replay", path(&pubsub, &topic));
-            let told = client.ask(Method::POST, &path, asked, &format!("group {group}")).await?;
-            let (offset, events) = (&told["offset"], &told["events"]);
+            let reply = client.ask(Method::POST, &path, asked, &format!("group {group}")).await?;
+            let (offset, events) = (&reply["offset"], &reply["events"]);
             let text = format!("{group} goes on at offset {offset}, with {events} events to come");
-            output::done(output.form(), &text, "group", &told);
+            output::done(output.form(), &text, "group", &reply);
         }
         Verb::Pause(args) => pause(args, "pause", "is paused", &context).await?,
         Verb::Resume(args) => pause(args, "resume", "goes on", &context).await?,
@@ -164,12 +164,17 @@ pub(super) async fn run(args: TopicArgs, context: Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn pause(args: GroupArgs, verb: &str, done: &str, context: &Context) -> Result<(), Failure> {
-    let GroupArgs { pubsub, topic, group, target, output } = args;
+async fn pause(
+    args: ConsumerGroupArgs,
+    verb: &str,
+    done: &str,
+    context: &Context,
+) -> Result<(), Failure> {
+    let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
     let (client, asked) = (target.client(context)?, json!({ "group": group }).to_string());
     let path = format!("{}/{verb}", path(&pubsub, &topic));
-    let told = client.ask(Method::POST, &path, asked, &format!("group {group}")).await?;
-    output::done(output.form(), &format!("{group} {done}"), "group", &told);
+    let reply = client.ask(Method::POST, &path, asked, &format!("group {group}")).await?;
+    output::done(output.form(), &format!("{group} {done}"), "group", &reply);
     Ok(())
 }
 
@@ -221,7 +226,7 @@ async fn tail(
             .help("follow the topic with the program that it was started with, or start it again with this one")
     })?;
     let (read, mut write) = tokio::io::split(stream);
-    let question = Question { app: app_id, pubsub, topic };
+    let question = TailRequest { app: app_id, pubsub, topic };
     let mut question = serde_json::to_string(&question).map_err(|e| lost(&e))?;
     question.push('\n');
     write.write_all(question.as_bytes()).await.map_err(|e| lost(&e))?;
@@ -241,12 +246,14 @@ async fn tail(
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(form: Form, answer: &Value) {
+fn show(form: OutputFormat, answer: &Value) {
     match form {
-        Form::Yaml => output::document(form, answer),
+        OutputFormat::Yaml => output::document(form, answer),
         // What people want to see is the event; one line each, so that `jq` can follow.
-        Form::Table => output::line(&answer["message"].to_string()),
-        Form::Name => output::line(&output::cell(&answer["id"])),
-        Form::Json | Form::Jsonl | Form::Env => output::line(&answer.to_string()),
+        OutputFormat::Table => output::line(&answer["message"].to_string()),
+        OutputFormat::Name => output::line(&output::cell(&answer["id"])),
+        OutputFormat::Json | OutputFormat::Jsonl | OutputFormat::Env => {
+            output::line(&answer.to_string())
+        }
     }
 }

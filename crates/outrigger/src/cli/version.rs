@@ -2,7 +2,7 @@
 
 use super::{
     Outcome,
-    output::{self, Form, OutputArgs},
+    output::{self, OutputArgs, OutputFormat},
 };
 use serde_json::json;
 use std::process::ExitCode;
@@ -17,10 +17,10 @@ pub(super) struct VersionArgs {
 pub(super) fn run(args: &VersionArgs) -> Outcome {
     let version = env!("CARGO_PKG_VERSION");
     match args.output.form() {
-        Form::Env => output::line(&format!("OUTRIGGER_VERSION={version}")),
+        OutputFormat::Env => output::line(&format!("OUTRIGGER_VERSION={version}")),
         form => {
-            let told = format!("outrigger {version}");
-            output::done(form, &told, "version", &json!({ "version": version }));
+            let message = format!("outrigger {version}");
+            output::done(form, &message, "version", &json!({ "version": version }));
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -2,8 +2,8 @@
 
 use super::{
     Context, Outcome,
-    output::{self, Column, Form, OutputArgs},
-    target::{TargetArgs, data},
+    output::{self, Column, OutputFormat},
+    target::{ClientArgs, TargetArgs, data},
 };
 use crate::{
     client::{Client, segment},
@@ -18,14 +18,6 @@ use std::process::ExitCode;
 pub(super) struct WorkflowArgs {
     #[command(subcommand)]
     verb: Verb,
-}
-
-#[derive(Clone, Debug, clap::Args)]
-struct Talk {
-    #[command(flatten)]
-    output: OutputArgs,
-    #[command(flatten)]
-    runtime: TargetArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -88,7 +80,7 @@ enum Verb {
         #[arg(long, value_name = "COUNT", default_value = "100")]
         limit: u32,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Print instances with their input, output and history, as one line of JSON each.
     Export {
@@ -102,14 +94,14 @@ enum Verb {
         /// The instance.
         id: String,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Print what happened to an instance, with waits, attempts and errors.
     History {
         /// The instance.
         id: String,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Start an instance.
     Start {
@@ -125,7 +117,7 @@ enum Verb {
         #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
         tags: Vec<String>,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Send an event to an instance.
     Raise {
@@ -137,7 +129,7 @@ enum Verb {
         #[arg(long, value_name = "JSON")]
         data: Option<String>,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Let an instance pause.
     Suspend {
@@ -147,7 +139,7 @@ enum Verb {
         #[arg(long)]
         recursive: bool,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Let it go on.
     Resume {
@@ -157,14 +149,14 @@ enum Verb {
         #[arg(long)]
         recursive: bool,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// End an instance, and those that it started.
     Terminate {
         /// The instance.
         id: String,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Start a copy of an ended instance that goes on from one of its activities, timers or workflows.
     Rerun {
@@ -177,14 +169,14 @@ enum Verb {
         #[arg(long, value_name = "JSON")]
         input: Option<String>,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
     /// Remove what is kept of an ended instance, and of those that it started.
     Purge {
         /// The instance.
         id: String,
         #[command(flatten)]
-        talk: Talk,
+        client_args: ClientArgs,
     },
 }
 
@@ -211,37 +203,38 @@ fn path(id: &str, verb: &str) -> String {
 
 pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
     match args.verb {
-        Verb::List { search, limit, talk } => {
-            let (client, limit) = (talk.runtime.client(&context)?, limit as usize);
+        Verb::List { search, limit, client_args } => {
+            let (client, limit) = (client_args.runtime.client(&context)?, limit as usize);
             let (mut found, mut after) = (Vec::new(), Some(String::new()));
             while after.is_some() && found.len() < limit {
                 found.extend(search.page(&client, &mut after, limit - found.len()).await?);
             }
-            output::rows(talk.output.form(), &INSTANCES, &found);
+            output::rows(client_args.output.form(), &INSTANCES, &found);
         }
         Verb::Export { search, runtime } => export(&runtime.client(&context)?, &search).await?,
-        Verb::Show { id, talk } => {
-            let client = talk.runtime.client(&context)?;
-            let told =
+        Verb::Show { id, client_args } => {
+            let client = client_args.runtime.client(&context)?;
+            let reply =
                 client.ask(Method::GET, &path(&id, ""), "", &format!("workflow {id}")).await?;
-            output::detail(talk.output.form(), "instanceID", &told);
+            output::detail(client_args.output.form(), "instanceID", &reply);
         }
-        Verb::History { id, talk } => {
+        Verb::History { id, client_args } => {
             let asked = path(&id, "/history").replacen("/v1.0/", "/v1.0-alpha1/", 1);
-            let client = talk.runtime.client(&context)?;
-            let told = client.ask(Method::GET, &asked, "", &format!("workflow {id}")).await?;
-            output::rows(talk.output.form(), &EVENTS, output::items(&told["events"]));
+            let client = client_args.runtime.client(&context)?;
+            let reply = client.ask(Method::GET, &asked, "", &format!("workflow {id}")).await?;
+            output::rows(client_args.output.form(), &EVENTS, output::items(&reply["events"]));
         }
-        Verb::Start { name, input, id, tags, talk } => {
+        Verb::Start { name, input, id, tags, client_args } => {
             let id = id.unwrap_or_default();
             let given = input.as_deref().map(data).transpose()?.unwrap_or_default();
-            let client = talk.runtime.client(&context)?;
+            let client = client_args.runtime.client(&context)?;
             let asked =
                 path(&name, &format!("/start?instanceID={}{}", segment(&id), tags.concat()));
-            let told = client.ask(Method::POST, &asked, given, &format!("workflow {name}")).await?;
-            begun(talk.output.form(), &told);
+            let reply =
+                client.ask(Method::POST, &asked, given, &format!("workflow {name}")).await?;
+            begun(client_args.output.form(), &reply);
         }
-        Verb::Rerun { id, from, input, talk } => {
+        Verb::Rerun { id, from, input, client_args } => {
             let input = input.as_deref().map(data).transpose()?;
             let input =
                 input.map(|input| serde_json::from_slice::<Value>(&input).unwrap_or_default());
@@ -250,27 +243,31 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
                 body["input"] = input;
             }
             let asked = path(&id, "/rerun").replacen("/v1.0/", "/v1.0-alpha1/", 1);
-            let (client, what) = (talk.runtime.client(&context)?, format!("workflow {id}"));
-            let told = client.ask(Method::POST, &asked, body.to_string(), &what).await?;
-            begun(talk.output.form(), &told);
+            let (client, what) = (client_args.runtime.client(&context)?, format!("workflow {id}"));
+            let reply = client.ask(Method::POST, &asked, body.to_string(), &what).await?;
+            begun(client_args.output.form(), &reply);
         }
-        Verb::Raise { id, event, data: given, talk } => {
+        Verb::Raise { id, event, data: given, client_args } => {
             let given = given.as_deref().map(data).transpose()?.unwrap_or_default();
-            let client = talk.runtime.client(&context)?;
+            let client = client_args.runtime.client(&context)?;
             let asked = path(&id, &format!("/raiseEvent/{}", segment(&event)));
             client.ask(Method::POST, &asked, given, &format!("workflow {id}")).await?;
-            done(talk.output.form(), &id, &format!("{event} was sent to {id}"));
+            done(client_args.output.form(), &id, &format!("{event} was sent to {id}"));
         }
-        Verb::Suspend { id, recursive, talk } => {
-            steer(&talk, &context, &id, &format!("pause?recursive={recursive}"), "pauses").await?
+        Verb::Suspend { id, recursive, client_args } => {
+            steer(&client_args, &context, &id, &format!("pause?recursive={recursive}"), "pauses")
+                .await?
         }
-        Verb::Resume { id, recursive, talk } => {
-            steer(&talk, &context, &id, &format!("resume?recursive={recursive}"), "goes on").await?
+        Verb::Resume { id, recursive, client_args } => {
+            steer(&client_args, &context, &id, &format!("resume?recursive={recursive}"), "goes on")
+                .await?
         }
-        Verb::Terminate { id, talk } => {
-            steer(&talk, &context, &id, "terminate", "has ended").await?;
+        Verb::Terminate { id, client_args } => {
+            steer(&client_args, &context, &id, "terminate", "has ended").await?;
         }
-        Verb::Purge { id, talk } => steer(&talk, &context, &id, "purge", "is removed").await?,
+        Verb::Purge { id, client_args } => {
+            steer(&client_args, &context, &id, "purge", "is removed").await?
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -300,24 +297,24 @@ async fn export(client: &Client, search: &Search) -> Result<(), Failure> {
 }
 
 async fn steer(
-    talk: &Talk,
+    client_args: &ClientArgs,
     context: &Context,
     id: &str,
     verb: &str,
-    told: &str,
+    message: &str,
 ) -> Result<(), Failure> {
-    let client: Client = talk.runtime.client(context)?;
+    let client: Client = client_args.runtime.client(context)?;
     let asked = path(id, &format!("/{verb}"));
     client.ask(Method::POST, &asked, "", &format!("workflow {id}")).await?;
-    done(talk.output.form(), id, &format!("{id} {told}"));
+    done(client_args.output.form(), id, &format!("{id} {message}"));
     Ok(())
 }
 
-fn begun(form: Form, told: &Value) {
-    let line = output::cell(&told["instanceID"]);
-    output::done(form, &line, "instanceID", told);
+fn begun(form: OutputFormat, reply: &Value) {
+    let line = output::cell(&reply["instanceID"]);
+    output::done(form, &line, "instanceID", reply);
 }
 
-fn done(form: Form, id: &str, told: &str) {
-    output::done(form, told, "instanceID", &json!({ "instanceID": id }));
+fn done(form: OutputFormat, id: &str, message: &str) {
+    output::done(form, message, "instanceID", &json!({ "instanceID": id }));
 }

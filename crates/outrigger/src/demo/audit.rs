@@ -51,8 +51,9 @@ impl Verdict {
     /// Prints the audit, on standard output: it is the demo's result.
     #[expect(clippy::print_stdout, reason = "the audit is what this command is for")]
     pub(super) fn print(&self) {
-        let line =
-            |good: bool, told: String| println!("  {} {told}", if good { "ok " } else { "BAD" });
+        let line = |good: bool, message: String| {
+            println!("  {} {message}", if good { "ok " } else { "BAD" })
+        };
         let Self {
             charges, ledger_lines, charged_cents, ledger_cents, reserved, stock_taken, ..
         } = self;
@@ -62,9 +63,9 @@ impl Verdict {
         let unfinished = self.unfinished.len();
         line(unfinished == 0, format!("accepted but neither shipped nor cancelled: {unfinished}"));
         let (cancelled, not_undone) = (self.cancelled, self.not_undone);
-        let told =
+        let message =
             format!("cancelled, the card had expired: {cancelled}, not undone: {not_undone}");
-        line(not_undone == 0, told);
+        line(not_undone == 0, message);
         line(
             twice == 0 && self.wrong_amounts == 0,
             format!("charged twice: {twice} ({charges} charges, {ledger_lines} ledger lines)"),

@@ -71,7 +71,7 @@ pub(super) struct Figures {
 }
 
 #[derive(Default)]
-struct Book {
+struct OrderBook {
     orders: BTreeMap<String, Order>,
     figures: Figures,
 }
@@ -79,7 +79,7 @@ struct Book {
 /// The generator and its book of orders. Clones share both.
 #[derive(Clone)]
 pub(super) struct Load {
-    book: Arc<Mutex<Book>>,
+    book: Arc<Mutex<OrderBook>>,
     stopped: Arc<AtomicBool>,
     dapr: Dapr,
     world: Arc<dyn World>,
@@ -119,7 +119,7 @@ impl Load {
         self.book().figures.clone()
     }
 
-    fn book(&self) -> MutexGuard<'_, Book> {
+    fn book(&self) -> MutexGuard<'_, OrderBook> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -23,7 +23,7 @@ use anyhow::{Context, Result};
 use audit::Verdict;
 use load::Load;
 use outrigger_kernel::{Mono, World};
-use runtime::Runtime;
+use runtime::ChildRuntime;
 use screen::{Key, Screen};
 use std::{process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::Notify;
@@ -73,7 +73,7 @@ pub(crate) fn ledger_key(order_id: &str) -> String {
 pub(crate) async fn run(args: DemoArgs, world: Arc<dyn World>) -> Result<ExitCode> {
     let mut signals = Signals::install()?;
     let mut runtime = tokio::select! {
-        started = Runtime::start(world.clone()) => started?,
+        started = ChildRuntime::start(world.clone()) => started?,
         asked = signals.end() => return Ok(asked.exit().into()),
     };
     let mut screen = Screen::new(&args, runtime.folder());
@@ -109,7 +109,7 @@ pub(crate) async fn run(args: DemoArgs, world: Arc<dyn World>) -> Result<ExitCod
 /// From the first order to the verdict.
 async fn play(
     args: &DemoArgs,
-    runtime: &mut Runtime,
+    runtime: &mut ChildRuntime,
     screen: &mut Screen,
     asked: &Notify,
     world: &Arc<dyn World>,

@@ -22,7 +22,7 @@ use tokio::{
 const READY_MAX: Duration = Duration::from_secs(20);
 
 /// The child process and where it lives.
-pub(super) struct Runtime {
+pub(super) struct ChildRuntime {
     child: Child,
     folder: PathBuf,
     ports: Vec<AppPorts>,
@@ -36,7 +36,7 @@ struct AppPorts {
     metrics: u16,
 }
 
-impl Runtime {
+impl ChildRuntime {
     /// Makes a folder, writes the run file and the components into it, and starts everything.
     pub(super) async fn start(world: Arc<dyn World>) -> Result<Self> {
         let folder = std::env::temp_dir().join(format!("outrigger-demo-{:016x}", world.random()));
@@ -111,11 +111,11 @@ impl Runtime {
             // A runtime that is gone already needs no signal.
             let _ = nix::sys::signal::kill(target, nix::sys::signal::Signal::SIGTERM);
         }
-        let patience = self.world.sleep(Duration::from_secs(15));
+        let timeout = self.world.sleep(Duration::from_secs(15));
         tokio::select! {
             biased;
             _ = self.child.wait() => {}
-            () = patience => drop(self.child.kill().await),
+            () = timeout => drop(self.child.kill().await),
         }
     }
 

@@ -83,7 +83,7 @@ impl Service {
     }
 
     /// Saves the order unless it is saved already, then starts its workflow. The caller may repeat this until it hears "yes".
-    async fn place(&self, order: &Value) -> Result<Answer> {
+    async fn place(&self, order: &Value) -> Result<Reply> {
         let key = format!("order-{}", id(order)?);
         if self.dapr.state(&key).await?.is_none() {
             let mut value = order.clone();
@@ -98,7 +98,7 @@ impl Service {
     }
 
     /// The reservation and the lowered stock are one transaction, so stock is never taken twice.
-    async fn reserve(&self, order: &Value) -> Result<Answer> {
+    async fn reserve(&self, order: &Value) -> Result<Reply> {
         let done = format!("reservation-{}", id(order)?);
         if self.dapr.state(&done).await?.is_some() {
             return Ok(yes());
@@ -109,7 +109,7 @@ impl Service {
     }
 
     /// Undoes a reservation: its record stays, with nothing in it, so that a late twin of the reservation finds it done.
-    async fn release(&self, order: &Value) -> Result<Answer> {
+    async fn release(&self, order: &Value) -> Result<Reply> {
         let done = format!("reservation-{}", id(order)?);
         let reservation = self.dapr.state(&done).await?;
         let held = reservation.as_ref().and_then(|(held, _)| held["quantity"].as_i64());
@@ -122,7 +122,7 @@ impl Service {
     }
 
     /// Takes `quantity` from the stock of the order's item, together with `record`.
-    async fn take(&self, order: &Value, quantity: i64, record: StateWrite) -> Result<Answer> {
+    async fn take(&self, order: &Value, quantity: i64, record: StateWrite) -> Result<Reply> {
         let key = format!("stock-{}", order["item"].as_str().unwrap_or("unknown"));
         let stock = self.dapr.state(&key).await?;
         let left = stock.as_ref().map_or(STOCK_AT_START, |(v, _)| v.as_i64().unwrap_or(0));
@@ -130,7 +130,7 @@ impl Service {
     }
 
     /// The charge and the ledger line are one transaction, so no customer is charged twice.
-    async fn charge(&self, order: &Value) -> Result<Answer> {
+    async fn charge(&self, order: &Value) -> Result<Reply> {
         let (id, amount) = (id(order)?, order["amount_cents"].as_i64().unwrap_or(0));
         let done = format!("charge-{id}");
         if order["card"] == "expired" {
@@ -148,7 +148,7 @@ impl Service {
     }
 
     /// Writes the shipment down unless that was done, and announces it.
-    async fn ship(&self, order: &Value) -> Result<Answer> {
+    async fn ship(&self, order: &Value) -> Result<Reply> {
         let done = format!("shipment-{}", id(order)?);
         if self.dapr.state(&done).await?.is_none() {
             let shipment = json!({ "item": order["item"], "quantity": order["quantity"] });
@@ -159,7 +159,7 @@ impl Service {
     }
 
     /// The order has come to its end.
-    async fn end(&self, order: &Value, status: &str) -> Result<Answer> {
+    async fn end(&self, order: &Value, status: &str) -> Result<Reply> {
         let key = format!("order-{}", id(order)?);
         let (mut order, etag) = self.dapr.state(&key).await?.context("no such order")?;
         if order["status"] == status {
@@ -170,7 +170,7 @@ impl Service {
         self.write(&[StateWrite::new(&key, order).over(Some((Value::Null, etag)))]).await
     }
 
-    async fn write(&self, writes: &[StateWrite]) -> Result<Answer> {
+    async fn write(&self, writes: &[StateWrite]) -> Result<Reply> {
         if !self.dapr.write_together(writes).await? {
             bail!("another writer was first");
         }
@@ -178,9 +178,9 @@ impl Service {
     }
 }
 
-type Answer = (StatusCode, Value);
+type Reply = (StatusCode, Value);
 
-fn yes() -> Answer {
+fn yes() -> Reply {
     (StatusCode::OK, json!({}))
 }
 

@@ -74,7 +74,7 @@ struct Report {
     code: &'static str,
     exit: Exit,
     what: String,
-    place: Option<String>,
+    location: Option<String>,
     why: Vec<String>,
     help: Vec<String>,
 }
@@ -86,20 +86,20 @@ impl Failure {
             code,
             exit,
             what: what.into(),
-            place: None,
+            location: None,
             why: Vec::new(),
             help: Vec::new(),
         }))
     }
 
-    /// A bug of ours, met politely.
+    /// An internal error: a bug in this program.
     pub(crate) fn internal(what: impl Into<String>) -> Self {
         Self::new("OUTR-0070", Exit::Internal, what)
     }
 
     /// Where: a file with line, a flag, a variable.
-    pub(crate) fn at(mut self, place: impl fmt::Display) -> Self {
-        self.0.place = Some(place.to_string());
+    pub(crate) fn at(mut self, location: impl fmt::Display) -> Self {
+        self.0.location = Some(location.to_string());
         self
     }
 
@@ -134,10 +134,10 @@ impl Failure {
 impl fmt::Display for Failure {
     /// The report, over several lines.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Report { code, what, place, why, help, .. } = &*self.0;
+        let Report { code, what, location, why, help, .. } = &*self.0;
         write!(f, "error[{code}]: {what}")?;
-        if let Some(place) = place {
-            write!(f, "\n  where: {place}")?;
+        if let Some(location) = location {
+            write!(f, "\n  where: {location}")?;
         }
         for reason in why {
             write!(f, "\n  why:   {}", reason.replace('\n', "\n         "))?;

@@ -4,7 +4,7 @@ use super::Options;
 use crate::{
     dapr_output::{Mark, say},
     launch::Launch,
-    node::{Hold, Node, Ports, Sidecar, cluster::ClusterFile},
+    node::{FolderRole, Node, Ports, Sidecar, cluster::ClusterFile},
     settings::{data_dir, node::DataPlace},
 };
 use std::{fmt::Write, io::Write as _, sync::Arc, time::Duration};
@@ -24,13 +24,13 @@ pub(super) fn head(
         DataPlace::Database(_) => "in PostgreSQL (kept there)".to_owned(),
         DataPlace::Folder(folder) => {
             let shared = match node.hold() {
-                Some(Hold::Shares(Some(pid))) => {
+                Some(FolderRole::Shares(Some(pid))) => {
                     format!("shared with process {pid}, which holds it; ")
                 }
-                Some(Hold::Shares(None)) => {
+                Some(FolderRole::Shares(None)) => {
                     "shared with another process, which holds it; ".to_owned()
                 }
-                Some(Hold::Holds) | None => String::new(),
+                Some(FolderRole::Holds) | None => String::new(),
             };
             let kept = match ClusterFile::read(folder) {
                 Ok(Some(node)) => format!(
@@ -47,8 +47,8 @@ pub(super) fn head(
         [sidecar] => one(&mut out, sidecar.ports()),
         sidecars => many(&mut out, sidecars),
     }
-    for told in sidecars.iter().flat_map(|sidecar| &sidecar.ports().moved) {
-        line(&mut out, "", told);
+    for moved in sidecars.iter().flat_map(|sidecar| &sidecar.ports().moved) {
+        line(&mut out, "", moved);
     }
     let components = node.component_summary();
     line(&mut out, "Components", &components.list);
@@ -94,8 +94,8 @@ pub(super) fn ready(took: Duration) -> String {
     format!("  ready in {:.2} s   Ctrl-C stops\n\n", took.as_secs_f64())
 }
 
-/// The reference's first lines.
-pub(super) fn as_reference(launch: &Launch, sidecars: &[Arc<Sidecar>]) {
+/// Dapr's first lines.
+pub(super) fn as_dapr(launch: &Launch, sidecars: &[Arc<Sidecar>]) {
     for (app, sidecar) in launch.apps.iter().zip(sidecars) {
         let (id, Ports { http, grpc, .. }) = (sidecar.app_id(), sidecar.ports());
         let ports = format!("HTTP Port: {http}. gRPC Port: {grpc}");
@@ -111,7 +111,7 @@ pub(super) fn as_reference(launch: &Launch, sidecars: &[Arc<Sidecar>]) {
 }
 
 /// And the one that says that the app is there; with a run file it has none.
-pub(super) fn up_as_reference(launch: &Launch) -> Option<&'static str> {
+pub(super) fn up_as_dapr(launch: &Launch) -> Option<&'static str> {
     let has_command = launch.apps.iter().any(|app| app.command.is_some());
     match (&launch.run_file, has_command) {
         (Some(_), _) => None,

@@ -12,10 +12,10 @@
 //! The order of the end is the point: an app keeps its runtime until it has ended itself, so that it can still save what it was
 //! doing. What each step does stands in [`crate::node`].
 
+mod app_environment;
 mod banner;
 mod processes;
 pub(crate) mod signals;
-mod surroundings;
 
 use crate::{
     client::Client,
@@ -33,7 +33,7 @@ use crate::{
 use outrigger_api::Shutdown;
 use outrigger_kernel::{Deadline, Mono, TokioWorld, World, within};
 use processes::{Event, Processes};
-use signals::{Asked, Signals};
+use signals::{SignalRequest, Signals};
 use std::{future::pending, process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -46,8 +46,8 @@ pub(crate) struct Options {
     pub(crate) environment: Environment,
     /// Whether there is a person to show a screen to.
     pub(crate) banner: bool,
-    /// Whether tools of the reference's CLI read the output.
-    pub(crate) as_reference: bool,
+    /// Whether tools of Dapr's CLI read the output.
+    pub(crate) as_dapr: bool,
     /// Whether apps that end unexpectedly are started again.
     pub(crate) restart: bool,
     /// What to do when a port is taken.
@@ -73,7 +73,7 @@ pub(crate) async fn run(
         started = start(&launch, options, &world) => started?,
         asked = signals.end() => return Ok(asked.exit().into()),
     };
-    let reason = runtime.until_the_end(Some(&mut signals)).await;
+    let reason = runtime.until_shutdown(Some(&mut signals)).await;
     tokio::select! {
         code = runtime.stop(reason) => Ok(code),
         _ = signals.end() => {
@@ -100,12 +100,12 @@ pub(crate) struct Runtime {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
     /// A signal.
-    Signal(Asked),
+    Signal(SignalRequest),
     /// The shutdown API.
     Request(Shutdown),
     /// The apps have ended, with this code.
     Apps(u8),
-    /// The store cannot write any more, which was told.
+    /// The store cannot write any more, which was reported.
     StoreFailed,
 }
 
@@ -134,7 +134,7 @@ pub(crate) async fn start(
     for app in &launch.apps {
         sidecars.push(node.add_app(app.settings.clone(), options.when_taken).await?);
     }
-    node.prove_identities(options.when_taken).await?;
+    node.start_identities(options.when_taken).await?;
     node.join_registry().await;
     if options.banner {
         banner::show(&banner::head(launch, &sidecars, &node, &options));
@@ -143,12 +143,12 @@ pub(crate) async fn start(
     if launch.run_file.is_some() {
         node.notice_unused_resources();
     }
-    node.tell_notices();
-    if options.as_reference {
-        banner::as_reference(launch, &sidecars);
+    node.print_notices();
+    if options.as_dapr {
+        banner::as_dapr(launch, &sidecars);
     }
     let processes = Processes::start(launch, &sidecars, &options, world)?;
-    let mut up = banner::up_as_reference(launch).filter(|_| options.as_reference);
+    let mut up = banner::up_as_dapr(launch).filter(|_| options.as_dapr);
     if sidecars.iter().all(|sidecar| sidecar.finds_port()) {
         // Before the app's first line; one that named its port has to listen first.
         up.take().into_iter().for_each(|line| dapr_output::say(Mark::Success, line));
@@ -156,14 +156,14 @@ pub(crate) async fn start(
     let announcement = announce(launch, &sidecars, &options, &node, world);
     node.watch_resources();
     sidecars.iter().for_each(|sidecar| sidecar.started());
-    let ready = tell_when_ready(sidecars.clone(), options.banner, up, Arc::clone(world), began);
+    let ready = report_when_ready(sidecars.clone(), options.banner, up, Arc::clone(world), began);
     drop(world.spawn("readiness", Box::pin(ready)));
     let world = Arc::clone(world);
     Ok(Runtime { node, sidecars, processes, options, world, shutdowns, announcement })
 }
 
 /// Apps that never listen do not keep the others waiting: only ports that were named are waited for.
-async fn tell_when_ready(
+async fn report_when_ready(
     sidecars: Vec<Arc<Sidecar>>,
     banner: bool,
     up: Option<&'static str>,
@@ -192,7 +192,7 @@ impl Runtime {
     }
 
     /// Serves until there is a reason to end; without `signals` none of these is one.
-    pub(crate) async fn until_the_end(&mut self, mut signals: Option<&mut Signals>) -> Reason {
+    pub(crate) async fn until_shutdown(&mut self, mut signals: Option<&mut Signals>) -> Reason {
         loop {
             let signal = async {
                 match &mut signals {
@@ -202,8 +202,8 @@ impl Runtime {
             };
             tokio::select! {
                 asked = signal => match asked {
-                    Asked::Reload => self.node.reload_now(),
-                    Asked::Interrupt | Asked::Terminate => return Reason::Signal(asked),
+                    SignalRequest::Reload => self.node.reload_now(),
+                    SignalRequest::Interrupt | SignalRequest::Terminate => return Reason::Signal(asked),
                 },
                 reason = self.node.until_store_fails() => {
                     tracing::error!(target: NOTICE, "{}", store_failed(&self.node, &reason));
@@ -274,7 +274,7 @@ impl Runtime {
         if failed {
             return code.into();
         }
-        if self.options.as_reference {
+        if self.options.as_dapr {
             self.processes.say_exited();
         }
         let unfinished = world.end(Duration::from_secs(2)).await;

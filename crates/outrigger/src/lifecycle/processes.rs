@@ -2,7 +2,7 @@
 
 use super::{
     Options,
-    surroundings::{log, prefix, with_environment},
+    app_environment::{log, prefix, with_environment},
 };
 use crate::{
     dapr_output::{self, Mark},
@@ -43,7 +43,7 @@ pub(super) enum Event {
     AllEnded(u8),
 }
 
-enum Told {
+enum SupervisorEvent {
     Changed,
     /// An app has ended; `None` for one that was asked to.
     Ended(Option<Ending>),
@@ -51,18 +51,18 @@ enum Told {
 
 /// The processes of all apps.
 pub(super) struct Processes {
-    slots: Vec<Slot>,
-    tell: mpsc::Sender<Told>,
-    told: mpsc::Receiver<Told>,
+    slots: Vec<AppSlot>,
+    sender: mpsc::Sender<SupervisorEvent>,
+    receiver: mpsc::Receiver<SupervisorEvent>,
     started: usize,
     ended: usize,
     code: u8,
-    as_reference: bool,
+    as_dapr: bool,
 }
 
 /// One app: the runtime beside it, and its process where that is ours.
 #[derive(Clone)]
-struct Slot {
+struct AppSlot {
     sidecar: Arc<Sidecar>,
     has_process: bool,
     pid: Arc<AtomicI32>,
@@ -80,7 +80,7 @@ struct End {
     asked: bool,
 }
 
-impl Slot {
+impl AppSlot {
     /// Asks its process to end, and waits until it has; after `grace` it is ended.
     async fn stop(&self, grace: Duration) {
         self.stop.send_replace(Some(grace));
@@ -104,13 +104,13 @@ impl Processes {
         options: &Options,
         world: &Arc<TokioWorld>,
     ) -> Result<Self, Failure> {
-        let (tell, told) = mpsc::channel(64);
+        let (sender, receiver) = mpsc::channel(64);
         let apps = &launch.apps;
         let width = apps.iter().map(|app| app.settings.id.len()).max().unwrap_or_default();
         let mut slots = Vec::with_capacity(apps.len());
         let mut started = 0;
         for (index, (app, sidecar)) in apps.iter().zip(sidecars).enumerate() {
-            let slot = Slot {
+            let slot = AppSlot {
                 sidecar: Arc::clone(sidecar),
                 has_process: app.command.is_some(),
                 pid: Arc::default(),
@@ -136,22 +136,22 @@ impl Processes {
                 stop: slot.stop.subscribe(),
                 slot,
                 restart: options.restart,
-                as_reference: options.as_reference,
-                tell: tell.clone(),
+                as_dapr: options.as_dapr,
+                sender: sender.clone(),
                 world: Arc::clone(world),
             };
             drop(world.spawn("app supervisor", Box::pin(supervisor.run(process))));
         }
-        let as_reference = options.as_reference;
-        Ok(Self { slots, tell, told, started, ended: 0, code: 0, as_reference })
+        let as_dapr = options.as_dapr;
+        Ok(Self { slots, sender, receiver, started, ended: 0, code: 0, as_dapr })
     }
 
     /// The next event. Cancel-safe. Never ends when no app is ours.
     pub(super) async fn next(&mut self) -> Event {
         loop {
-            match self.told.recv().await {
-                Some(Told::Changed) => return Event::Changed,
-                Some(Told::Ended(ending)) => {
+            match self.receiver.recv().await {
+                Some(SupervisorEvent::Changed) => return Event::Changed,
+                Some(SupervisorEvent::Ended(ending)) => {
                     self.ended += 1;
                     if self.code == 0 {
                         self.code = ending.map_or(0, Ending::exit_code);
@@ -185,24 +185,24 @@ impl Processes {
             return false;
         }
         let Some(slot) = self.slots.get(index).cloned() else { return true };
-        let (node, tell, as_reference) = (Arc::clone(node), self.tell.clone(), self.as_reference);
+        let (node, sender, as_dapr) = (Arc::clone(node), self.sender.clone(), self.as_dapr);
         let end = async move {
             node.end_app(&slot.sidecar, |grace| slot.stop(grace)).await;
             slot.gone.store(true, Ordering::Release);
-            if as_reference {
+            if as_dapr {
                 slot.say_exited();
             }
             // The runtime may be stopping already.
-            drop(tell.send(Told::Changed).await);
+            drop(sender.send(SupervisorEvent::Changed).await);
         };
         drop(world.spawn("app end", Box::pin(end)));
         true
     }
 
-    /// Says of every app that it has ended, as the reference does.
+    /// Says of every app that it has ended, as Dapr does.
     pub(super) fn say_exited(&self) {
         let left = self.slots.iter().filter(|slot| !slot.gone.load(Ordering::Acquire));
-        left.for_each(Slot::say_exited);
+        left.for_each(AppSlot::say_exited);
     }
 
     /// Writes process ids and ports into what others see.
@@ -221,10 +221,10 @@ impl Processes {
 struct Supervisor {
     command: Command,
     log: Arc<LogForwarder>,
-    slot: Slot,
+    slot: AppSlot,
     restart: bool,
-    as_reference: bool,
-    tell: mpsc::Sender<Told>,
+    as_dapr: bool,
+    sender: mpsc::Sender<SupervisorEvent>,
     stop: watch::Receiver<Option<Duration>>,
     world: Arc<TokioWorld>,
 }
@@ -234,14 +234,14 @@ impl Supervisor {
         let mut pause = RESTART_MIN;
         loop {
             let began = self.world.mono();
-            let ending = match self.one_life(&mut process).await {
-                Life::Ended(ending) => ending,
-                Life::Stopped(ending) => return self.end(ending, true).await,
+            let ending = match self.run_once(&mut process).await {
+                RunEnd::Ended(ending) => ending,
+                RunEnd::Stopped(ending) => return self.end(ending, true).await,
             };
             self.slot.sidecar.detach();
             self.slot.pid.store(0, Ordering::Release);
             if !self.restart {
-                self.tell_ending(ending);
+                self.report_exit(ending);
                 return self.end(ending, false).await;
             }
             if self.world.mono().since(began) > RECOVERED {
@@ -256,20 +256,20 @@ impl Supervisor {
     }
 
     /// From start to end: finds the port meanwhile.
-    async fn one_life(&mut self, process: &mut Process) -> Life {
+    async fn run_once(&mut self, process: &mut Process) -> RunEnd {
         self.changed().await;
         let port = self.slot.sidecar.wanted_port(process.pid());
         let mut found = pin!(wait_for_port(&port, &*self.world));
         let mut looking = true;
         let mut late = self.world.sleep(LATE);
-        let mut told = false;
+        let mut reported = false;
         loop {
             tokio::select! {
                 biased;
-                ending = process.wait() => return Life::Ended(ending),
-                grace = stop_asked(&mut self.stop) => return Life::Stopped(process.stop(grace).await),
-                () = &mut late, if looking && !told => {
-                    told = true;
+                ending = process.wait() => return RunEnd::Ended(ending),
+                grace = stop_asked(&mut self.stop) => return RunEnd::Stopped(process.stop(grace).await),
+                () = &mut late, if looking && !reported => {
+                    reported = true;
                     if let AppPort::Known { host, port } = &port {
                         let name = self.slot.sidecar.app_id();
                         tracing::info!(target: NOTICE, "waiting for {name} to listen on {host}:{port}");
@@ -301,15 +301,15 @@ impl Supervisor {
         }
     }
 
-    fn tell_ending(&self, ending: Ending) {
+    fn report_exit(&self, ending: Ending) {
         let app_id = self.slot.sidecar.app_id();
-        match (ending.is_success(), self.as_reference) {
+        match (ending.is_success(), self.as_dapr) {
             (true, true) => dapr_output::say(Mark::Success, "Exited App successfully"),
             (true, false) => {}
             (false, true) => {
-                let told =
+                let message =
                     format!("The App process exited with error code: {}", ending.exit_code());
-                dapr_output::say(Mark::Failure, &told);
+                dapr_output::say(Mark::Failure, &message);
             }
             (false, false) => tracing::warn!(target: NOTICE, "{app_id} ended with {ending}"),
         }
@@ -317,17 +317,17 @@ impl Supervisor {
 
     async fn changed(&self) {
         // The runtime may be stopping already.
-        drop(self.tell.send(Told::Changed).await);
+        drop(self.sender.send(SupervisorEvent::Changed).await);
     }
 
     async fn end(self, ending: Ending, asked: bool) {
         self.slot.pid.store(0, Ordering::Release);
         self.slot.end.send_replace(Some(End { code: ending.exit_code(), asked }));
-        drop(self.tell.send(Told::Ended((!asked).then_some(ending))).await);
+        drop(self.sender.send(SupervisorEvent::Ended((!asked).then_some(ending))).await);
     }
 }
 
-enum Life {
+enum RunEnd {
     Ended(Ending),
     Stopped(Ending),
 }
@@ -345,7 +345,7 @@ async fn stop_asked(stop: &mut watch::Receiver<Option<Duration>>) -> Duration {
     }
 }
 
-/// What tools of the reference's CLI look for in the metadata.
+/// What tools of Dapr's CLI look for in the metadata.
 fn describe(sidecar: &Sidecar, line: &[String], pid: i32) {
     let metadata = &sidecar.host().metadata;
     metadata.add("appCommand", line.join(" "));

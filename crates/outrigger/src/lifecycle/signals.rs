@@ -5,7 +5,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// What a signal asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum SignalRequest {
     /// SIGINT: end.
     Interrupt,
     /// SIGTERM: end.
@@ -14,7 +14,7 @@ pub(crate) enum Asked {
     Reload,
 }
 
-impl Asked {
+impl SignalRequest {
     /// The exit code of a process that this signal ended before it had anything to drain.
     pub(crate) fn exit(self) -> Exit {
         if self == Self::Terminate { Exit::Terminated } else { Exit::Interrupted }
@@ -45,19 +45,19 @@ impl Signals {
     }
 
     /// The next signal. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Asked {
+    pub(crate) async fn next(&mut self) -> SignalRequest {
         tokio::select! {
-            _ = self.interrupt.recv() => Asked::Interrupt,
-            _ = self.terminate.recv() => Asked::Terminate,
-            _ = self.hangup.recv() => Asked::Reload,
+            _ = self.interrupt.recv() => SignalRequest::Interrupt,
+            _ = self.terminate.recv() => SignalRequest::Terminate,
+            _ = self.hangup.recv() => SignalRequest::Reload,
         }
     }
 
     /// The next request to end; requests to reload are passed over. Cancel-safe.
-    pub(crate) async fn end(&mut self) -> Asked {
+    pub(crate) async fn end(&mut self) -> SignalRequest {
         loop {
             let asked = self.next().await;
-            if asked != Asked::Reload {
+            if asked != SignalRequest::Reload {
                 return asked;
             }
         }

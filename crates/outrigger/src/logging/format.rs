@@ -1,6 +1,6 @@
 //! Formats a log event as one line of text or JSON.
 
-use super::{LogSettings, Shape};
+use super::{LineFormat, LogSettings};
 use outrigger_kernel::{Wall, World};
 use std::{fmt, sync::Arc};
 use tracing::{
@@ -14,7 +14,7 @@ use tracing_subscriber::{
 
 /// Writes events in the shape the settings ask for.
 pub(super) struct Formatter {
-    shape: Shape,
+    shape: LineFormat,
     coloured: bool,
     app_id: String,
     instance: String,
@@ -45,8 +45,8 @@ impl Formatter {
         let time = rfc3339(self.world.wall());
         let level_name = level_name(level);
         match self.shape {
-            Shape::Short => return self.short(level, &message, &app_id, rest, out),
-            Shape::Json => {
+            LineFormat::Short => return self.short(level, &message, &app_id, rest, out),
+            LineFormat::Json => {
                 let mut line = serde_json::Map::new();
                 line.insert("time".into(), time.into());
                 line.insert("level".into(), level_name.into());
@@ -62,7 +62,7 @@ impl Formatter {
                 let line = serde_json::to_string(&line).map_err(|_| fmt::Error)?;
                 out.write_str(&line)?;
             }
-            Shape::Logfmt => {
+            LineFormat::Logfmt => {
                 write!(out, "time={} level={level_name} msg={}", quoted(&time), quoted(&message))?;
                 pair(out, "app_id", &app_id)?;
                 pair(out, "instance", &self.instance.clone().into())?;
@@ -129,7 +129,7 @@ impl Pairs {
     }
 }
 
-/// The fields of an event; the message apart.
+/// The fields of an event; the message separately.
 #[derive(Default)]
 struct Fields {
     message: String,
@@ -212,11 +212,15 @@ fn rfc3339(wall: Wall) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Fields, Formatter, Pairs, Shape};
+    use super::{Fields, Formatter, LineFormat, Pairs};
     use outrigger_sim::SimWorld;
     use tracing::Level;
 
-    fn line(shape: Shape, message: &str, rest: Vec<(&'static str, serde_json::Value)>) -> String {
+    fn line(
+        shape: LineFormat,
+        message: &str,
+        rest: Vec<(&'static str, serde_json::Value)>,
+    ) -> String {
         let formatter = Formatter {
             shape,
             coloured: false,
@@ -234,22 +238,22 @@ mod tests {
     async fn one_event_in_three_shapes() {
         let fields = || vec![("trace_id", "0af7".into()), ("count", 3.into())];
         assert_eq!(
-            line(Shape::Json, "say \"hi\"", fields()),
+            line(LineFormat::Json, "say \"hi\"", fields()),
             r#"{"app_id":"orders","count":3,"instance":"host","level":"info","msg":"say \"hi\"","scope":"events.deliver","time":"2026-01-01T00:00:00.000Z","trace_id":"0af7","type":"log","ver":"0.1.0"}"#
                 .to_owned() + "\n"
         );
         assert_eq!(
-            line(Shape::Logfmt, "say \"hi\"", fields()),
+            line(LineFormat::Logfmt, "say \"hi\"", fields()),
             "time=\"2026-01-01T00:00:00.000Z\" level=info msg=\"say \\\"hi\\\"\" app_id=orders instance=host \
              scope=events.deliver type=log ver=0.1.0 trace_id=0af7 count=3\n"
         );
-        assert_eq!(line(Shape::Short, "hello", Vec::new()), "  hello\n");
+        assert_eq!(line(LineFormat::Short, "hello", Vec::new()), "  hello\n");
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_event_may_name_its_app_and_scope() {
         let out = line(
-            Shape::Logfmt,
+            LineFormat::Logfmt,
             "m",
             vec![("app_id", "payments".into()), ("scope", "dapr.runtime".into())],
         );

@@ -1,6 +1,6 @@
 //! Logs: one event per unit of work, as text for people or JSON lines for machines.
 //!
-//! The keys are the ones that collectors of the reference already know: `time`, `level`, `msg`, `scope`, `app_id`,
+//! The keys are the ones that collectors of Dapr's logs already know: `time`, `level`, `msg`, `scope`, `app_id`,
 //! `instance`, `type`, `ver`; `trace_id`, `span_id` and `code` join where an event has them. Three shapes of the same
 //! event: JSON lines, logfmt, and a short coloured line for `run`, where app output scrolls past beside it.
 //!
@@ -19,7 +19,7 @@ pub(crate) const NOTICE: &str = "outrigger::notice";
 
 /// The shape of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum LineFormat {
     /// One JSON object per line.
     Json,
     /// `key=value` pairs, `time` first.
@@ -45,7 +45,7 @@ pub(crate) struct LogSettings {
     /// A filter from `OUTRIGGER_LOG`, which wins over `level`.
     pub filter: Option<String>,
     /// The shape of a line.
-    pub shape: Shape,
+    pub shape: LineFormat,
     /// Where lines go.
     pub sink: Sink,
     /// A file that they go to as well, and the level there.
@@ -57,9 +57,10 @@ pub(crate) struct LogSettings {
 }
 
 /// Chooses the shape from the settings `log.format` and `log.as-json`.
-pub(crate) fn shape(format: &str, as_json: bool, text: Shape, sink: Sink) -> Shape {
-    let json = format == "json" || (format == "auto" && text != Shape::Short && !is_terminal(sink));
-    if as_json || json { Shape::Json } else { text }
+pub(crate) fn shape(format: &str, as_json: bool, text: LineFormat, sink: Sink) -> LineFormat {
+    let json =
+        format == "json" || (format == "auto" && text != LineFormat::Short && !is_terminal(sink));
+    if as_json || json { LineFormat::Json } else { text }
 }
 
 fn is_terminal(sink: Sink) -> bool {
@@ -94,7 +95,8 @@ pub(crate) fn install(settings: &LogSettings, world: Arc<dyn World>) -> Result<(
                 .at(format!("--log-file {}", path.display()))
                 .why(error)
         })?;
-        let shape = if settings.shape == Shape::Json { Shape::Json } else { Shape::Logfmt };
+        let shape =
+            if settings.shape == LineFormat::Json { LineFormat::Json } else { LineFormat::Logfmt };
         let formatter = Formatter::new(&LogSettings { shape, ..settings.clone() }, false, world);
         let layer = tracing_subscriber::fmt::layer().event_format(formatter);
         let layer = layer.with_writer(Arc::new(opened)).with_ansi(false);
@@ -147,7 +149,7 @@ pub(crate) fn directives(level: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Shape, Sink, directives, shape};
+    use super::{LineFormat, Sink, directives, shape};
     use tracing_subscriber::EnvFilter;
 
     #[test]
@@ -162,8 +164,8 @@ mod tests {
 
     #[test]
     fn the_old_flag_wins() {
-        assert_eq!(shape("text", true, Shape::Logfmt, Sink::Stdout), Shape::Json);
-        assert_eq!(shape("text", false, Shape::Logfmt, Sink::Stdout), Shape::Logfmt);
-        assert_eq!(shape("auto", false, Shape::Short, Sink::Stderr), Shape::Short);
+        assert_eq!(shape("text", true, LineFormat::Logfmt, Sink::Stdout), LineFormat::Json);
+        assert_eq!(shape("text", false, LineFormat::Logfmt, Sink::Stdout), LineFormat::Logfmt);
+        assert_eq!(shape("auto", false, LineFormat::Short, Sink::Stderr), LineFormat::Short);
     }
 }

@@ -58,10 +58,10 @@ struct Durable {
     shared: Arc<Shared>,
     space: Space,
     /// The engine itself, once this process has it.
-    local: Slot,
+    local: EngineSlot,
 }
 
-type Slot = Arc<Mutex<(Weak<Local>, Weak<Cluster>)>>;
+type EngineSlot = Arc<Mutex<(Weak<Local>, Weak<Cluster>)>>;
 
 /// Most that components in memory keep together; beyond, writes are refused as by a full disk.
 const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
@@ -73,9 +73,9 @@ const OTHER_HOST: &str = "the runtime that has the data needs --enable-mtls and 
 const DATABASE: &str = "check the URL and the server; a database that another host holds is used through that host, with --store outrigger://HOST:50002";
 const ELSEWHERE: &str = "use another folder with --data-dir, or keep nothing with --ephemeral";
 
-/// How this process has the data folder.
+/// Whether this process holds or shares the data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hold {
+pub(crate) enum FolderRole {
     /// It holds the folder; others come to it.
     Holds,
     /// It shares what another process holds, whose id this is, where it is known.
@@ -100,8 +100,9 @@ impl Engines {
             DataPlace::Memory => None,
         };
         let peers = folder.as_deref();
-        let peers =
-            peers.map(|folder| PeerProcesses::new(folder, settings.hearing, Arc::clone(&world)));
+        let peers = peers.map(|folder| {
+            PeerProcesses::new(folder, settings.heartbeat_settings, Arc::clone(&world))
+        });
         let (durable, limits) = (OnceLock::new(), OnceLock::new());
         Self {
             place,
@@ -131,7 +132,7 @@ impl Engines {
         let (Some(folder), Some(peers)) = (&self.folder, &self.peers) else { return };
         // Before anything in the store names this process.
         peers.open_sockets();
-        let local = Slot::default();
+        let local = EngineSlot::default();
         let shared = match &self.place {
             DataPlace::Host(host) => self.join_host(host, folder, peers).await,
             DataPlace::Database(database) => self.open_database(&database.url, folder).await,
@@ -213,7 +214,7 @@ impl Engines {
         Arc::clone(limits)
     }
 
-    /// How the data folder fares; `None` where there is none.
+    /// The status of the data folder; `None` where there is none.
     pub(super) fn report(&self) -> Option<FolderReport> {
         let Some(Ok(durable)) = self.durable.get() else { return None };
         let shared = &durable.shared;
@@ -254,10 +255,10 @@ impl Engines {
         }
     }
 
-    /// How this process has the data folder; `None` where it has none.
-    pub(crate) fn hold(&self) -> Option<Hold> {
+    /// Whether this process holds or shares the data folder; `None` where it has none.
+    pub(crate) fn hold(&self) -> Option<FolderRole> {
         let Some(Ok(Durable { shared, .. })) = self.durable.get() else { return None };
-        Some(if shared.holds() { Hold::Holds } else { Hold::Shares(shared.holder()) })
+        Some(if shared.holds() { FolderRole::Holds } else { FolderRole::Shares(shared.holder()) })
     }
 
     /// The broker that other processes know by `name`, if it is open here.
@@ -280,7 +281,7 @@ impl Engines {
             return Ok(Arc::clone(broker));
         }
         let space = self.space_in(&mut opened, backend)?;
-        // A broker in memory drops messages of topics without a subscription, as the reference's does.
+        // A broker in memory drops messages of topics without a subscription, as Dapr's does.
         let keeps_unheard = backend != Backend::Memory;
         let settings = BrokerSettings { keeps_unheard, ..BrokerSettings::default() };
         let peers = self.peers.as_ref().filter(|_| backend == Backend::Engine);
@@ -363,8 +364,8 @@ async fn open_postgres(
             // Its claim may be that of a process that was killed, and end soon.
             world.sleep(CLAIM_PAUSE).await;
             let is_held = matches!(error, postgres_engine::OpenError::InUse { .. });
-            let told = format!("{}: {error}", server.place()).into();
-            return Err(if is_held { Refused::InUse(told) } else { Refused::Failed(told) });
+            let message = format!("{}: {error}", server.place()).into();
+            return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
         }
     };
     let (asked, closed) = (Arc::clone(&engine), Arc::clone(&engine));
@@ -400,7 +401,7 @@ fn open_folder(
     folder: &Path,
     settings: &ClusterSettings,
     world: &Arc<dyn World>,
-    slot: &Slot,
+    slot: &EngineSlot,
 ) -> Result<Engine, Refused> {
     let refused = |error: OpenError| match error {
         OpenError::InUse { .. } => Refused::InUse(Box::new(error)),
@@ -429,7 +430,8 @@ fn open_folder(
 /// Opens the data folder, or joins the process that holds it, for work that needs nothing else of a node.
 pub(crate) async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
     let (path, given) = (folder.to_owned(), Arc::clone(&world));
-    let open = move || open_folder(&path, &ClusterSettings::default(), &given, &Slot::default());
+    let open =
+        move || open_folder(&path, &ClusterSettings::default(), &given, &EngineSlot::default());
     Shared::open(folder, world, open).await.map_err(|error| not_shared(folder, &error))
 }
 

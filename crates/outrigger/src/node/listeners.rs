@@ -2,7 +2,7 @@
 
 use crate::{
     failure::{Exit, Failure},
-    ports::{Bound, Ours, WhenTaken, bind},
+    ports::{Bound, ReservedPorts, WhenTaken, bind},
     settings::app::{AppSettings, Port},
 };
 use outrigger_api::Listener;
@@ -34,7 +34,7 @@ impl Listeners {
     pub(super) fn open(
         settings: &AppSettings,
         when_taken: WhenTaken,
-        ours: &Ours,
+        ours: &ReservedPorts,
     ) -> Result<Self, Failure> {
         let wanted = &settings.ports;
         let mut moved = Vec::new();

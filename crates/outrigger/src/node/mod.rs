@@ -25,8 +25,8 @@ pub(crate) mod resources;
 mod sidecar;
 mod state_stores;
 
-pub(crate) use components::ineffective::told as ineffective;
-pub(crate) use engines::{Engines, Hold, follow, share};
+pub(crate) use components::ineffective::warnings as ineffective;
+pub(crate) use engines::{Engines, FolderRole, follow, share};
 pub(crate) use listeners::{Ports, socket_name};
 pub(crate) use resources::{find_resources, resource_paths};
 pub(crate) use sidecar::Sidecar;
@@ -34,7 +34,7 @@ pub(crate) use sidecar::Sidecar;
 use crate::{
     failure::Failure,
     logging::NOTICE,
-    ports::{Ours, WhenTaken},
+    ports::{ReservedPorts, WhenTaken},
     settings::{
         Environment,
         app::AppSettings,
@@ -83,9 +83,9 @@ pub(crate) struct Node {
     notices: Mutex<Vec<Notice>>,
     /// Asks for a reload.
     reload: Arc<Notify>,
-    ports: Ours,
+    ports: ReservedPorts,
     resources: resources::Cache,
-    told_hold: Mutex<Option<Hold>>,
+    reported_role: Mutex<Option<FolderRole>>,
     /// The name resolution in force.
     resolves: Mutex<NameResolution>,
     /// Another number whenever the registry says something else.
@@ -129,7 +129,7 @@ impl Notice {
 /// What `run` shows of the components.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ComponentSummary {
-    /// Names with who serves them.
+    /// Names with their backends.
     pub(crate) list: String,
     /// Whether they are the defaults.
     pub(crate) defaults: bool,
@@ -155,9 +155,9 @@ impl Node {
             sidecars: Mutex::default(),
             notices: Mutex::default(),
             reload: Arc::default(),
-            ports: Ours::default(),
+            ports: ReservedPorts::default(),
             resources: resources::Cache::new(settings.default_components),
-            told_hold: Mutex::default(),
+            reported_role: Mutex::default(),
             resolves: Mutex::default(),
             // A runtime that starts anew counts from further on, so that no reader waits for an old number.
             registered: watch::Sender::new(world.wall().0),
@@ -181,27 +181,27 @@ impl Node {
     /// When it is to be a node of a cluster, and is not: the other nodes count on it, whatever the apps here need.
     pub(crate) async fn open_store(&self) -> Result<(), Failure> {
         self.engines.prepare().await;
-        self.tell_of_hold();
+        self.report_folder_role();
         let is_node = self.settings.cluster.asks_for_node()
             || self.engines.shared_folder().is_some_and(cluster::ClusterFile::exists);
         if is_node { self.engines.durable().map(drop) } else { Ok(()) }
     }
 
     /// Logs which process holds the data folder, whenever that is another one than before.
-    fn tell_of_hold(&self) {
+    fn report_folder_role(&self) {
         let (Some(hold), DataPlace::Folder(folder)) = (self.hold(), &self.settings.data) else {
             return;
         };
-        let mut told = self.told_hold.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported_role.lock().unwrap_or_else(PoisonError::into_inner);
         // Between two holders none is known, for a moment.
-        if *told == Some(hold) || hold == Hold::Shares(None) {
+        if *reported == Some(hold) || hold == FolderRole::Shares(None) {
             return;
         }
-        *told = Some(hold);
+        *reported = Some(hold);
         let folder = folder.display();
         match hold {
-            Hold::Holds => tracing::info!("this process holds the data folder {folder}"),
-            Hold::Shares(holder) => {
+            FolderRole::Holds => tracing::info!("this process holds the data folder {folder}"),
+            FolderRole::Shares(holder) => {
                 let holder = holder.unwrap_or_default();
                 tracing::info!(
                     holder,
@@ -211,8 +211,8 @@ impl Node {
         }
     }
 
-    /// How this process has the data folder; `None` where there is none.
-    pub(crate) fn hold(&self) -> Option<Hold> {
+    /// Whether this process holds or shares the data folder; `None` where there is none.
+    pub(crate) fn hold(&self) -> Option<FolderRole> {
         self.engines.hold()
     }
 
@@ -291,12 +291,12 @@ impl Node {
             return peers.heartbeats().registered(apps);
         }
         let instance = peers::own_instance("", &*self.world);
-        vec![RegisteredNode { instance, incarnation: 1, apps, standing: None, own: true }]
+        vec![RegisteredNode { instance, incarnation: 1, apps, status: None, own: true }]
     }
 
     /// The hosts whose apps are called from here.
     fn hosts(&self) -> Vec<HostStatus> {
-        self.identities.get().map(|identities| identities.standings()).unwrap_or_default()
+        self.identities.get().map(|identities| identities.statuses()).unwrap_or_default()
     }
 
     fn registry_view(self: &Arc<Self>) -> RegistryView {
@@ -313,19 +313,19 @@ impl Node {
         self.sidecars().iter().filter_map(|sidecar| sidecar.listing()).collect()
     }
 
-    /// Tells the user what was not told yet.
-    pub(crate) fn tell_notices(&self) {
+    /// Prints the notices that were not printed yet.
+    pub(crate) fn print_notices(&self) {
         let all = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
         // Ten apps that share a folder say the same ten times.
-        let mut told = BTreeSet::new();
-        all.iter().filter(|notice| told.insert(*notice)).for_each(Notice::tell);
+        let mut seen = BTreeSet::new();
+        all.iter().filter(|notice| seen.insert(*notice)).for_each(Notice::tell);
     }
 
     /// Keeps for the user which resources none of the apps here may use.
     pub(crate) fn notice_unused_resources(&self) {
         let sidecars = self.sidecars();
         let apps: Vec<&str> = sidecars.iter().map(|sidecar| sidecar.app_id()).collect();
-        self.notice(self.resources.for_nobody(&apps).into_iter().map(Notice::plain));
+        self.notice(self.resources.unused_by(&apps).into_iter().map(Notice::plain));
     }
 
     /// What `run` shows of the components.
@@ -473,7 +473,7 @@ impl Node {
         let Some(shared) = self.engines.shared() else { return std::future::pending().await };
         let mut changes = shared.changes();
         loop {
-            self.tell_of_hold();
+            self.report_folder_role();
             tokio::select! {
                 reason = shared.failure() => return reason,
                 _ = changes.next() => {}
@@ -485,7 +485,7 @@ impl Node {
         self.sidecars.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps what the user should know until it is told.
+    /// Keeps what the user should know until it is printed.
     pub(crate) fn notice(&self, notices: impl IntoIterator<Item = Notice>) {
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).extend(notices);
     }
@@ -513,8 +513,8 @@ impl Node {
         if let Some(exporter) = self.exporter.get() {
             return Ok(sink(exporter.as_ref()));
         }
-        let targets = telemetry::targets(&self.environment, tracing).unwrap_or_else(|told| {
-            self.notice([Notice::plain(told)]);
+        let targets = telemetry::targets(&self.environment, tracing).unwrap_or_else(|message| {
+            self.notice([Notice::plain(message)]);
             Vec::new()
         });
         if targets.is_empty() {

@@ -3,8 +3,8 @@
 //! A target names its parts. One that no resource names has those whose names stand for a default, the most specific first.
 //! Which name was chosen, and where it stands, is kept, so that `policy explain` can say it.
 
+mod describe;
 mod explained;
-mod words;
 
 pub(crate) use explained::Explained;
 
@@ -41,7 +41,7 @@ const LAST_GOOD_MAX: usize = 10_000;
 pub(crate) struct Policies<'a> {
     defined: BTreeMap<PolicyKind, BTreeMap<&'a str, &'a outrigger_resources::Policy>>,
     resources: Vec<&'a Resiliency>,
-    /// Where limits are shared, and the namespace of those who share them.
+    /// Where limits are shared, and the namespace of the apps that share them.
     limits: Option<(Arc<SharedLimits>, &'a str)>,
 }
 
@@ -59,8 +59,8 @@ pub(crate) struct Effective<'a> {
     pub(crate) fallback: Option<(&'a str, FallbackSettings)>,
     /// The limit that each caller, route or key has, in place of one for all.
     pub(crate) limit: Option<CallerRateLimit>,
-    /// The seats that each has a part of, in place of those for all.
-    pub(crate) seats: Option<CallerBulkhead>,
+    /// The per-caller bulkhead, instead of one for all callers.
+    pub(crate) caller_bulkhead: Option<CallerBulkhead>,
     /// What is done to calls on purpose.
     pub(crate) faults: Option<FaultSettings>,
     /// Whether every call to it may be repeated, whatever its method.
@@ -86,7 +86,7 @@ impl<'a> Policies<'a> {
         self
     }
 
-    /// The part of a shared limit that this process has. Where there is nobody to share it with, it is only told of.
+    /// The part of a shared limit that this process has. Where it cannot be shared, that is only reported.
     fn share(&self, name: &str, policy: &RateLimitPolicy) -> Arc<ShareHolder> {
         let terms = policy.terms();
         match &self.limits {
@@ -125,7 +125,7 @@ impl<'a> Policies<'a> {
         let calls = CallPolicies::new(named, Some(default).filter(|policy| !policy.is_idle()));
         let reconnect = self.reconnect().map(|policy| &policy.settings);
         let Some(PolicySettings::Retry(policy)) = reconnect else { return Ok(calls) };
-        // As in the reference, what is overridden does not become less than it was.
+        // As in Dapr, what is overridden does not become less than it was.
         let max_retries = policy.retry.max_retries.map(|most| most.max(3));
         Ok(calls.reconnecting(Retry { max_retries, ..policy.retry.clone() }))
     }
@@ -135,7 +135,7 @@ impl<'a> Policies<'a> {
         self.defined.get(&PolicyKind::Retry)?.get(RECONNECT).copied()
     }
 
-    /// What holds at the app `id` itself, whoever calls it, if anything does.
+    /// The inbound policy of the app `id`, for all its callers, if it has one.
     pub(crate) fn inbound(&self, id: &str) -> Result<Option<Effective<'a>>, Failure> {
         let targets = || self.resources.iter().rev();
         let names = targets().find_map(|found| found.targets.apps.get(id)?.inbound.as_ref());
@@ -241,7 +241,7 @@ impl<'a> Policies<'a> {
                 }
                 PolicySettings::Bulkhead(bulkhead) => match &bulkhead.shards {
                     Some(shards) if knows_callers => {
-                        all.seats =
+                        all.caller_bulkhead =
                             Some(CallerBulkhead { by: by(&shards.by), cells: shards.shards });
                     }
                     _ => policy.bulkhead = Some(bulkhead.settings),
@@ -333,7 +333,7 @@ fn fallback(policy: &FallbackPolicy) -> Result<FallbackSettings, http::Error> {
             None => StaticAnswer::grpc_message(&answer.message),
             Some(number) => {
                 let code = u8::try_from(number).ok().and_then(Code::from_number);
-                StaticAnswer::grpc_status(code.unwrap_or(Code::Unknown), &answer.words)
+                StaticAnswer::grpc_status(code.unwrap_or(Code::Unknown), &answer.describe)
             }
         })
     }));
@@ -385,7 +385,7 @@ impl Shared {
             cache,
             fallback,
             faults: effective.faults.map(|faults| FaultInjection::begin(faults, now)),
-            limits: CallerLimits::new(effective.limit, effective.seats, seed),
+            limits: CallerLimits::new(effective.limit, effective.caller_bulkhead, seed),
         })
     }
 }

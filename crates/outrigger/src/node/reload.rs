@@ -26,21 +26,22 @@ const SETTLE: Duration = Duration::from_millis(100);
 const COMPONENTS_SOUGHT: Duration = Duration::from_millis(500);
 
 /// What was in force after the last look, to compare with.
-struct Known {
+struct Applied {
     sidecar: Arc<Sidecar>,
     loaded: Arc<Loaded>,
     configuration: Configuration,
     /// Sockets of pluggable components for types that nothing served.
     sockets: BTreeMap<String, (PathBuf, u64)>,
-    /// What was wrong the last time, so that it is told once.
+    /// What was wrong the last time, so that it is reported once.
     complaint: Option<String>,
 }
 
 /// Watches the resource files of all apps that `node` has now.
 pub(super) fn start(node: &Arc<Node>) {
-    let mut known: Vec<Known> = node.sidecars().iter().map(|sidecar| look(node, sidecar)).collect();
+    let mut known: Vec<Applied> =
+        node.sidecars().iter().map(|sidecar| look(node, sidecar)).collect();
     let trigger = Arc::clone(&node.reload);
-    let feature = |known: &Known| known.configuration.feature("HotReload").unwrap_or(true);
+    let feature = |known: &Applied| known.configuration.feature("HotReload").unwrap_or(true);
     let follow = node.settings.reload && known.iter().all(feature);
     let mut watcher = follow.then(|| watch(&known, &trigger)).flatten();
     let world = Arc::clone(&node.world);
@@ -64,9 +65,9 @@ pub(super) fn start(node: &Arc<Node>) {
     drop(node.world.spawn("resource reload", Box::pin(task)));
 }
 
-fn look(node: &Node, sidecar: &Arc<Sidecar>) -> Known {
+fn look(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
     let settings = sidecar.settings();
-    Known {
+    Applied {
         sidecar: Arc::clone(sidecar),
         loaded: node.resources.read(&settings.resources),
         configuration: Configuration::clone(&sidecar.host().configuration.load()),
@@ -83,8 +84,8 @@ fn sockets(node: &Node, sidecar: &Sidecar) -> BTreeMap<String, (PathBuf, u64)> {
 }
 
 /// Ends when a pluggable component has come, or come again, whose type is in the files and nothing serves.
-async fn component_came(node: &Weak<Node>, known: &[Known], world: &dyn World) {
-    let missed = |known: &Known| {
+async fn component_came(node: &Weak<Node>, known: &[Applied], world: &dyn World) {
+    let missed = |known: &Applied| {
         let components = known.sidecar.host().components.load();
         components.left_out.keys().any(|(kind, _)| type_catalog::find(kind).is_none())
     };
@@ -102,7 +103,7 @@ async fn component_came(node: &Weak<Node>, known: &[Known], world: &dyn World) {
 
 /// File events of every folder that something is read from. Without them (no inotify, no watches left) the interval
 /// alone decides when to look.
-fn watch(known: &[Known], trigger: &Arc<Notify>) -> Option<RecommendedWatcher> {
+fn watch(known: &[Applied], trigger: &Arc<Notify>) -> Option<RecommendedWatcher> {
     let mut folders = BTreeSet::new();
     for known in known {
         let settings = known.sidecar.settings();
@@ -135,10 +136,10 @@ fn watch(known: &[Known], trigger: &Arc<Notify>) -> Option<RecommendedWatcher> {
     Some(watcher)
 }
 
-async fn refresh_all(node: &Node, known: &mut [Known]) {
+async fn refresh_all(node: &Node, known: &mut [Applied]) {
     node.resources.clear();
     // Apps that share a folder would each tell the same story.
-    let mut told: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
+    let mut notices: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
     for known in known {
         let notice = match refresh(node, known).await {
             Ok(None) => continue,
@@ -153,10 +154,10 @@ async fn refresh_all(node: &Node, known: &mut [Known]) {
                 Notice { code: Some(failure.code()), text: format!("{text}:\n{complaint}") }
             }
         };
-        told.entry(notice).or_default().push(known.sidecar.app_id().to_owned());
+        notices.entry(notice).or_default().push(known.sidecar.app_id().to_owned());
     }
     let several = node.sidecars().len() > 1;
-    for (Notice { code, text }, apps) in told {
+    for (Notice { code, text }, apps) in notices {
         let text = if several { format!("{}: {text}", apps.join(", ")) } else { text };
         Notice { code, text }.tell();
     }
@@ -165,11 +166,11 @@ async fn refresh_all(node: &Node, known: &mut [Known]) {
         let text = "name resolution not reloaded, the old one stays in force";
         Notice { code: Some(failure.code()), text: format!("{text}:\n{failure}") }.tell();
     }
-    node.tell_notices();
+    node.print_notices();
 }
 
 /// Brings one app up to date; answers what changed, if anything did.
-async fn refresh(node: &Node, known: &mut Known) -> Result<Option<String>, Failure> {
+async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Failure> {
     let settings = known.sidecar.settings();
     let loaded = node.resources.read(&settings.resources);
     loaded.check()?;

@@ -14,8 +14,8 @@ use crate::failure::{Exit, Failure};
 use outrigger_calls::{
     Lookup, LookupSettings,
     discovery::{
-        AppSources, At, DnsApps, DnsClient, DnsSettings, FindError, FixedList, Found, ListedApps,
-        Place, Source, listed,
+        AppSources, DnsApps, DnsClient, DnsSettings, Endpoint, EndpointAddress, FindError,
+        FixedList, Found, ListedApps, Source, listed,
     },
 };
 use outrigger_kernel::{BoxFuture, World};
@@ -30,7 +30,7 @@ use std::{
     time::Duration,
 };
 
-/// Where runtimes listen for one another when nothing else is said; what deployments of the reference say.
+/// Where runtimes listen for one another when nothing else is said; what deployments of Dapr say.
 const PEER_PORT: u16 = 50_002;
 /// The domain of a cluster's services.
 const CLUSTER_DOMAIN: &str = "cluster.local";
@@ -45,7 +45,7 @@ const SERVERS_MAX: usize = 3;
 #[derive(Default)]
 pub(crate) struct Resolution {
     pub(crate) lookup: Option<Arc<Lookup>>,
-    /// What the user should be told.
+    /// Notices for the user.
     pub(crate) notices: Vec<String>,
 }
 
@@ -71,7 +71,7 @@ impl Resolution {
         if version.as_deref().is_some_and(|version| !version.eq_ignore_ascii_case("v1")) {
             return Err(fail("there is only version v1 of it".to_owned()));
         }
-        let mut fields = Fields::new(said.as_ref()).map_err(&fail)?;
+        let mut fields = ComponentFields::new(said.as_ref()).map_err(&fail)?;
         let zone = fields.text("zone").map_err(&fail)?;
         let sources = match component.to_ascii_lowercase().trim_start_matches("nameresolution.") {
             "static" => list(&mut fields, world),
@@ -79,11 +79,11 @@ impl Resolution {
             "dns" | "nameformat" => by_name(&mut fields, world),
             "kubernetes" => cluster(&mut fields, world),
             "mdns" | "sqlite" | "hashicorp.sqlite" => {
-                let told = format!(
+                let message = format!(
                     "name resolution by {component}: apps of this machine are found without it; apps of other hosts are \
                      found by static, dns, structuredformat or kubernetes"
                 );
-                return Ok(Self { lookup: None, notices: vec![told] });
+                return Ok(Self { lookup: None, notices: vec![message] });
             }
             other => Err(format!(
                 "there is no {other} here; there are static, structuredformat, dns, nameformat and kubernetes. What \
@@ -104,9 +104,9 @@ impl Resolution {
 type Sources = Result<Arc<dyn AppSources>, String>;
 
 /// The settings of a component, each taken once.
-struct Fields(BTreeMap<String, Value>);
+struct ComponentFields(BTreeMap<String, Value>);
 
-impl Fields {
+impl ComponentFields {
     fn new(said: Option<&Value>) -> Result<Self, String> {
         match said {
             None | Some(Value::Null) => Ok(Self(BTreeMap::new())),
@@ -169,22 +169,22 @@ fn texts(value: &Value) -> Option<Vec<String>> {
     }
 }
 
-fn list(fields: &mut Fields, world: &Arc<dyn World>) -> Sources {
+fn list(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     let said = fields.take("apps").ok_or("it has no apps")?;
     let Value::Object(apps) = said else {
         return Err("apps must be a mapping from app ids to places".to_owned());
     };
     let dns = fields.dns(world)?;
-    let places = apps.iter().map(|(app, said)| {
+    let endpoints = apps.iter().map(|(app, said)| {
         let texts = texts(said).ok_or_else(|| format!("apps.{app} must be a list of places"))?;
         let read = FixedList::parse(&texts.join("\n")).map_err(|bad| format!("apps.{app}: {bad}"));
-        Ok((app.clone(), read?.places().to_vec()))
+        Ok((app.clone(), read?.endpoints().to_vec()))
     });
-    let places = places.collect::<Result<Vec<_>, String>>()?;
-    Ok(Arc::new(ListedApps::new(places, &dns)))
+    let endpoints = endpoints.collect::<Result<Vec<_>, String>>()?;
+    Ok(Arc::new(ListedApps::new(endpoints, &dns)))
 }
 
-fn structured(fields: &mut Fields, world: &Arc<dyn World>) -> Sources {
+fn structured(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     let kind = fields.text("structuredType")?.ok_or("it has no structuredType")?;
     let dns = fields.dns(world)?;
     match kind.to_ascii_lowercase().as_str() {
@@ -194,7 +194,7 @@ fn structured(fields: &mut Fields, world: &Arc<dyn World>) -> Sources {
         }
         "jsonfile" | "yamlfile" => {
             let path = PathBuf::from(fields.text("filePath")?.ok_or("it has no filePath")?);
-            // A mistake in it should be told now, not at the first call.
+            // A mistake in it should be reported now, not at the first call.
             read_file(&path)?;
             Ok(Arc::new(FileApps { path, dns }))
         }
@@ -203,22 +203,22 @@ fn structured(fields: &mut Fields, world: &Arc<dyn World>) -> Sources {
 }
 
 /// Reads `appInstances`.
-fn instances(text: &str) -> Result<HashMap<String, Vec<Place>>, String> {
+fn instances(text: &str) -> Result<HashMap<String, Vec<Endpoint>>, String> {
     let value = plain_value(text)?;
     let apps = value.get("appInstances").and_then(Value::as_object);
     let apps =
         apps.ok_or("it has no appInstances, a mapping from app ids to lists of instances")?;
-    let places = apps.iter().map(|(app, list)| {
+    let endpoints = apps.iter().map(|(app, list)| {
         let list = list.as_array().ok_or_else(|| format!("appInstances.{app} must be a list"))?;
         let read = list
             .iter()
             .map(|one| instance(one).map_err(|reason| format!("an instance of {app}: {reason}")));
         Ok((app.clone(), read.collect::<Result<_, String>>()?))
     });
-    places.collect()
+    endpoints.collect()
 }
 
-fn instance(value: &Value) -> Result<Place, String> {
+fn instance(value: &Value) -> Result<Endpoint, String> {
     let fields = value.as_object().ok_or("it must be a mapping")?;
     let text = |fields: &Map<String, Value>, name: &str| match fields.get(name) {
         Some(Value::String(text)) if !text.is_empty() => Some(text.clone()),
@@ -230,17 +230,17 @@ fn instance(value: &Value) -> Result<Place, String> {
     let host = host.ok_or("it has none of domain, ipv4 and ipv6")?;
     let host = if host.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{host}]") } else { host };
     let list = FixedList::parse(&format!("{host}:{port}")).map_err(|bad| bad.to_string())?;
-    let mut place = list.places().first().cloned().ok_or("it has no place")?;
+    let mut endpoint = list.endpoints().first().cloned().ok_or("it has no place")?;
     let more = fields.get("extendedInfo").and_then(Value::as_object);
     if let Some(weight) = more.and_then(|more| text(more, "weight")) {
-        place.weight =
+        endpoint.weight =
             weight.parse().map_err(|_| format!("weight must be a number: {weight:?}"))?;
     }
-    place.zone = more.and_then(|more| text(more, "zone")).map(Into::into);
-    Ok(place)
+    endpoint.zone = more.and_then(|more| text(more, "zone")).map(Into::into);
+    Ok(endpoint)
 }
 
-fn read_file(path: &PathBuf) -> Result<HashMap<String, Vec<Place>>, String> {
+fn read_file(path: &PathBuf) -> Result<HashMap<String, Vec<Endpoint>>, String> {
     let named = |error: &dyn fmt::Display| format!("{}: {error}", path.display());
     let size = std::fs::metadata(path).map_err(|error| named(&error))?.len();
     if size > FILE_BYTES_MAX {
@@ -265,7 +265,7 @@ impl AppSources for FileApps {
 }
 
 /// Places, and the source made of them.
-type Listed = (Vec<Place>, Arc<dyn Source>);
+type Listed = (Vec<Endpoint>, Arc<dyn Source>);
 
 #[derive(Debug)]
 struct FileApp {
@@ -279,14 +279,14 @@ impl Source for FileApp {
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
         Box::pin(async {
             let mut apps = read_file(&self.apps.path).map_err(FindError)?;
-            let places = apps.remove(&self.app_id).unwrap_or_default();
+            let endpoints = apps.remove(&self.app_id).unwrap_or_default();
             let source = {
                 let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
                 match &*read {
-                    Some((same, source)) if *same == places => Arc::clone(source),
+                    Some((same, source)) if *same == endpoints => Arc::clone(source),
                     _ => {
-                        let source = listed(places.clone(), &self.apps.dns);
-                        *read = Some((places, Arc::clone(&source)));
+                        let source = listed(endpoints.clone(), &self.apps.dns);
+                        *read = Some((endpoints, Arc::clone(&source)));
                         source
                     }
                 }
@@ -298,7 +298,7 @@ impl Source for FileApp {
     }
 }
 
-fn by_name(fields: &mut Fields, world: &Arc<dyn World>) -> Sources {
+fn by_name(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     let name = fields.text("name")?;
     let name = name.map_or_else(|| fields.text("format"), |name| Ok(Some(name)))?;
     let name = name.ok_or("it has no name, such as {id}.apps.example.org")?;
@@ -313,7 +313,7 @@ fn by_name(fields: &mut Fields, world: &Arc<dyn World>) -> Sources {
     }
 }
 
-fn cluster(fields: &mut Fields, world: &Arc<dyn World>) -> Sources {
+fn cluster(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     let domain = fields.text("clusterDomain")?;
     let domain = domain.as_deref().unwrap_or(CLUSTER_DOMAIN).trim_matches('.').to_owned();
     // With a dot at the end, so that it is the only name asked for: pods have search lists for shorter ones.
@@ -354,19 +354,19 @@ fn template(said: &str) -> Result<(String, Option<u16>), String> {
 }
 
 /// A place in words, for `outrigger` commands that show what a name resolves to.
-pub(crate) fn in_words(place: &Place) -> String {
-    let mut told = match &place.at {
-        At::Address(address) => address.to_string(),
-        At::Host(host, port) => format!("{host}:{port}"),
-        At::Channel(_) => place.name.to_string(),
+pub(crate) fn in_words(endpoint: &Endpoint) -> String {
+    let mut message = match &endpoint.at {
+        EndpointAddress::Address(address) => address.to_string(),
+        EndpointAddress::Host(host, port) => format!("{host}:{port}"),
+        EndpointAddress::Channel(_) => endpoint.name.to_string(),
     };
-    if place.weight != 1 {
-        told += &format!(" weight={}", place.weight);
+    if endpoint.weight != 1 {
+        message += &format!(" weight={}", endpoint.weight);
     }
-    if let Some(zone) = &place.zone {
-        told += &format!(" zone={zone}");
+    if let Some(zone) = &endpoint.zone {
+        message += &format!(" zone={zone}");
     }
-    told
+    message
 }
 
 #[cfg(test)]
@@ -387,10 +387,10 @@ mod tests {
         Resolution::read(&configuration, &world).map_err(|failure| format!("{failure:?}"))
     }
 
-    async fn places(resolution: &Resolution, app: &str) -> Vec<String> {
+    async fn endpoints(resolution: &Resolution, app: &str) -> Vec<String> {
         let lookup = resolution.lookup.as_ref().unwrap();
         let found = lookup.look(app, "default").await.unwrap();
-        found.places.iter().map(in_words).collect()
+        found.endpoints.iter().map(in_words).collect()
     }
 
     #[tokio::test]
@@ -403,9 +403,9 @@ mod tests {
             }, "zone": "a"}),
         );
         let list = list.unwrap();
-        assert_eq!(places(&list, "cart").await, ["10.0.0.1:1", "10.0.0.2:2 weight=3 zone=b"]);
-        assert_eq!(places(&list, "shop").await, ["[::1]:9"]);
-        assert!(places(&list, "other").await.is_empty());
+        assert_eq!(endpoints(&list, "cart").await, ["10.0.0.1:1", "10.0.0.2:2 weight=3 zone=b"]);
+        assert_eq!(endpoints(&list, "shop").await, ["[::1]:9"]);
+        assert!(endpoints(&list, "other").await.is_empty());
 
         let text = r#"{"appInstances": {"cart": [
             {"domain": "", "ipv4": "10.0.0.1", "ipv6": "", "port": 4433, "extendedInfo": {"zone": "b", "weight": "2"}},
@@ -415,16 +415,16 @@ mod tests {
             serde_json::json!({"structuredType": "json", "stringValue": text}),
         );
         let meant = ["10.0.0.1:4433 weight=2 zone=b", "[::1]:4434"];
-        assert_eq!(places(&structured.unwrap(), "cart").await, meant);
+        assert_eq!(endpoints(&structured.unwrap(), "cart").await, meant);
 
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("apps.yaml");
         std::fs::write(&file, "appInstances:\n  cart:\n  - {ipv4: 10.0.0.1, port: 1}\n").unwrap();
         let said = serde_json::json!({"structuredType": "yamlFile", "filePath": file});
         let in_file = read("structuredformat", said).unwrap();
-        assert_eq!(places(&in_file, "cart").await, ["10.0.0.1:1"]);
+        assert_eq!(endpoints(&in_file, "cart").await, ["10.0.0.1:1"]);
         std::fs::write(&file, "appInstances:\n  cart:\n  - {ipv4: 10.0.0.1, port: 2}\n").unwrap();
-        assert_eq!(places(&in_file, "cart").await, ["10.0.0.1:2"], "it may change");
+        assert_eq!(endpoints(&in_file, "cart").await, ["10.0.0.1:2"], "it may change");
     }
 
     #[test]
@@ -453,10 +453,10 @@ mod tests {
             let refused = read(component, json(said)).err().unwrap();
             assert!(refused.contains("OUTR-0032") && refused.contains(reason), "{refused}");
         }
-        let told = read("mdns", json("{}")).unwrap();
-        assert!(told.lookup.is_none() && told.notices[0].contains("this machine"));
-        let told = read("kubernetes", json(r#"{"nonsense": 1}"#)).unwrap();
-        assert!(told.lookup.is_some() && told.notices[0].contains("nonsense"));
+        let message = read("mdns", json("{}")).unwrap();
+        assert!(message.lookup.is_none() && message.notices[0].contains("this machine"));
+        let message = read("kubernetes", json(r#"{"nonsense": 1}"#)).unwrap();
+        assert!(message.lookup.is_some() && message.notices[0].contains("nonsense"));
     }
 
     #[test]

@@ -45,12 +45,12 @@ pub(crate) fn find_resources(settings: &mut AppSettings, folder: &Path) {
     }
 }
 
-/// Whether something stands in a file that the reference's CLI has left in the home folder.
+/// Whether something stands in a file that Dapr's CLI has left in the home folder.
 pub(super) fn is_of_home(origin: &Origin) -> bool {
     of_home("").is_some_and(|home| origin.file.starts_with(home))
 }
 
-/// What the reference's CLI keeps under `name` in the home folder.
+/// What Dapr's CLI keeps under `name` in the home folder.
 fn of_home(name: &str) -> Option<PathBuf> {
     Some(std::env::home_dir()?.join(".dapr").join(name))
 }
@@ -85,7 +85,7 @@ impl Cache {
     }
 
     /// What was read and is for none of `apps`, which are all that there are: a line for each resource.
-    pub(super) fn for_nobody(&self, apps: &[&str]) -> BTreeSet<String> {
+    pub(super) fn unused_by(&self, apps: &[&str]) -> BTreeSet<String> {
         let cache = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let heads = cache.values().flat_map(|loaded| loaded.resources.iter().map(Resource::head));
         let unused = heads.filter(|head| {
@@ -203,7 +203,7 @@ impl From<Issue> for Failure {
 }
 
 /// Fails when there are errors among `issues`. One mistake speaks for itself; several are listed under one heading, so
-/// that they can be mended in one go.
+/// that they can be fixed in one go.
 pub(crate) fn check(
     issues: &[Issue],
     heading: impl FnOnce(usize) -> Failure,
@@ -275,9 +275,12 @@ mod tests {
         std::fs::write(folder.path().join("store.yaml"), scoped).unwrap();
         let cache = Cache::new(true);
         cache.read(&[folder.path().to_owned()]);
-        let told = cache.for_nobody(&["one", "two"]);
-        assert!(told.iter().eq(["store is for no app of the run file, but for helo"]), "{told:?}");
-        assert!(cache.for_nobody(&["one", "helo"]).is_empty());
+        let unused = cache.unused_by(&["one", "two"]);
+        assert!(
+            unused.iter().eq(["store is for no app of the run file, but for helo"]),
+            "{unused:?}"
+        );
+        assert!(cache.unused_by(&["one", "helo"]).is_empty());
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl Sidecar {
         if configuration.metrics.enabled == Some(false) {
             settings.ports.metrics = None;
         }
-        // Whether it is this one that counts or not: a mistake in it is told before anything is served.
+        // Whether it is this one that counts or not: a mistake in it is reported before anything is served.
         Resolution::read(&configuration, &node.world)?;
         let loaded = node.resources.read(&settings.resources);
         let mut built =
@@ -143,7 +143,7 @@ impl Sidecar {
             serving: TaskTracker::new(),
             ready: watch::Sender::new(false),
             state: Mutex::new(state),
-            changed: node.engines.peers().map(|peers| peers.bell()),
+            changed: node.engines.peers().map(|peers| peers.apps_changed()),
             registered: node.registered.clone(),
         });
         drop(sidecar.use_resources(node, built, configuration, &loaded));
@@ -322,7 +322,7 @@ impl Sidecar {
         if let Some(channel) = &self.channel {
             let profile = self.host.metadata.profile();
             let profile = profile.borrow();
-            channel.set_willing(profile.ready);
+            channel.set_ready(profile.ready);
             channel.set_unready(&profile.unready);
         }
         self.apply_weight(&self.state());
@@ -480,7 +480,7 @@ impl fmt::Debug for Sidecar {
     }
 }
 
-/// Others are told whenever the app says something else of itself.
+/// Other runtimes are notified whenever the app says something else of itself.
 async fn follow_profile(sidecar: Weak<Sidecar>, stop: CancellationToken) {
     let Some(mut profile) = sidecar.upgrade().map(|sidecar| sidecar.host.metadata.profile()) else {
         return;
@@ -573,11 +573,11 @@ pub(super) fn configuration(
 
 /// What `Forwarded` headers say of this machine: the address that others know it by, else the one the API listens on.
 fn forwarding(node: &Node, settings: &AppSettings) -> Option<Forwarding> {
-    let told = node.environment.get("DAPR_HOST_IP").and_then(|text| text.parse().ok());
+    let configured = node.environment.get("DAPR_HOST_IP").and_then(|text| text.parse().ok());
     let listened = settings.ports.addresses.first().copied();
     let listened =
         listened.map(|at| if at.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { at });
-    let address = told.or(listened)?;
+    let address = configured.or(listened)?;
     let name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
     Some(Forwarding::new(address, name.as_deref().unwrap_or_default()))
 }

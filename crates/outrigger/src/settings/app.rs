@@ -70,7 +70,7 @@ impl AppSettings {
     /// still to be found.
     ///
     /// # Errors
-    /// When a value is out of range; the failure names who set it.
+    /// When a value is out of range; the failure names where it was set.
     pub(crate) fn read(layers: &Layers, id: &str, called: bool) -> Result<Self, Failure> {
         let paths = |key| layers.list(key).into_iter().map(PathBuf::from).collect();
         let channel = called || layers.port("app.port").is_some();
@@ -149,7 +149,7 @@ fn api(layers: &Layers) -> Settings {
     Settings {
         api_token: layers.owned("api.token"),
         max_body_bytes: size(layers, "limits.body-size", "limits.body-size-mb", 1 << 20),
-        // The reference's bound of 4 KiB is one line of its buffer; ours is the whole head, so it is never below this.
+        // Dapr's bound of 4 KiB is one line of its buffer; ours is the whole head, so it is never below this.
         max_header_bytes: header.max(64 * 1024),
         call_timeout: layers.duration("calls.timeout").unwrap_or(Duration::MAX),
         stream_idle_timeout: layers.duration("calls.stream-silence").unwrap_or(Duration::MAX),

@@ -118,7 +118,7 @@ impl Setting {
         Self { help, ..self }
     }
 
-    /// For a flag that tools of the reference pass and that this build accepts without acting on it.
+    /// For a flag that tools of Dapr pass and that this build accepts without acting on it.
     const fn inert(self) -> Self {
         let help = "Accepted so that existing command lines work; has no effect here.";
         Self { inert: true, help, ..self }
@@ -266,7 +266,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         "Time a gRPC call without a deadline, or an answer of server-sent events, may be \
               silent; no limit unless set.",
     ),
-    // Other hosts, and who the apps are to them.
+    // Other hosts, and the identities of the apps.
     switch("mtls.enabled", "enable-mtls").help(
         "Give the apps identities, and serve calls of other hosts over mutual TLS; on when \
               any of the identity settings is used.",

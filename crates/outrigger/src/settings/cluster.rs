@@ -13,7 +13,7 @@ const TOKEN_PREFIX: &str = "outrigger-cluster_";
 const SECRET_CHARS_MIN: usize = 32;
 const ADDRESSES_MAX: usize = 16;
 
-/// What all who belong to a cluster know. Never shown.
+/// The secret that all members of a cluster share. Never shown.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Secret(pub(crate) String);
 

@@ -97,7 +97,7 @@ impl Layers {
         dropped
     }
 
-    /// Takes as the reference has it what its sidecar is not told: it is reached from everywhere. And `*` as allowed origins,
+    /// Applies the defaults of `daprd` where nothing is set: it is reached from everywhere. And `*` as allowed origins,
     /// which is its default and on many of its command lines, allows none.
     pub(crate) fn as_daprd(&mut self) {
         if self.text("api.allowed-origins") == Some("*") {
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn as_the_reference_s_sidecar() {
+    fn as_daprd_has_it() {
         let mut layers = Layers::default();
         let mut set = |key, value: &str| {
             layers.set(row(key), vec![value.to_owned()], Origin::Flag("x".into())).unwrap();

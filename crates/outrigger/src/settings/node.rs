@@ -32,12 +32,12 @@ pub(crate) struct NodeSettings {
     /// Bytes that all bodies in memory may take together.
     pub body_memory: usize,
     /// How others that share the data folder are heard.
-    pub hearing: HeartbeatSettings,
-    /// Who the apps are to other hosts.
+    pub heartbeat_settings: HeartbeatSettings,
+    /// The apps' identities towards other hosts.
     pub identity: IdentitySettings,
 }
 
-/// Who the apps are to other hosts, and where those are let in.
+/// The apps' identities towards other hosts, and where those are let in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IdentitySettings {
     /// Whether it was switched on or off.
@@ -316,7 +316,7 @@ impl NodeSettings {
                 .bytes("limits.body-memory")
                 .and_then(|bytes| usize::try_from(bytes).ok())
                 .unwrap_or(usize::MAX),
-            hearing: match layers.duration("peer.suspect-after") {
+            heartbeat_settings: match layers.duration("peer.suspect-after") {
                 // By the rhythm of heartbeats.
                 None => HeartbeatSettings::default(),
                 Some(silence) => HeartbeatSettings {

@@ -5,7 +5,7 @@ use super::{
     catalogue::{CATALOGUE, Setting, Shape},
 };
 use crate::failure::{Exit, Failure};
-use outrigger_resources::{Leaf, Origin as Place, Severity, leaves, spellings::nearest};
+use outrigger_resources::{Leaf, Origin as FileOrigin, Severity, leaves, spellings::nearest};
 use std::path::{Path, PathBuf};
 
 /// Variables as pairs, so that tests need not touch the process's own.
@@ -112,7 +112,7 @@ pub(crate) fn read_file(
     }
     for Leaf { key, values, origin } in leaves {
         let found = CATALOGUE.iter().find(|setting| setting.key.eq_ignore_ascii_case(&key));
-        let setting = found.ok_or_else(|| stranger(&key, &origin))?;
+        let setting = found.ok_or_else(|| unknown_key(&key, &origin))?;
         if setting.secret {
             let what = format!("{key} is a secret and does not belong into a file");
             return Err(Failure::new("OUTR-0003", Exit::Usage, what)
@@ -130,7 +130,7 @@ pub(crate) fn read_file(
     Ok(Some(path))
 }
 
-fn stranger(key: &str, origin: &Place) -> Failure {
+fn unknown_key(key: &str, origin: &FileOrigin) -> Failure {
     let failure = Failure::new("OUTR-0002", Exit::Usage, format!("{key} names no setting"))
         .at(origin)
         .shown(origin);
@@ -199,9 +199,9 @@ mod tests {
 
     #[test]
     fn strangers_and_secrets_are_refused() {
-        let stranger = from_file("server:\n  port: 3600\n").unwrap_err();
-        assert_eq!(stranger.code(), "OUTR-0002");
-        assert!(stranger.to_string().contains("did you mean app.port?"), "{stranger}");
+        let unknown_key = from_file("server:\n  port: 3600\n").unwrap_err();
+        assert_eq!(unknown_key.code(), "OUTR-0002");
+        assert!(unknown_key.to_string().contains("did you mean app.port?"), "{unknown_key}");
         assert_eq!(from_file("api:\n  token: x\n").unwrap_err().code(), "OUTR-0003");
         assert_eq!(from_file("a: [").unwrap_err().code(), "OUTR-0003");
     }

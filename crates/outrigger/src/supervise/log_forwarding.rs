@@ -28,7 +28,7 @@ pub(crate) enum Prefix {
         /// Colour code, where colours are wanted.
         colour: Option<u8>,
     },
-    /// `== APP == line`, on standard output whatever it came from: where tools that drive the reference's CLI look for it.
+    /// `== APP == line`, on standard output whatever it came from: where tools that drive Dapr's CLI look for it.
     Banner,
     /// `== APP - orders == line`: the same with several apps.
     NamedBanner,

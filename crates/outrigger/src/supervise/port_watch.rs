@@ -1,7 +1,7 @@
 //! Detects when an app is ready, and on which port. A known port is polled until it accepts a connection; an unknown one is
 //! found among the ports that the app's processes listen on.
 
-use crate::procfs::{self, Glimpse};
+use crate::procfs::{self, ProcessSummary};
 use outrigger_kernel::{Mono, World};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -16,40 +16,44 @@ const PAUSE_LATE: Duration = Duration::from_secs(10);
 /// Pauses from this length on are shared.
 const PAUSE_SHARED: Duration = Duration::from_millis(500);
 
-/// How often a look from afar may take the place of a close one, and how often nothing must have changed before.
-const AFAR_MAX: u32 = 4;
-const CALM_MIN: u32 = 2;
+/// How often comparing summaries may replace a scan of the ports, and how often nothing must have changed before.
+const SKIPPED_MAX: u32 = 4;
+const UNCHANGED_MIN: u32 = 2;
 
 /// What an app looked like so far.
 #[derive(Default)]
-struct Looks {
-    glimpse: Option<Glimpse>,
-    /// How many glimpses were the same.
-    calm: u32,
-    afar: u32,
+struct ProcessWatch {
+    summary: Option<ProcessSummary>,
+    /// How many summaries in a row were the same.
+    unchanged: u32,
+    skipped: u32,
 }
 
-impl Looks {
-    /// Whether to look closely now. An opened socket is listened on a moment later, so not only when something changes.
+impl ProcessWatch {
+    /// Whether to scan the ports now. An opened socket is listened on a moment later, so not only when something changes.
     fn closely(&mut self, root: i32) -> bool {
-        let glimpse = procfs::glimpse(root);
-        let same = glimpse.is_some() && glimpse == self.glimpse;
-        self.calm = if same { self.calm.saturating_add(1) } else { 0 };
-        self.glimpse = glimpse;
-        self.afar = if self.calm <= CALM_MIN || self.afar >= AFAR_MAX { 0 } else { self.afar + 1 };
-        self.afar == 0
+        let summary = procfs::summary(root);
+        let same = summary.is_some() && summary == self.summary;
+        self.unchanged = if same { self.unchanged.saturating_add(1) } else { 0 };
+        self.summary = summary;
+        self.skipped = if self.unchanged <= UNCHANGED_MIN || self.skipped >= SKIPPED_MAX {
+            0
+        } else {
+            self.skipped + 1
+        };
+        self.skipped == 0
     }
 }
 
 /// How long to sleep for a look about `pause` from now. Long pauses end at the same instants for all apps, so that ten that
 /// never listen wake the process once, not ten times.
 fn until_next_look(now: Mono, pause: Duration) -> Duration {
-    let beat = u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX);
+    let period = u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX);
     if pause < PAUSE_SHARED {
         return pause;
     }
-    let wished = now.0.saturating_add(beat / 2);
-    wished.checked_next_multiple_of(beat).map_or(pause, |at| Duration::from_nanos(at - now.0))
+    let wished = now.0.saturating_add(period / 2);
+    wished.checked_next_multiple_of(period).map_or(pause, |at| Duration::from_nanos(at - now.0))
 }
 
 /// Which port to wait for.
@@ -72,7 +76,7 @@ pub(crate) enum AppPort {
 /// Waits until the app takes connections; answers the port. Never ends by itself: race it with the end of the app.
 pub(crate) async fn wait_for_port(wanted: &AppPort, world: &dyn World) -> u16 {
     let (began, mut pause) = (world.mono(), PAUSE_MIN);
-    let mut looks = Looks::default();
+    let mut looks = ProcessWatch::default();
     loop {
         match wanted {
             AppPort::Known { host, port } => {

@@ -164,10 +164,10 @@ impl Process {
     pub(crate) async fn stop(&mut self, grace: Duration) -> Ending {
         // A group that is gone already needs no signal.
         let _ = killpg(self.group, Signal::SIGTERM);
-        let patience = self.world.sleep(grace);
+        let timeout = self.world.sleep(grace);
         tokio::select! {
             ending = self.wait() => return ending,
-            () = patience => {}
+            () = timeout => {}
         }
         let _ = killpg(self.group, Signal::SIGKILL);
         self.wait().await

@@ -69,10 +69,10 @@ impl Exporter {
         Ok(Arc::new(Self { queue: ArcSwapOption::from_pointee(queue), dropped, done }))
     }
 
-    /// Takes no more spans, and waits until those it has are exported, at most `patience`.
-    pub(crate) async fn close(&self, patience: Duration, world: &dyn World) {
+    /// Takes no more spans, and waits until those it has are exported, at most `timeout`.
+    pub(crate) async fn close(&self, timeout: Duration, world: &dyn World) {
         drop(self.queue.swap(None));
-        let _ = within(world, Deadline::after(world, patience), self.done.cancelled()).await;
+        let _ = within(world, Deadline::after(world, timeout), self.done.cancelled()).await;
     }
 }
 
@@ -99,11 +99,11 @@ impl Sender {
         world: &Arc<dyn World>,
         outbound: &Arc<OutboundClient>,
     ) -> Result<Self, Failure> {
-        let means = (Arc::clone(world), Arc::clone(outbound));
+        let http_context = (Arc::clone(world), Arc::clone(outbound));
         Ok(match target {
             Target::OtlpGrpc(collector) => Self::OtlpGrpc(OtlpGrpc::new(collector)?),
-            Target::OtlpHttp(collector) => Self::OtlpHttp(OtlpHttp::new(collector, means)?),
-            Target::Zipkin(url) => Self::Zipkin(Zipkin::new(&url, means)?),
+            Target::OtlpHttp(collector) => Self::OtlpHttp(OtlpHttp::new(collector, http_context)?),
+            Target::Zipkin(url) => Self::Zipkin(Zipkin::new(&url, http_context)?),
             Target::Log => Self::Log,
         })
     }
@@ -122,7 +122,7 @@ impl Sender {
     }
 }
 
-/// A notice, since whoever sends spans to the log wants them at every level, and under `run` that is `warn`.
+/// A notice, since a user who sends spans to the log wants them at every level, and under `run` that is `warn`.
 fn log(span: &FinishedSpan) {
     tracing::info!(
         target: NOTICE,

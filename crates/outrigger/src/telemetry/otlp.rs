@@ -29,8 +29,8 @@ use std::{
 };
 use tonic::metadata::MetadataMap;
 
-/// What senders over HTTP work with.
-pub(super) type Means = (Arc<dyn World>, Arc<OutboundClient>);
+/// The world and the HTTP client that senders over HTTP use.
+pub(super) type HttpContext = (Arc<dyn World>, Arc<OutboundClient>);
 
 pub(super) fn unusable(reason: impl ToString) -> Failure {
     Failure::new("OUTR-0026", Exit::Usage, "traces cannot be exported as configured")
@@ -93,11 +93,11 @@ fn headers(named: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {
 
 /// The app as a service. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`, which the builder reads, have the last word.
 fn resource(app: &str) -> Resource {
-    let told = Resource::builder().build();
-    let is_named = told
+    let detected = Resource::builder().build();
+    let is_named = detected
         .get(&"service.name".into())
         .is_some_and(|name| !name.as_str().starts_with("unknown_service"));
-    if is_named { told } else { Resource::builder().with_service_name(app.to_owned()).build() }
+    if is_named { detected } else { Resource::builder().with_service_name(app.to_owned()).build() }
 }
 
 /// A collector that is spoken to over HTTP, in protobuf.
@@ -105,17 +105,17 @@ pub(super) struct OtlpHttp {
     url: ServiceUrl,
     headers: HeaderMap,
     timeout: Duration,
-    means: Means,
+    http_context: HttpContext,
 }
 
 impl OtlpHttp {
-    pub(super) fn new(collector: Collector, means: Means) -> Result<Self, Failure> {
+    pub(super) fn new(collector: Collector, http_context: HttpContext) -> Result<Self, Failure> {
         let mut headers = headers(&collector.headers)?;
         let kind = HeaderValue::from_static("application/x-protobuf");
         headers.insert(header::CONTENT_TYPE, kind);
         let url = ServiceUrl::parse(&collector.endpoint).map_err(unusable)?;
         let timeout = collector.timeout.unwrap_or(super::target::EXPORTED_WITHIN);
-        Ok(Self { url, headers, timeout, means })
+        Ok(Self { url, headers, timeout, http_context })
     }
 
     pub(super) async fn send(&self, app: &str, spans: &[FinishedSpan]) -> Result<(), String> {
@@ -123,7 +123,7 @@ impl OtlpHttp {
         let service = (&resource(app)).into();
         let resource_spans = group_spans_by_resource_and_scope(spans, &service);
         let content = ExportTraceServiceRequest { resource_spans }.encode_to_vec();
-        post(&self.url, self.headers.clone(), content, self.timeout, &self.means).await
+        post(&self.url, self.headers.clone(), content, self.timeout, &self.http_context).await
     }
 }
 
@@ -133,7 +133,7 @@ pub(super) async fn post(
     headers: HeaderMap,
     content: Vec<u8>,
     timeout: Duration,
-    (world, outbound): &Means,
+    (world, outbound): &HttpContext,
 ) -> Result<(), String> {
     let mut request = Request::new(body::full(content));
     *request.method_mut() = Method::POST;

@@ -172,7 +172,7 @@ mod tests {
     type Pairs = &'static [(&'static str, &'static str)];
 
     /// Where spans go, in short.
-    fn told(pairs: &[(&str, &str)], tracing: &Tracing) -> Vec<String> {
+    fn resolved(pairs: &[(&str, &str)], tracing: &Tracing) -> Vec<String> {
         let targets = targets(&Environment::of(pairs), tracing).unwrap();
         let short = |target| match target {
             Target::OtlpGrpc(Collector { endpoint, .. }) => format!("grpc {endpoint}"),
@@ -211,38 +211,38 @@ mod tests {
             ),
         ];
         for (pairs, expected) in cases {
-            assert_eq!(told(pairs, &nothing), expected, "{pairs:?}");
+            assert_eq!(resolved(pairs, &nothing), expected, "{pairs:?}");
         }
-        assert_eq!(told(&[("OTEL_TRACES_EXPORTER", "none")], &configured), [""; 0]);
-        assert_eq!(told(&[AT], &configured), ["grpc http://x:4318/"]);
+        assert_eq!(resolved(&[("OTEL_TRACES_EXPORTER", "none")], &configured), [""; 0]);
+        assert_eq!(resolved(&[AT], &configured), ["grpc http://x:4318/"]);
         let unknown = Environment::of(&[AT, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json")]);
         assert!(targets(&unknown, &nothing).is_err());
     }
 
     #[test]
     fn by_configuration() {
-        assert_eq!(told(&[], &otel("h:4317", None)), ["grpc https://h:4317"]);
-        assert_eq!(told(&[], &otel("h:4317", Some(false))), ["grpc http://h:4317"]);
+        assert_eq!(resolved(&[], &otel("h:4317", None)), ["grpc https://h:4317"]);
+        assert_eq!(resolved(&[], &otel("h:4317", Some(false))), ["grpc http://h:4317"]);
         let mut all = otel("h:4318", Some(false));
         all.otel.protocol = Some(OtelProtocol::Http);
         all.zipkin_address = Some("http://z/api/v2/spans".to_owned());
         all.stdout = Some(true);
         let expected = ["http http://h:4318/v1/traces", "zipkin http://z/api/v2/spans", "log"];
-        assert_eq!(told(&[], &all), expected);
+        assert_eq!(resolved(&[], &all), expected);
         all.otel.endpoint_address = Some("h/own".to_owned());
-        assert_eq!(told(&[], &all)[0], "http http://h/own");
+        assert_eq!(resolved(&[], &all)[0], "http http://h/own");
     }
 
     #[test]
     fn samplers() {
-        let told = |pairs: &[(&str, &str)], configured| {
+        let resolved = |pairs: &[(&str, &str)], configured| {
             let tracing = Tracing { sampling_rate: configured, ..Tracing::default() };
-            let told = sampling(&Environment::of(pairs), &tracing);
-            ((told.rate * 10_000.0).round(), told.overrules_callers)
+            let resolved = sampling(&Environment::of(pairs), &tracing);
+            ((resolved.rate * 10_000.0).round(), resolved.overrules_callers)
         };
-        assert_eq!(told(&[], None), (1.0, false));
-        assert_eq!(told(&[], Some(0.5)), (5_000.0, false));
-        assert_eq!(told(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "x")], None), (10_000.0, false));
+        assert_eq!(resolved(&[], None), (1.0, false));
+        assert_eq!(resolved(&[], Some(0.5)), (5_000.0, false));
+        assert_eq!(resolved(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "x")], None), (10_000.0, false));
         for (sampler, rate, overrules_callers) in [
             ("always_on", 10_000.0, true),
             ("traceidratio", 2_500.0, true),
@@ -251,7 +251,7 @@ mod tests {
             ("parentbased_traceidratio", 2_500.0, false),
         ] {
             let variables = [("OTEL_TRACES_SAMPLER", sampler), ("OTEL_TRACES_SAMPLER_ARG", "0.25")];
-            assert_eq!(told(&variables, Some(0.5)), (rate, overrules_callers), "{sampler}");
+            assert_eq!(resolved(&variables, Some(0.5)), (rate, overrules_callers), "{sampler}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Zipkin: spans as JSON, version 2 of its API.
 
-use super::otlp::{Means, post, unusable};
+use super::otlp::{HttpContext, post, unusable};
 use crate::failure::Failure;
 use http::{HeaderMap, HeaderValue, header};
 use outrigger_api::trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus};
@@ -9,12 +9,12 @@ use serde_json::{Map, Value, json};
 
 pub(super) struct Zipkin {
     url: ServiceUrl,
-    means: Means,
+    http_context: HttpContext,
 }
 
 impl Zipkin {
-    pub(super) fn new(url: &str, means: Means) -> Result<Self, Failure> {
-        Ok(Self { url: ServiceUrl::parse(url).map_err(unusable)?, means })
+    pub(super) fn new(url: &str, http_context: HttpContext) -> Result<Self, Failure> {
+        Ok(Self { url: ServiceUrl::parse(url).map_err(unusable)?, http_context })
     }
 
     pub(super) async fn send(&self, app: &str, spans: &[FinishedSpan]) -> Result<(), String> {
@@ -22,7 +22,7 @@ impl Zipkin {
         let spans: Vec<Value> = spans.iter().map(|span| converted(app, span)).collect();
         let (headers, content) = (HeaderMap::from_iter([kind]), Value::from(spans).to_string());
         let timeout = super::target::EXPORTED_WITHIN;
-        post(&self.url, headers, content.into_bytes(), timeout, &self.means).await
+        post(&self.url, headers, content.into_bytes(), timeout, &self.http_context).await
     }
 }
 
@@ -36,7 +36,7 @@ fn converted(app: &str, span: &FinishedSpan) -> Value {
     if let SpanStatus::Error(reason) = &span.status {
         tags.insert("error".to_owned(), reason.as_str().into());
     }
-    let mut told = json!({
+    let mut object = json!({
         "traceId": format!("{:032x}", span.context.trace_id),
         "id": format!("{:016x}", span.context.span_id),
         "name": span.name,
@@ -53,9 +53,9 @@ fn converted(app: &str, span: &FinishedSpan) -> Value {
         "tags": tags,
     });
     if let Some(parent) = span.parent {
-        told["parentId"] = format!("{parent:016x}").into();
+        object["parentId"] = format!("{parent:016x}").into();
     }
-    told
+    object
 }
 
 #[cfg(test)]

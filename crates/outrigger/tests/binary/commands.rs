@@ -1,12 +1,12 @@
 //! Commands that talk to a running runtime, and those that need none.
 
-use crate::harness::{Place, free_port, http, stderr, stdout};
+use crate::harness::{Sandbox, free_port, http, stderr, stdout};
 
 #[test]
 fn state_by_command() {
-    let place = Place::new();
-    let (running, _) = place.sidecar(&["--ephemeral"]);
-    let run = |arguments: &[&str]| place.output(arguments);
+    let sandbox = Sandbox::new();
+    let (running, _) = sandbox.sidecar(&["--ephemeral"]);
+    let run = |arguments: &[&str]| sandbox.output(arguments);
     assert_eq!(run(&["state", "set", "statestore", "k", r#"{"v":1}"#]).status.code(), Some(0));
     let got = run(&["state", "get", "statestore", "k"]);
     assert_eq!(stdout(&got), r#"{"v":1}"#);
@@ -33,19 +33,19 @@ fn state_by_command() {
 }
 
 #[test]
-fn nobody_there() {
-    let place = Place::new();
+fn no_runtime_there() {
+    let sandbox = Sandbox::new();
     let port = free_port().to_string();
-    let output = place.output(&["state", "get", "s", "k", "--dapr-http-port", &port]);
+    let output = sandbox.output(&["state", "get", "s", "k", "--dapr-http-port", &port]);
     assert_eq!(output.status.code(), Some(6));
     assert!(stderr(&output).contains("OUTR-0020"), "{}", stderr(&output));
 }
 
 #[test]
 fn configuration_is_there_before_the_first_runtime() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let run = |arguments: &[&str]| {
-        let output = place.output(arguments);
+        let output = sandbox.output(arguments);
         assert_eq!(output.status.code(), Some(0), "{arguments:?}: {}", stderr(&output));
         stdout(&output)
     };
@@ -55,26 +55,27 @@ fn configuration_is_there_before_the_first_runtime() {
     run(&["config", "rollback", "configstore", "orderId1"]);
     let got = run(&["config", "get", "configstore", "orderId1", "--json"]);
     assert!(got.contains(r#""value":"101","version":"3""#), "{got}");
-    let clash = place.output(&["config", "set", "configstore", "orderId1=1", "--if-version", "1"]);
+    let clash =
+        sandbox.output(&["config", "set", "configstore", "orderId1=1", "--if-version", "1"]);
     assert_eq!(clash.status.code(), Some(4), "{}", stderr(&clash));
-    let (_running, port) = place.sidecar(&[]);
+    let (_running, port) = sandbox.sidecar(&[]);
     let read = http(port, "GET", "/v1.0/configuration/configstore?key=orderId1", "");
     assert!(read.body.contains(r#""value":"101""#), "{}", read.body);
 }
 
 #[test]
 fn flags_are_there_before_the_first_runtime() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     // Flags are in the first store for configuration that an app started here has.
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: settings}\n\
                      spec: {type: configuration.outrigger, version: v1}\n";
-    place.file("resources/settings.yaml", component);
+    sandbox.file("resources/settings.yaml", component);
     let run = |arguments: &[&str]| {
-        let output = place.output(&[&["flag"], arguments].concat());
+        let output = sandbox.output(&[&["flag"], arguments].concat());
         (output.status.code(), stdout(&output), stderr(&output))
     };
-    let (code, _, told) = run(&["on", "dark"]);
-    assert!(code == Some(0) && told.contains("dark is a new flag"), "{told}");
+    let (code, _, printed) = run(&["on", "dark"]);
+    assert!(code == Some(0) && printed.contains("dark is a new flag"), "{printed}");
     assert_eq!(run(&["set", "light", r#"{"owner": "web"}"#]).0, Some(0));
     assert_eq!(run(&["off", "light"]).0, Some(0));
     assert_eq!(run(&["off", "dusk"]).0, Some(3));
@@ -87,39 +88,39 @@ fn flags_are_there_before_the_first_runtime() {
         Some(6),
         "a port that is named is asked"
     );
-    let (running, _) = place.sidecar(&["--ephemeral"]);
+    let (running, _) = sandbox.sidecar(&["--ephemeral"]);
     assert_eq!(run(&["list", "-o", "name"]).1, "", "a runtime that runs is asked");
     assert_eq!(running.stop().0, 0);
-    let (_running, port) = place.sidecar(&["--resources-path", "resources"]);
+    let (_running, port) = sandbox.sidecar(&["--resources-path", "resources"]);
     let read = http(port, "POST", "/ofrep/v1/evaluate/flags/dark", "{}");
     assert!(read.body.contains(r#""value":true"#), "{}", read.body);
 }
 
 #[test]
 fn a_flag_is_read_as_editors_save_it() {
-    let place = Place::new();
-    let (_running, port) = place.sidecar(&["--ephemeral"]);
+    let sandbox = Sandbox::new();
+    let (_running, port) = sandbox.sidecar(&["--ephemeral"]);
     let put = http(port, "PUT", "/v1.0-alpha1/flags/f", "\u{feff}{\"owner\": \"Z\u{fc}rich\"}");
     assert!(put.status == 200 && put.body.contains("Z\u{fc}rich"), "{}", put.body);
 }
 
 #[test]
 fn explanations() {
-    let place = Place::new();
-    let all = stdout(&place.output(&["explain"]));
+    let sandbox = Sandbox::new();
+    let all = stdout(&sandbox.output(&["explain"]));
     for code in all.lines().filter_map(|line| line.split_whitespace().next()) {
-        let page = place.output(&["explain", code]);
+        let page = sandbox.output(&["explain", code]);
         assert_eq!(page.status.code(), Some(0), "{code}");
         assert!(stdout(&page).contains("Remedy"), "{code}");
     }
     assert!(all.contains("OUTR-0004") && all.contains("OUTR-01"), "{all}");
-    assert_eq!(place.output(&["explain", "OUTR-9999"]).status.code(), Some(3));
-    assert!(stdout(&place.output(&["explain", "ERR_DIRECT_INVOKE"])).contains("Remedy"));
+    assert_eq!(sandbox.output(&["explain", "OUTR-9999"]).status.code(), Some(3));
+    assert!(stdout(&sandbox.output(&["explain", "ERR_DIRECT_INVOKE"])).contains("Remedy"));
 }
 
 #[test]
 fn policies_are_explained_with_the_line_they_come_from() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let resource = "\
 apiVersion: dapr.io/v1alpha1
 kind: Resiliency
@@ -131,15 +132,15 @@ spec:
   targets:
     apps: {cart: {timeout: patient, rateLimit: hundred}}
 ";
-    let file = place.file("resources/policies.yaml", resource);
+    let file = sandbox.file("resources/policies.yaml", resource);
     let explain = |more: &[&str]| {
         let arguments = [&["policy", "explain", "cart", "-o", "json"], more].concat();
-        let output = place.output(&arguments);
+        let output = sandbox.output(&arguments);
         (output.status.code(), stdout(&output), stderr(&output))
     };
-    let (code, told, complaint) = explain(&["--call-timeout", "7s"]);
+    let (code, printed, complaint) = explain(&["--call-timeout", "7s"]);
     assert_eq!(code, Some(0), "{complaint}");
-    let rows: Vec<serde_json::Value> = serde_json::from_str(&told).unwrap();
+    let rows: Vec<serde_json::Value> = serde_json::from_str(&printed).unwrap();
     let parts: Vec<&str> = rows.iter().map(|row| row["part"].as_str().unwrap()).collect();
     assert_eq!(parts, ["end", "overall", "rate", "attempt", "reconnect"]);
     assert_eq!(rows[0]["from"], "calls.timeout: flag --call-timeout");
@@ -161,20 +162,20 @@ spec:
 
 #[test]
 fn completions_help_and_versions() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     for shell in ["bash", "zsh", "fish"] {
-        assert!(stdout(&place.output(&["completion", shell])).contains("outrigger"));
+        assert!(stdout(&sandbox.output(&["completion", shell])).contains("outrigger"));
     }
-    assert!(stdout(&place.output(&["version"])).contains(env!("CARGO_PKG_VERSION")));
-    assert!(stdout(&place.output(&["--help"])).contains("run"));
-    assert_eq!(place.output(&[]).status.code(), Some(2));
-    assert_eq!(place.output(&["init"]).status.code(), Some(0));
+    assert!(stdout(&sandbox.output(&["version"])).contains(env!("CARGO_PKG_VERSION")));
+    assert!(stdout(&sandbox.output(&["--help"])).contains("run"));
+    assert_eq!(sandbox.output(&[]).status.code(), Some(2));
+    assert_eq!(sandbox.output(&["init"]).status.code(), Some(0));
 }
 
 #[test]
 fn the_doctor_finds_what_is_wrong() {
-    let place = Place::new();
-    let well = place.output(&[
+    let sandbox = Sandbox::new();
+    let well = sandbox.output(&[
         "doctor",
         "-o",
         "json",
@@ -188,23 +189,23 @@ fn the_doctor_finds_what_is_wrong() {
         "0",
     ]);
     assert_eq!(well.status.code(), Some(0), "{}", stdout(&well));
-    place.file("resources/bad.yaml", "kind: [\n");
-    let ill = place.output(&["doctor", "--data-dir", "data"]);
+    sandbox.file("resources/bad.yaml", "kind: [\n");
+    let ill = sandbox.output(&["doctor", "--data-dir", "data"]);
     assert_eq!(ill.status.code(), Some(10), "{}", stdout(&ill));
     assert!(stdout(&ill).contains("bad.yaml"), "{}", stdout(&ill));
 }
 
 #[test]
 fn a_topic_is_followed_without_taking_anything() {
-    let place = Place::new();
-    let (_running, _) = place.sidecar(&["--ephemeral"]);
+    let sandbox = Sandbox::new();
+    let (_running, _) = sandbox.sidecar(&["--ephemeral"]);
     for number in 0..3 {
         let event = format!(r#"{{"n":{number}}}"#);
-        assert_eq!(place.output(&["publish", "pubsub", "orders", &event]).status.code(), Some(0));
+        assert_eq!(sandbox.output(&["publish", "pubsub", "orders", &event]).status.code(), Some(0));
     }
     // Twice: the first look has not used anything up.
     for _ in 0..2 {
-        let tail = place.output(&["topic", "tail", "pubsub", "orders", "-n", "3"]);
+        let tail = sandbox.output(&["topic", "tail", "pubsub", "orders", "-n", "3"]);
         assert_eq!(tail.status.code(), Some(0), "{}", stderr(&tail));
         let lines: Vec<serde_json::Value> =
             stdout(&tail).lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -214,7 +215,7 @@ fn a_topic_is_followed_without_taking_anything() {
         );
     }
     assert_eq!(
-        place.output(&["topic", "tail", "nobroker", "orders", "-n", "1"]).status.code(),
+        sandbox.output(&["topic", "tail", "nobroker", "orders", "-n", "1"]).status.code(),
         Some(3)
     );
 }

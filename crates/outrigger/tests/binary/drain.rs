@@ -1,11 +1,11 @@
 //! The end in order: what is under way is finished, what is new is refused, a second signal means now.
 
-use crate::harness::{Place, free_port, http, try_http};
+use crate::harness::{Sandbox, free_port, http, try_http};
 use nix::sys::signal::Signal;
 
 #[test]
 fn an_app_may_save_while_it_ends() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port().to_string();
     let script = r#"
 import os, signal, sys, time, urllib.request
@@ -19,26 +19,26 @@ signal.signal(signal.SIGTERM, save)
 print('up', flush=True)
 while True: time.sleep(1)
 "#;
-    let script = place.file("app.py", script);
+    let script = sandbox.file("app.py", script);
     let arguments = crate::run::quiet(
         &port,
         &["--data-dir", "data", "--", "python3", script.to_str().unwrap()],
     );
-    let mut running = place.start(&arguments);
+    let mut running = sandbox.start(&arguments);
     running.until("| up");
     running.signal(Signal::SIGTERM);
     let (code, said) = running.end();
     assert_eq!(code, 0, "{said}");
     assert!(said.contains("saved 204"), "{said}");
-    let (_running, port) = place.sidecar(&["--data-dir", "data"]);
+    let (_running, port) = sandbox.sidecar(&["--data-dir", "data"]);
     assert_eq!(crate::harness::get(port, "last"), "\"words\"");
 }
 
 #[test]
 fn a_blocked_shutdown_serves_on() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let (mut running, port) =
-        place.sidecar(&["--ephemeral", "--dapr-block-shutdown-duration", "2s"]);
+        sandbox.sidecar(&["--ephemeral", "--dapr-block-shutdown-duration", "2s"]);
     running.signal(Signal::SIGTERM);
     running.until("Blocking graceful shutdown for");
     assert_eq!(http(port, "GET", "/v1.0/healthz", "").status, 500);
@@ -49,9 +49,9 @@ fn a_blocked_shutdown_serves_on() {
 
 #[test]
 fn a_second_signal_means_now() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let (mut running, _) =
-        place.sidecar(&["--ephemeral", "--dapr-block-shutdown-duration", "600s"]);
+        sandbox.sidecar(&["--ephemeral", "--dapr-block-shutdown-duration", "600s"]);
     running.signal(Signal::SIGINT);
     running.until("Blocking graceful shutdown for");
     running.signal(Signal::SIGINT);
@@ -60,12 +60,12 @@ fn a_second_signal_means_now() {
 
 #[test]
 fn an_app_that_ignores_the_request_is_ended() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port().to_string();
     let script = "trap '' TERM; echo deaf; while true; do sleep 1; done";
     let arguments =
         ["--ephemeral", "--dapr-graceful-shutdown-seconds", "1", "--", "sh", "-c", script];
-    let mut running = place.start(&crate::run::quiet(&port, &arguments));
+    let mut running = sandbox.start(&crate::run::quiet(&port, &arguments));
     running.until("deaf");
     assert_eq!(running.stop().0, 0);
 }

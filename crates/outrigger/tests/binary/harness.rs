@@ -15,12 +15,12 @@ use std::{
 };
 
 /// How long anything may take before the test fails. Generous: the machine may be busy.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Folders for one test: data, resources, the list of running runtimes.
-pub(crate) struct Place(tempfile::TempDir);
+pub(crate) struct Sandbox(tempfile::TempDir);
 
-impl Place {
+impl Sandbox {
     pub(crate) fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -127,7 +127,7 @@ impl Running {
             if let Some(at) = self.open.iter().position(|line| line.contains(text)) {
                 return self.open.remove(at);
             }
-            match self.lines.recv_timeout(PATIENCE) {
+            match self.lines.recv_timeout(TIMEOUT) {
                 Ok(line) => {
                     self.seen.push(line.clone());
                     self.open.push(line);
@@ -157,7 +157,7 @@ impl Running {
         use std::os::unix::process::ExitStatusExt;
         // The streams end when the process has; a process that does not end fails the test in `recv_timeout`.
         loop {
-            match self.lines.recv_timeout(PATIENCE) {
+            match self.lines.recv_timeout(TIMEOUT) {
                 Ok(line) => self.seen.push(line),
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => panic!("does not end:\n{}", self.said()),
@@ -192,7 +192,7 @@ pub(crate) struct Answer {
 /// One HTTP request; `None` when nothing answers.
 pub(crate) fn try_http(port: u16, method: &str, path: &str, body: &str) -> Option<Answer> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    socket.set_read_timeout(Some(PATIENCE)).ok()?;
+    socket.set_read_timeout(Some(TIMEOUT)).ok()?;
     let request = format!(
         "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\ncontent-type: application/json\r\n\
          content-length: {}\r\n\r\n{body}",

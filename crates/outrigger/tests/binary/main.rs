@@ -6,11 +6,11 @@
 #![expect(clippy::too_many_lines, reason = "a list of flags is as long as there are flags")]
 
 mod commands;
+mod dapr_cli;
 mod drain;
 mod durability;
 mod harness;
 mod middleware;
-mod reference;
 mod refusals;
 mod reload;
 mod run;

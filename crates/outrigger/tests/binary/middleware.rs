@@ -1,6 +1,6 @@
 //! Pipelines from files: in force from the start and after a reload, or no start at all.
 
-use crate::harness::{Place, eventually, http, stderr};
+use crate::harness::{Sandbox, eventually, http, stderr};
 
 const CONFIGURATION: &str = "\
 apiVersion: dapr.io/v1alpha1
@@ -22,29 +22,29 @@ fn routes(rule: &str) -> String {
 
 #[test]
 fn requests_pass_what_the_configuration_names() {
-    let place = Place::new();
-    place.file("config.yaml", CONFIGURATION);
-    place.file("resources/routes.yaml", &routes("^/v1.0/metadata"));
+    let sandbox = Sandbox::new();
+    sandbox.file("config.yaml", CONFIGURATION);
+    sandbox.file("resources/routes.yaml", &routes("^/v1.0/metadata"));
     let arguments = ["--ephemeral", "--config", "config.yaml", "--resources-path", "resources"];
-    let (_running, port) = place.sidecar(&arguments);
+    let (_running, port) = sandbox.sidecar(&arguments);
     let status = |path| http(port, "GET", path, "").status;
     let metadata = http(port, "GET", "/v1.0/metadata", "");
     assert!(metadata.status == 200 && metadata.body.contains("middleware.http.routerchecker"));
     assert_eq!(status("/v1.0/secrets/secretstore/HOME"), 400);
     assert_eq!(status("/v1.0/healthz"), 204);
-    place.file("resources/routes.yaml", &routes("^/v1.0/none"));
+    sandbox.file("resources/routes.yaml", &routes("^/v1.0/none"));
     eventually("the new rule is in force", || status("/v1.0/metadata") == 400);
 }
 
 #[test]
 fn without_the_component_there_is_no_start() {
-    let place = Place::new();
-    place.file("config.yaml", CONFIGURATION);
-    place.file("resources/other.yaml", &routes("x").replace("name: routes", "name: other"));
+    let sandbox = Sandbox::new();
+    sandbox.file("config.yaml", CONFIGURATION);
+    sandbox.file("resources/other.yaml", &routes("x").replace("name: routes", "name: other"));
     let arguments = ["sidecar", "--app-id", "a", "--ephemeral", "--dapr-http-port", "0"];
     let more =
         ["--dapr-grpc-port", "0", "--config", "config.yaml", "--resources-path", "resources"];
-    let output = place.output(&[&arguments[..], &more].concat());
+    let output = sandbox.output(&[&arguments[..], &more].concat());
     let said = stderr(&output);
     assert!(!output.status.success() && said.contains("handler routes of httpPipeline"), "{said}");
 }

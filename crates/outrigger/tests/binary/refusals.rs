@@ -1,11 +1,11 @@
 //! What cannot work is refused with a code, a place and a remedy, and leaves nothing behind.
 
-use crate::harness::{Place, stderr};
+use crate::harness::{Sandbox, stderr};
 use nix::sys::signal::Signal;
 use std::{net::TcpListener, os::unix::fs::PermissionsExt};
 
-fn refused(place: &Place, arguments: &[&str]) -> (i32, String) {
-    let output = place.output(arguments);
+fn refused(sandbox: &Sandbox, arguments: &[&str]) -> (i32, String) {
+    let output = sandbox.output(arguments);
     (output.status.code().unwrap(), stderr(&output))
 }
 
@@ -17,10 +17,10 @@ fn sidecar<'a>(more: &[&'a str]) -> Vec<&'a str> {
 
 #[test]
 fn a_taken_port() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = socket.local_addr().unwrap().port().to_string();
-    let (code, said) = refused(&place, &sidecar(&["--dapr-http-port", &port, "--ephemeral"]));
+    let (code, said) = refused(&sandbox, &sidecar(&["--dapr-http-port", &port, "--ephemeral"]));
     assert_eq!(code, 1, "{said}");
     for part in ["OUTR-0004", &port, &std::process::id().to_string(), "--dapr-http-port"] {
         assert!(said.contains(part), "{part} in {said}");
@@ -29,10 +29,11 @@ fn a_taken_port() {
 
 #[test]
 fn a_data_folder_whose_holder_does_not_answer() {
-    let place = Place::new();
-    let (running, _) = place.sidecar(&["--data-dir", "data"]);
+    let sandbox = Sandbox::new();
+    let (running, _) = sandbox.sidecar(&["--data-dir", "data"]);
     running.signal(Signal::SIGSTOP);
-    let (code, said) = refused(&place, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
+    let (code, said) =
+        refused(&sandbox, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
     running.signal(Signal::SIGCONT);
     assert_eq!(code, 1, "{said}");
     assert!(said.contains("OUTR-0006") && said.contains(&running.pid().to_string()), "{said}");
@@ -40,15 +41,16 @@ fn a_data_folder_whose_holder_does_not_answer() {
 
 #[test]
 fn a_data_folder_of_a_newer_version() {
-    let place = Place::new();
-    let (running, _) = place.sidecar(&["--data-dir", "data"]);
+    let sandbox = Sandbox::new();
+    let (running, _) = sandbox.sidecar(&["--data-dir", "data"]);
     running.stop();
-    let format = place.path().join("data/FORMAT");
+    let format = sandbox.path().join("data/FORMAT");
     let text = std::fs::read_to_string(&format).unwrap();
     let mut words: Vec<&str> = text.split_whitespace().collect();
     words[1] = "99";
     std::fs::write(&format, words.join(" ")).unwrap();
-    let (code, said) = refused(&place, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
+    let (code, said) =
+        refused(&sandbox, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
     assert_eq!(code, 1, "{said}");
     assert!(said.contains("OUTR-0007"), "{said}");
 }
@@ -57,19 +59,20 @@ fn a_data_folder_of_a_newer_version() {
 fn a_data_folder_that_cannot_be_written() {
     if nix::unistd::geteuid().is_root() {
         // Permissions do not bind root; a file in the way does.
-        let place = Place::new();
-        place.file("data", "not a folder");
+        let sandbox = Sandbox::new();
+        sandbox.file("data", "not a folder");
         let (code, said) =
-            refused(&place, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
+            refused(&sandbox, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
         assert_eq!(code, 1, "{said}");
         assert!(said.contains("OUTR-0011") || said.contains("OUTR-0008"), "{said}");
         return;
     }
-    let place = Place::new();
-    let folder = place.path().join("data");
+    let sandbox = Sandbox::new();
+    let folder = sandbox.path().join("data");
     std::fs::create_dir(&folder).unwrap();
     std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o500)).unwrap();
-    let (code, said) = refused(&place, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
+    let (code, said) =
+        refused(&sandbox, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
     assert_eq!(code, 1, "{said}");
     assert!(said.contains("OUTR-0008"), "{said}");
 }
@@ -89,11 +92,11 @@ spec:
 
 #[test]
 fn a_type_that_is_not_served_yet() {
-    let place = Place::new();
-    place.file("resources/cassandra.yaml", CASSANDRA);
+    let sandbox = Sandbox::new();
+    sandbox.file("resources/cassandra.yaml", CASSANDRA);
     let arguments =
         sidecar(&["--dapr-http-port", "0", "--ephemeral", "--resources-path", "resources"]);
-    let (code, said) = refused(&place, &arguments);
+    let (code, said) = refused(&sandbox, &arguments);
     assert_eq!(code, 2, "{said}");
     for part in
         ["OUTR-0012", "resources/cassandra.yaml:1", "state.cassandra", "--components=embedded"]
@@ -101,25 +104,25 @@ fn a_type_that_is_not_served_yet() {
         assert!(said.contains(part), "{part} in {said}");
     }
     // The same, left out.
-    place.file(
+    sandbox.file(
         "resources/cassandra.yaml",
         &CASSANDRA.replace("version: v1", "version: v1\n  ignoreErrors: true"),
     );
-    let (running, _) = place.sidecar(&["--ephemeral", "--resources-path", "resources"]);
+    let (running, _) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
     let (_, said) = running.stop();
     assert!(said.contains("left out"), "{said}");
     // A component that is not served does not prevent the start, and its callers are told.
     let wasm = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: tick\nspec:\n  type: bindings.wasm\n";
-    place.file("parts/tick.yaml", wasm);
-    let (running, port) = place.sidecar(&["--ephemeral", "--resources-path", "parts"]);
+    sandbox.file("parts/tick.yaml", wasm);
+    let (running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "parts"]);
     let answer = crate::harness::http(port, "POST", "/v1.0/bindings/tick", "{}");
     assert!(answer.status == 500 && answer.body.contains("the type bindings.wasm"), "{answer:?}");
     let (_, said) = running.stop();
     assert!(said.contains("warning OUTR-0012: tick (bindings.wasm) is left out"), "{said}");
     // The same, embedded.
-    place.file("resources/cassandra.yaml", CASSANDRA);
+    sandbox.file("resources/cassandra.yaml", CASSANDRA);
     let (running, port) =
-        place.sidecar(&["--ephemeral", "--resources-path", "resources", "--components=embedded"]);
+        sandbox.sidecar(&["--ephemeral", "--resources-path", "resources", "--components=embedded"]);
     assert_eq!(crate::harness::set(port, "k", "1"), 204);
     let (_, said) = running.stop();
     assert!(said.contains("served from the embedded store"), "{said}");
@@ -127,11 +130,11 @@ fn a_type_that_is_not_served_yet() {
 
 #[test]
 fn half_an_outbox_is_told_and_refuses_no_start() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let store = CASSANDRA.replace("state.cassandra", "state.in-memory");
     let store = store.replace("name: hosts", "name: outboxPublishPubsub");
-    place.file("resources/store.yaml", &store);
-    let (running, port) = place.sidecar(&["--ephemeral", "--resources-path", "resources"]);
+    sandbox.file("resources/store.yaml", &store);
+    let (running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
     assert_eq!(crate::harness::set(port, "k", "1"), 204);
     let (_, said) = running.stop();
     assert!(
@@ -152,30 +155,33 @@ spec:
 
 #[test]
 fn a_slip_that_would_open_an_app() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let slip = GUARD.replace("accessControl", "accesControl");
-    place.file("guard.yaml", &slip);
+    sandbox.file("guard.yaml", &slip);
     let arguments = ["--dapr-http-port", "0", "--ephemeral", "--config", "guard.yaml"];
-    let (code, said) = refused(&place, &sidecar(&arguments));
+    let (code, said) = refused(&sandbox, &sidecar(&arguments));
     assert_eq!(code, 2, "{said}");
     for part in ["OUTR-0146", "guard.yaml:6:3", "6 |   accesControl", "Did you mean accessControl?"]
     {
         assert!(said.contains(part), "{part} in {said}");
     }
     // The same while it runs: the old rules stay.
-    place.file("guard.yaml", GUARD);
-    let (mut running, _) = place.sidecar(&["--ephemeral", "--config", "guard.yaml"]);
-    place.file("guard.yaml", &slip);
-    let told = running.until("the old ones stay in force");
-    assert!(told.contains("Did you mean accessControl?") && told.contains("warn"), "{told}");
+    sandbox.file("guard.yaml", GUARD);
+    let (mut running, _) = sandbox.sidecar(&["--ephemeral", "--config", "guard.yaml"]);
+    sandbox.file("guard.yaml", &slip);
+    let message = running.until("the old ones stay in force");
+    assert!(
+        message.contains("Did you mean accessControl?") && message.contains("warn"),
+        "{message}"
+    );
 }
 
 #[test]
-fn the_environment_is_nobodys_by_default() {
-    let place = Place::new();
+fn only_app_variables_are_secrets_by_default() {
+    let sandbox = Sandbox::new();
     let port = crate::harness::free_port().to_string();
     let arguments = [&["run", "--ephemeral", "--dapr-http-port", &port], &QUIET[..]].concat();
-    let mut command = place.command(&arguments);
+    let mut command = sandbox.command(&arguments);
     command.env("DATABASE_PASSWORD", "s3cret").env("APP_COLOUR", "blue");
     let mut running = crate::harness::start(command);
     running.until("ready");
@@ -188,17 +194,17 @@ fn the_environment_is_nobodys_by_default() {
 
 #[test]
 fn under_the_references_name_there_is_what_the_files_say() {
-    let place = Place::new();
-    let daprd = place.path().join("daprd");
+    let sandbox = Sandbox::new();
+    let daprd = sandbox.path().join("daprd");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_outrigger"), &daprd).unwrap();
     let port = crate::harness::free_port().to_string();
     let mut command = std::process::Command::new(&daprd);
     command
         .args(["--app-id", "a", "--ephemeral", "--dapr-http-port", &port])
         .args(QUIET)
-        .current_dir(place.path())
+        .current_dir(sandbox.path())
         .env_clear()
-        .env("HOME", place.path());
+        .env("HOME", sandbox.path());
     let mut running = crate::harness::start(command);
     running.until("dapr initialized. Status: Running.");
     let answer = crate::harness::http(port.parse().unwrap(), "GET", "/v1.0/state/statestore/k", "");
@@ -207,9 +213,9 @@ fn under_the_references_name_there_is_what_the_files_say() {
 
 #[test]
 fn two_components_of_one_name() {
-    let place = Place::new();
-    place.file("resources/a.yaml", CASSANDRA);
-    place.file("resources/b.yaml", &CASSANDRA.replace("state.cassandra", "state.in-memory"));
+    let sandbox = Sandbox::new();
+    sandbox.file("resources/a.yaml", CASSANDRA);
+    sandbox.file("resources/b.yaml", &CASSANDRA.replace("state.cassandra", "state.in-memory"));
     let arguments = sidecar(&[
         "--dapr-http-port",
         "0",
@@ -218,28 +224,28 @@ fn two_components_of_one_name() {
         "--resources-path",
         "resources",
     ]);
-    let (code, said) = refused(&place, &arguments);
+    let (code, said) = refused(&sandbox, &arguments);
     assert_eq!(code, 2, "{said}");
     assert!(said.contains("statestore") && said.contains("b.yaml"), "{said}");
 }
 
 #[test]
 fn a_resource_with_an_error() {
-    let place = Place::new();
-    place.file(
+    let sandbox = Sandbox::new();
+    sandbox.file(
         "resources/a.yaml",
         "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: [\n",
     );
     let arguments =
         sidecar(&["--dapr-http-port", "0", "--ephemeral", "--resources-path", "resources"]);
-    let (code, said) = refused(&place, &arguments);
+    let (code, said) = refused(&sandbox, &arguments);
     assert_eq!(code, 2, "{said}");
     assert!(said.contains("OUTR-01") && said.contains("a.yaml:"), "{said}");
 }
 
 #[test]
 fn flags_that_make_no_sense() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     for (arguments, code) in [
         (vec!["--dapr-http-port", "notaport"], "OUTR-0001"),
         (vec!["--dapr-http-port", "70000"], "OUTR-0001"),
@@ -247,27 +253,28 @@ fn flags_that_make_no_sense() {
         (vec!["--dapr-listen-addresses", "not.an.address"], "OUTR-0001"),
         (vec!["--log-level", "loud!"], "OUTR-0001"),
     ] {
-        let (exit, said) = refused(&place, &[&["sidecar", "--ephemeral"][..], &arguments].concat());
+        let (exit, said) =
+            refused(&sandbox, &[&["sidecar", "--ephemeral"][..], &arguments].concat());
         assert_eq!(exit, 2, "{said}");
         assert!(said.contains(code), "{said}");
     }
-    let (exit, said) = refused(&place, &["sidecar", "--no-such-flag"]);
+    let (exit, said) = refused(&sandbox, &["sidecar", "--no-such-flag"]);
     assert_eq!(exit, 2, "{said}");
-    let (exit, said) = refused(&place, &["run", "--ephemeral", "--", "no-such-program-anywhere"]);
+    let (exit, said) = refused(&sandbox, &["run", "--ephemeral", "--", "no-such-program-anywhere"]);
     assert_eq!(exit, 3, "{said}");
     assert!(said.contains("OUTR-0017"), "{said}");
 }
 
 #[test]
 fn an_endpoint_whose_certificates_cannot_be_read() {
-    let place = Place::new();
-    place.file(
+    let sandbox = Sandbox::new();
+    sandbox.file(
         "resources/endpoint.yaml",
         "apiVersion: dapr.io/v1alpha1\nkind: HTTPEndpoint\nmetadata:\n  name: bank\nspec:\n  \
          baseUrl: https://localhost:1\n  clientTLS:\n    rootCA:\n      value: not a certificate\n",
     );
     let arguments = ["--dapr-http-port", "0", "--ephemeral", "--resources-path", "resources"];
-    let (code, said) = refused(&place, &sidecar(&arguments));
+    let (code, said) = refused(&sandbox, &sidecar(&arguments));
     assert_eq!(code, 2, "{said}");
     assert!(said.contains("OUTR-0015") && said.contains("bank"), "{said}");
 }

@@ -1,6 +1,6 @@
 //! Changed files are in force a moment later.
 
-use crate::harness::{Place, eventually, http, pause, set};
+use crate::harness::{Sandbox, eventually, http, pause, set};
 use nix::sys::signal::Signal;
 use std::time::Duration;
 
@@ -16,59 +16,61 @@ fn write(port: u16, store: &str) -> u16 {
 
 #[test]
 fn components_come_change_and_go() {
-    let place = Place::new();
-    place.file("resources/a.yaml", &store("statestore"));
-    let (mut running, port) = place.sidecar(&["--ephemeral", "--resources-path", "resources"]);
+    let sandbox = Sandbox::new();
+    sandbox.file("resources/a.yaml", &store("statestore"));
+    let (mut running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
     assert_eq!(set(port, "k", "1"), 204);
     assert_eq!(write(port, "other"), 400);
-    place.file("resources/b.yaml", &store("other"));
+    sandbox.file("resources/b.yaml", &store("other"));
     running.until("component other added");
     assert_eq!(write(port, "other"), 204);
     assert_eq!(crate::harness::get(port, "k"), "1", "what did not change keeps its data");
-    std::fs::remove_file(place.path().join("resources/b.yaml")).unwrap();
+    std::fs::remove_file(sandbox.path().join("resources/b.yaml")).unwrap();
     running.until("component other removed");
     assert_eq!(write(port, "other"), 400);
 }
 
 #[test]
 fn a_folder_that_was_replaced_is_followed() {
-    let place = Place::new();
-    place.file("resources/a.yaml", &store("statestore"));
+    let sandbox = Sandbox::new();
+    sandbox.file("resources/a.yaml", &store("statestore"));
     let rarely = "--hot-reload-reconcile-interval=1h";
-    let (mut running, _) = place.sidecar(&["--ephemeral", "--resources-path", "resources", rarely]);
-    place.file("next/b.yaml", &store("other"));
-    let folder = place.path().join("resources");
-    std::fs::rename(&folder, place.path().join("before")).unwrap();
-    std::fs::rename(place.path().join("next"), &folder).unwrap();
+    let (mut running, _) =
+        sandbox.sidecar(&["--ephemeral", "--resources-path", "resources", rarely]);
+    sandbox.file("next/b.yaml", &store("other"));
+    let folder = sandbox.path().join("resources");
+    std::fs::rename(&folder, sandbox.path().join("before")).unwrap();
+    std::fs::rename(sandbox.path().join("next"), &folder).unwrap();
     running.until("component other added");
-    place.file("resources/c.yaml", &store("third"));
+    sandbox.file("resources/c.yaml", &store("third"));
     running.until("component third added");
 }
 
 #[test]
 fn a_bad_file_keeps_the_old_ones() {
-    let place = Place::new();
-    place.file("resources/a.yaml", &store("statestore"));
-    let (mut running, port) = place.sidecar(&["--ephemeral", "--resources-path", "resources"]);
-    place.file("resources/a.yaml", "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: [\n");
+    let sandbox = Sandbox::new();
+    sandbox.file("resources/a.yaml", &store("statestore"));
+    let (mut running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
+    sandbox
+        .file("resources/a.yaml", "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: [\n");
     running.until("the old ones stay in force");
     assert_eq!(set(port, "k", "1"), 204);
-    place.file("resources/a.yaml", &store("renamed"));
+    sandbox.file("resources/a.yaml", &store("renamed"));
     running.until("component renamed added");
     eventually("the new name works", || write(port, "renamed") == 204);
 }
 
 #[test]
 fn without_hot_reload_a_hangup_reads_everything_again() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let configuration = "apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: c}\n\
                          spec: {features: [{name: HotReload, enabled: false}]}\n";
-    place.file("configuration.yaml", configuration);
+    sandbox.file("configuration.yaml", configuration);
     for switch in ["--hot-reload=false", "--config=configuration.yaml"] {
-        place.file("resources/a.yaml", &store("statestore"));
+        sandbox.file("resources/a.yaml", &store("statestore"));
         let (mut running, port) =
-            place.sidecar(&["--ephemeral", "--resources-path", "resources", switch]);
-        let other = place.file("resources/b.yaml", &store("other"));
+            sandbox.sidecar(&["--ephemeral", "--resources-path", "resources", switch]);
+        let other = sandbox.file("resources/b.yaml", &store("other"));
         // Several times as long as a reload takes.
         pause(Duration::from_millis(500));
         assert_eq!(write(port, "other"), 400, "{switch}");

@@ -1,6 +1,6 @@
 //! `run`: an app and its runtime, many apps in one process.
 
-use crate::harness::{Place, eventually, free_port, get, http, set, stderr, stdout, try_http};
+use crate::harness::{Sandbox, eventually, free_port, get, http, set, stderr, stdout, try_http};
 use nix::sys::signal::Signal;
 
 /// A server in a line of Python: answers 200 to everything but what has the word "bad", and says what it was asked.
@@ -46,22 +46,22 @@ pub(crate) fn quiet<'a>(port: &'a str, more: &[&'a str]) -> Vec<&'a str> {
 
 #[test]
 fn the_exit_code_is_the_apps() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     for code in [0, 7] {
         let script = format!("exit {code}");
-        let output = place.output(&quiet("0", &["--ephemeral", "--", "sh", "-c", &script]));
+        let output = sandbox.output(&quiet("0", &["--ephemeral", "--", "sh", "-c", &script]));
         assert_eq!(output.status.code(), Some(code), "{}", stderr(&output));
     }
-    let output = place.output(&quiet("0", &["--ephemeral", "--", "sh", "-c", "kill -TERM $$"]));
+    let output = sandbox.output(&quiet("0", &["--ephemeral", "--", "sh", "-c", "kill -TERM $$"]));
     assert_eq!(output.status.code(), Some(143), "{}", stderr(&output));
 }
 
 #[test]
 fn the_app_finds_its_environment_and_its_lines_are_shown() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port().to_string();
     let script = "echo id=$APP_ID http=$DAPR_HTTP_PORT app=$APP_PORT proto=$APP_PROTOCOL ch=$APP_CHANNEL_ADDRESS; echo oops >&2";
-    let output = place
+    let output = sandbox
         .output(&quiet(&port, &["--ephemeral", "--app-port", "1234", "--", "sh", "-c", script]));
     let line = format!("app | id=app http={port} app=1234 proto=http ch=127.0.0.1");
     assert!(stdout(&output).contains(&line), "{}", stdout(&output));
@@ -70,13 +70,13 @@ fn the_app_finds_its_environment_and_its_lines_are_shown() {
 
 #[test]
 fn an_app_is_found_called_and_fed() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port();
-    let server = place.file("server.py", SERVER);
+    let server = sandbox.file("server.py", SERVER);
     let server = server.to_str().unwrap();
     let text = port.to_string();
     let mut running =
-        place.start(&quiet(&text, &["--data-dir", "data", "--", "python3", server, "0"]));
+        sandbox.start(&quiet(&text, &["--data-dir", "data", "--", "python3", server, "0"]));
     running.until("app listens on ");
     eventually("the app can be called", || {
         try_http(port, "POST", "/v1.0/invoke/app/method/hello", "{}")
@@ -87,16 +87,16 @@ fn an_app_is_found_called_and_fed() {
     let line = running.until("asked POST /orders");
     assert!(line.contains(r#""id":7"#), "{line}");
     assert_eq!(http(port, "POST", "/v1.0/publish/pubsub/orders", r#""bad""#).status, 204);
-    let told = running.until("the app did not handle an event");
-    assert!(told.contains("500 Internal Server Error: no such order"), "{told}");
+    let message = running.until("the app did not handle an event");
+    assert!(message.contains("500 Internal Server Error: no such order"), "{message}");
     let (code, said) = running.stop();
     assert_eq!(code, 0, "{said}");
 }
 
 #[test]
 fn many_apps_share_one_process_and_end_in_order() {
-    let place = Place::new();
-    let server = place.file("server.py", SERVER);
+    let sandbox = Sandbox::new();
+    let server = sandbox.file("server.py", SERVER);
     let (a, b) = (free_port(), free_port());
     let (app_a, app_b) = (free_port(), free_port());
     let app = |id: &str, http: u16, port: u16| {
@@ -109,15 +109,15 @@ fn many_apps_share_one_process_and_end_in_order() {
         )
     };
     let file = format!("version: 1\napps:\n{}{}", app("first", a, app_a), app("second", b, app_b));
-    place.file("dapr.yaml", &file);
-    let mut running = place.start(&["run", "-f", "dapr.yaml", "--data-dir", "data"]);
+    sandbox.file("dapr.yaml", &file);
+    let mut running = sandbox.start(&["run", "-f", "dapr.yaml", "--data-dir", "data"]);
     running.until("ready in");
     assert_eq!(http(a, "GET", "/v1.0/invoke/second/method/x", "").body, "answer from second");
     assert_eq!(http(b, "GET", "/v1.0/invoke/first/method/x", "").body, "answer from first");
     // One store, keys apart by app id.
     assert_eq!(set(a, "k", "1"), 204);
     assert_eq!(get(b, "k"), "");
-    let listed = place.output(&["list", "-o", "json"]);
+    let listed = sandbox.output(&["list", "-o", "json"]);
     let listed: Vec<serde_json::Value> = serde_json::from_slice(&listed.stdout).unwrap();
     assert_eq!(listed.len(), 2, "{listed:?}");
     assert_eq!(listed[0]["appId"], "first");
@@ -132,18 +132,18 @@ fn many_apps_share_one_process_and_end_in_order() {
 
 #[test]
 fn the_variables_of_an_app_reach_its_components() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let component = |kind: &str, more: &str| {
         let text = format!(
             "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: {kind}}}\n\
              spec: {{type: secretstores.local.{kind}, version: v1, metadata: [{more}]}}\n"
         );
-        place.file(&format!("parts/{kind}.yaml"), &text);
+        sandbox.file(&format!("parts/{kind}.yaml"), &text);
     };
     component("env", "");
     component("file", "{name: secretsFile, envRef: SECRETS}");
     // Beside the file that names it, not where the app runs.
-    place.file("parts/secrets.json", r#"{"colour": "blue"}"#);
+    sandbox.file("parts/secrets.json", r#"{"colour": "blue"}"#);
     let port = free_port();
     let file = format!(
         "version: 1\napps:\n- {{appID: one, appDirPath: ., resourcesPath: parts, daprHTTPPort: {port}, daprGRPCPort: {}, \
@@ -151,8 +151,8 @@ fn the_variables_of_an_app_reach_its_components() {
         free_port(),
         free_port()
     );
-    place.file("dapr.yaml", &file);
-    let mut running = place.start(&["run", "-f", "dapr.yaml", "--ephemeral"]);
+    sandbox.file("dapr.yaml", &file);
+    let mut running = sandbox.start(&["run", "-f", "dapr.yaml", "--ephemeral"]);
     running.until("ready in");
     let secret = |path: &str| http(port, "GET", &format!("/v1.0/secrets/{path}"), "").body;
     assert_eq!(secret("env/SECRETS"), r#"{"SECRETS":"secrets.json"}"#);
@@ -161,30 +161,30 @@ fn the_variables_of_an_app_reach_its_components() {
 
 #[test]
 fn components_of_the_home_folder_are_for_apps_without_others() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: of-home}\n\
                      spec: {type: state.in-memory, version: v1}\n";
-    place.file(".dapr/components/store.yaml", component);
+    sandbox.file(".dapr/components/store.yaml", component);
     let said = || {
-        let output = place.output(&quiet("0", &["--ephemeral", "--", "true"]));
+        let output = sandbox.output(&quiet("0", &["--ephemeral", "--", "true"]));
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         stderr(&output)
     };
-    let told = ".dapr/components is in use, since no flag names another";
+    let message = ".dapr/components is in use, since no flag names another";
     let first = said();
-    assert!(first.contains(told) && first.contains("of-home"), "{first}");
-    place.file("components/store.yaml", &component.replace("of-home", "of-here"));
+    assert!(first.contains(message) && first.contains("of-home"), "{first}");
+    sandbox.file("components/store.yaml", &component.replace("of-home", "of-here"));
     let second = said();
-    assert!(!second.contains(told) && !second.contains("of-home"), "{second}");
+    assert!(!second.contains(message) && !second.contains("of-home"), "{second}");
 }
 
 #[test]
 fn an_app_that_dies_is_started_again_when_asked() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port().to_string();
     let script = "echo life $$; sleep 0.2; kill -9 $$";
     let mut running =
-        place.start(&quiet(&port, &["--ephemeral", "--restart", "--", "sh", "-c", script]));
+        sandbox.start(&quiet(&port, &["--ephemeral", "--restart", "--", "sh", "-c", script]));
     let first = running.until("life ");
     let second = running.until("life ");
     assert_ne!(first, second);
@@ -194,9 +194,9 @@ fn an_app_that_dies_is_started_again_when_asked() {
 
 #[test]
 fn no_child_outlives_a_killed_runtime() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port().to_string();
-    let mut running = place
+    let mut running = sandbox
         .start(&quiet(&port, &["--ephemeral", "--", "sh", "-c", "echo pid $$; exec sleep 600"]));
     let line = running.until("pid ");
     let child: i32 = line.rsplit(' ').next().unwrap().parse().unwrap();
@@ -209,7 +209,7 @@ fn no_child_outlives_a_killed_runtime() {
 
 #[test]
 fn a_default_port_that_is_taken_moves_on_and_says_so() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     // Whether or not 3500 is taken already, two runs cannot both have it.
     let args = [
         "run",
@@ -223,9 +223,9 @@ fn a_default_port_that_is_taken_moves_on_and_says_so() {
         "-c",
         "echo http $DAPR_HTTP_PORT; exec sleep 600",
     ];
-    let mut first = place.start(&args);
+    let mut first = sandbox.start(&args);
     let one = first.until("http ");
-    let mut second = place.start(&args);
+    let mut second = sandbox.start(&args);
     second.until("is held by");
     let two = second.until("http ");
     assert_ne!(one, two);

@@ -1,15 +1,15 @@
 //! `config`: every value with its origin.
 
-use crate::harness::{Place, stderr, stdout};
+use crate::harness::{Sandbox, stderr, stdout};
 
 #[test]
 fn each_layer_beats_the_one_below() {
-    let place = Place::new();
-    place.file(
+    let sandbox = Sandbox::new();
+    sandbox.file(
         "outrigger.yaml",
         "http:\n  port: 3601\ngrpc:\n  port: 3602\nmetrics:\n  port: 3603\n",
     );
-    let mut command = place.command(&["config", "-o", "json", "--metrics-port", "3605"]);
+    let mut command = sandbox.command(&["config", "-o", "json", "--metrics-port", "3605"]);
     let output = command
         .env("OUTRIGGER__GRPC__PORT", "3604")
         .env("OUTRIGGER__METRICS__PORT", "1")
@@ -28,8 +28,8 @@ fn each_layer_beats_the_one_below() {
 
 #[test]
 fn secrets_are_hidden_and_env_form_is_for_shells() {
-    let place = Place::new();
-    let mut command = place.command(&["config", "-o", "env"]);
+    let sandbox = Sandbox::new();
+    let mut command = sandbox.command(&["config", "-o", "env"]);
     let output = command.env("DAPR_API_TOKEN", "s3cret").output().unwrap();
     let out = stdout(&output);
     assert!(out.contains("OUTRIGGER__HTTP__PORT=3500"), "{out}");
@@ -37,13 +37,13 @@ fn secrets_are_hidden_and_env_form_is_for_shells() {
 }
 
 #[test]
-fn what_nobody_knows_is_refused() {
-    let place = Place::new();
-    let output = place.command(&["config"]).env("OUTRIGGER__HTTP__PROT", "1").output().unwrap();
+fn unknown_settings_are_refused() {
+    let sandbox = Sandbox::new();
+    let output = sandbox.command(&["config"]).env("OUTRIGGER__HTTP__PROT", "1").output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).contains("OUTR-0002"), "{}", stderr(&output));
-    place.file("outrigger.yaml", "http: [\n");
-    let output = place.output(&["config"]);
+    sandbox.file("outrigger.yaml", "http: [\n");
+    let output = sandbox.output(&["config"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).contains("outrigger.yaml"), "{}", stderr(&output));
 }

@@ -1,12 +1,12 @@
 //! `sidecar`, under its own name and the other one.
 
-use crate::harness::{Place, free_port, get, http, set, stdout};
+use crate::harness::{Sandbox, free_port, get, http, set, stdout};
 use std::{net::TcpStream, os::unix::process::CommandExt};
 
 #[test]
 fn one_write_and_one_read() {
-    let place = Place::new();
-    let (running, port) = place.sidecar(&["--data-dir", "data"]);
+    let sandbox = Sandbox::new();
+    let (running, port) = sandbox.sidecar(&["--data-dir", "data"]);
     assert_eq!(set(port, "k", r#"{"v":1}"#), 204);
     assert_eq!(get(port, "k"), r#"{"v":1}"#);
     assert_eq!(http(port, "GET", "/v1.0/healthz", "").status, 204);
@@ -17,9 +17,9 @@ fn one_write_and_one_read() {
 
 #[test]
 fn all_flags_of_the_reference_with_one_dash_or_two() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port().to_string();
-    let mut command = place.command(&[
+    let mut command = sandbox.command(&[
         "-app-id",
         "a",
         "-dapr-http-port",
@@ -112,7 +112,7 @@ fn all_flags_of_the_reference_with_one_dash_or_two() {
 
 #[test]
 fn only_as_daprd_it_is_reached_from_everywhere() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     for (name, everywhere) in [("outrigger", false), ("daprd", true)] {
         let (http, metrics) = (free_port(), free_port());
         let (http_flag, metrics_flag) = (http.to_string(), metrics.to_string());
@@ -121,7 +121,7 @@ fn only_as_daprd_it_is_reached_from_everywhere() {
         if !everywhere {
             arguments.insert(0, "sidecar");
         }
-        let mut command = place.command(&arguments);
+        let mut command = sandbox.command(&arguments);
         command.arg0(name);
         let mut running = crate::harness::start(command);
         running.until("dapr initialized");
@@ -135,9 +135,9 @@ fn only_as_daprd_it_is_reached_from_everywhere() {
 
 #[test]
 fn json_logs_have_the_keys_that_collectors_know() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port().to_string();
-    let mut running = place.start(&[
+    let mut running = sandbox.start(&[
         "sidecar",
         "--app-id",
         "a",
@@ -159,18 +159,18 @@ fn json_logs_have_the_keys_that_collectors_know() {
 
 #[test]
 fn version_and_wait() {
-    let place = Place::new();
-    let output = place.output(&["sidecar", "--version"]);
+    let sandbox = Sandbox::new();
+    let output = sandbox.output(&["sidecar", "--version"]);
     assert_eq!(stdout(&output).trim(), env!("CARGO_PKG_VERSION"));
-    let (_running, port) = place.sidecar(&["--ephemeral"]);
-    let output = place.output(&["sidecar", "--wait", "--dapr-http-port", &port.to_string()]);
+    let (_running, port) = sandbox.sidecar(&["--ephemeral"]);
+    let output = sandbox.output(&["sidecar", "--wait", "--dapr-http-port", &port.to_string()]);
     assert_eq!(output.status.code(), Some(0));
 }
 
 #[test]
 fn the_shutdown_api_drains_and_ends() {
-    let place = Place::new();
-    let (running, port) = place.sidecar(&["--ephemeral"]);
+    let sandbox = Sandbox::new();
+    let (running, port) = sandbox.sidecar(&["--ephemeral"]);
     assert_eq!(http(port, "POST", "/v1.0/shutdown", "").status, 204);
     let (code, said) = running.end();
     assert_eq!(code, 0, "{said}");

@@ -1,6 +1,6 @@
 //! Spans reach a collector; metrics can be scraped.
 
-use crate::harness::{PATIENCE, Place, free_port, http, set, spawn};
+use crate::harness::{Sandbox, TIMEOUT, free_port, http, set, spawn};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
@@ -49,10 +49,10 @@ fn collector() -> (u16, Receiver<ExportTraceServiceRequest>) {
 
 #[test]
 fn a_request_becomes_a_span_of_its_trace() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let (collector, spans) = collector();
     let port = free_port().to_string();
-    let mut command = place.command(&[
+    let mut command = sandbox.command(&[
         "sidecar",
         "--app-id",
         "shop",
@@ -70,7 +70,7 @@ fn a_request_becomes_a_span_of_its_trace() {
     assert_eq!(set(port.parse().unwrap(), "k", "1"), 204);
     // The drain flushes: nothing is lost with the process.
     assert_eq!(running.stop().0, 0);
-    let request = spans.recv_timeout(PATIENCE).unwrap();
+    let request = spans.recv_timeout(TIMEOUT).unwrap();
     let resource = &request.resource_spans[0];
     let service = format!("{:?}", resource.resource);
     assert!(service.contains("service.name") && service.contains("shop"), "{service}");
@@ -95,8 +95,9 @@ fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
                 line.clear();
                 stream.read_line(&mut line).unwrap();
                 let named = line.to_ascii_lowercase();
-                let told = named.strip_prefix("content-length:").map(|text| text.trim().parse());
-                length = told.unwrap_or(Ok(length)).unwrap();
+                let declared =
+                    named.strip_prefix("content-length:").map(|text| text.trim().parse());
+                length = declared.unwrap_or(Ok(length)).unwrap();
             }
             let mut body = vec![0; length];
             stream.read_exact(&mut body).unwrap();
@@ -110,11 +111,11 @@ fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
 
 #[test]
 fn spans_over_http_and_to_zipkin() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let (collector, requests) = http_collector();
     let port = free_port().to_string();
     let arguments = ["sidecar", "--app-id", "shop", "--ephemeral", "--dapr-http-port", &port];
-    let mut command = place.command(&arguments);
+    let mut command = sandbox.command(&arguments);
     command.args(["--dapr-grpc-port", "0", "--metrics-port", "0"]);
     let at = format!("http://127.0.0.1:{collector}");
     command.env("OTEL_TRACES_EXPORTER", "otlp,zipkin");
@@ -126,22 +127,22 @@ fn spans_over_http_and_to_zipkin() {
     running.until("dapr initialized");
     assert_eq!(set(port.parse().unwrap(), "k", "1"), 204);
     assert_eq!(running.stop().0, 0);
-    let (path, body) = requests.recv_timeout(PATIENCE).unwrap();
+    let (path, body) = requests.recv_timeout(TIMEOUT).unwrap();
     assert_eq!(path, "/v1/traces");
     let request = ExportTraceServiceRequest::decode(&*body).unwrap();
     let resource = format!("{:?}", request.resource_spans[0].resource);
     assert!(resource.contains("store") && !resource.contains("shop"), "{resource}");
-    let (path, body) = requests.recv_timeout(PATIENCE).unwrap();
+    let (path, body) = requests.recv_timeout(TIMEOUT).unwrap();
     let spans: serde_json::Value = serde_json::from_slice(&body).unwrap();
     assert_eq!((&*path, &spans[0]["name"]), ("/api/v2/spans", &"SaveState".into()));
 }
 
 #[test]
 fn metrics_are_served_and_can_be_switched_off() {
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let port = free_port();
     let text = port.to_string();
-    let (running, api) = place.sidecar(&["--ephemeral", "--metrics-port", &text]);
+    let (running, api) = sandbox.sidecar(&["--ephemeral", "--metrics-port", &text]);
     assert_eq!(set(api, "k", "1"), 204);
     let answer = http(port, "GET", "/metrics", "");
     assert_eq!(answer.status, 200);
@@ -149,6 +150,6 @@ fn metrics_are_served_and_can_be_switched_off() {
     assert!(answer.body.contains(r#"app_id="app""#), "{}", answer.body);
     drop(running);
     let (_running, _) =
-        place.sidecar(&["--ephemeral", "--metrics-port", &text, "--enable-metrics=false"]);
+        sandbox.sidecar(&["--ephemeral", "--metrics-port", &text, "--enable-metrics=false"]);
     assert!(crate::harness::try_http(port, "GET", "/metrics", "").is_none());
 }

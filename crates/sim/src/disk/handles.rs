@@ -2,10 +2,10 @@
 
 use super::{
     draw,
-    state::{Ending, FileId, State},
+    fault::{FaultPlan, IoFault, Kind},
+    recording::{Moment, Operation, Recording, Step},
+    state::{DiskState, FileId, SyncOutcome},
     survivors::Survivors,
-    tape::{Doing, Moment, Step, Tape},
-    trouble::{Kind, Trouble, Troubles},
 };
 use outrigger_kernel::disk::{Disk, DiskFile, Room};
 use std::{
@@ -20,9 +20,9 @@ pub struct SimDisk {
 }
 
 struct Inner {
-    state: State,
-    tape: Tape,
-    troubles: Troubles,
+    state: DiskState,
+    recording: Recording,
+    fault_plan: FaultPlan,
     /// Beginnings of names whose syncs say yes and keep nothing.
     liars: Vec<String>,
     stream: u64,
@@ -37,7 +37,7 @@ struct SimFile {
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let inner = self.lock();
-        write!(f, "SimDisk({} names, {} steps)", inner.state.names.len(), inner.tape.len())
+        write!(f, "SimDisk({} names, {} steps)", inner.state.names.len(), inner.recording.len())
     }
 }
 
@@ -51,16 +51,16 @@ impl SimDisk {
     /// An empty disk without bounds; `seed` decides what a failing sync leaves.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let disk = Self::over(State::default(), u64::MAX);
+        let disk = Self::over(DiskState::default(), u64::MAX);
         disk.set_seed(seed);
         disk
     }
 
-    pub(super) fn over(state: State, capacity_bytes: u64) -> Self {
-        let tape = Tape { start: state.clone(), steps: Vec::new(), capacity_bytes };
-        let troubles = Troubles::default();
+    pub(super) fn over(state: DiskState, capacity_bytes: u64) -> Self {
+        let recording = Recording { start: state.clone(), steps: Vec::new(), capacity_bytes };
+        let fault_plan = FaultPlan::default();
         let liars = Vec::new();
-        let inner = Inner { state, tape, troubles, liars, stream: 0, dead: false };
+        let inner = Inner { state, recording, fault_plan, liars, stream: 0, dead: false };
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
@@ -75,21 +75,21 @@ impl SimDisk {
 
     /// Bounds the disk: what goes beyond fails with [`io::ErrorKind::StorageFull`] once the room is used up.
     pub fn set_capacity(&self, bytes: u64) {
-        self.lock().tape.capacity_bytes = bytes;
+        self.lock().recording.capacity_bytes = bytes;
     }
 
-    /// Lets `trouble` befall the `nth` operation of `kind` from now on, counted from 0.
-    pub fn plan(&self, kind: Kind, nth: u64, trouble: Trouble) {
+    /// Injects `fault` into the `nth` operation of `kind` from now on, counted from 0.
+    pub fn plan(&self, kind: Kind, nth: u64, fault: IoFault) {
         let mut inner = self.lock();
-        let seen = inner.troubles.seen(kind);
-        inner.troubles.plan(kind, seen + nth, trouble);
+        let seen = inner.fault_plan.seen(kind);
+        inner.fault_plan.plan(kind, seen + nth, fault);
     }
 
-    /// Lets `trouble` befall every operation of `kind` from the `nth` from now on.
-    pub fn plan_from(&self, kind: Kind, nth: u64, trouble: Trouble) {
+    /// Injects `fault` into every operation of `kind` from the `nth` from now on.
+    pub fn plan_from(&self, kind: Kind, nth: u64, fault: IoFault) {
         let mut inner = self.lock();
-        let seen = inner.troubles.seen(kind);
-        inner.troubles.plan_from(kind, seen + nth, trouble);
+        let seen = inner.fault_plan.seen(kind);
+        inner.fault_plan.plan_from(kind, seen + nth, fault);
     }
 
     /// Lets every sync of files whose names begin with `prefix` lie from now on.
@@ -97,15 +97,15 @@ impl SimDisk {
         self.lock().liars.push(prefix.to_owned());
     }
 
-    /// Forgets every planned trouble.
-    pub fn calm(&self) {
+    /// Forgets every planned fault.
+    pub fn clear_faults(&self) {
         let mut inner = self.lock();
-        inner.troubles.forget();
+        inner.fault_plan.forget();
         inner.liars.clear();
     }
 
     /// From now on every operation fails, as if the disk had been pulled out.
-    pub fn pull_out(&self) {
+    pub fn unplug(&self) {
         self.lock().dead = true;
     }
 
@@ -118,26 +118,26 @@ impl SimDisk {
     /// How many operations of `kind` there have been.
     #[must_use]
     pub fn seen(&self, kind: Kind) -> u64 {
-        self.lock().troubles.seen(kind)
+        self.lock().fault_plan.seen(kind)
     }
 
     /// How many steps there have been: whatever changes the disk or makes changes last.
     #[must_use]
     pub fn steps(&self) -> usize {
-        self.lock().tape.len()
+        self.lock().recording.len()
     }
 
     /// Every step so far.
     #[must_use]
-    pub fn tape(&self) -> Tape {
-        self.lock().tape.clone()
+    pub fn recording(&self) -> Recording {
+        self.lock().recording.clone()
     }
 
     /// This moment.
     #[must_use]
     pub fn now(&self) -> Moment {
         let inner = self.lock();
-        Moment::of(inner.tape.len(), inner.state.clone(), inner.tape.capacity_bytes)
+        Moment::of(inner.recording.len(), inner.state.clone(), inner.recording.capacity_bytes)
     }
 
     /// The disk after a power cut now.
@@ -152,7 +152,7 @@ impl SimDisk {
         self.now().kill()
     }
 
-    /// Turns over one bit of a file at rest (before anything else is done to the image); answers whether there is such a bit.
+    /// Flips one bit of a file at rest (before anything else is done to the image); answers whether there is such a bit.
     pub fn flip(&self, name: &str, at: u64, bit: u8) -> bool {
         let mut inner = self.lock();
         let Some(file) = inner.state.names.get(name).copied() else { return false };
@@ -160,7 +160,7 @@ impl SimDisk {
             return false;
         }
         inner.state.flip(file, at, bit);
-        inner.tape.start.flip(file, at, bit);
+        inner.recording.start.flip(file, at, bit);
         true
     }
 
@@ -169,7 +169,7 @@ impl SimDisk {
         let mut inner = self.lock();
         if let Some(file) = inner.state.names.get(name).copied() {
             inner.state.overwrite(file, bytes, at);
-            inner.tape.start.overwrite(file, bytes, at);
+            inner.recording.start.overwrite(file, bytes, at);
         }
     }
 
@@ -204,21 +204,21 @@ impl SimDisk {
 }
 
 impl Inner {
-    /// Counts an operation; fails it or hands over what befalls it.
-    fn next(&mut self, kind: Kind) -> io::Result<Option<Trouble>> {
+    /// Counts an operation; fails it or returns its fault.
+    fn next(&mut self, kind: Kind) -> io::Result<Option<IoFault>> {
         if self.dead {
             return Err(io::Error::other("the simulated disk was pulled out"));
         }
-        match self.troubles.next(kind) {
-            Some(Trouble::Fails) => Err(io::Error::other(format!("simulated: {kind:?} failed"))),
-            trouble => Ok(trouble),
+        match self.fault_plan.next(kind) {
+            Some(IoFault::Fails) => Err(io::Error::other(format!("simulated: {kind:?} failed"))),
+            fault => Ok(fault),
         }
     }
 
-    fn step(&mut self, doing: Doing) {
+    fn step(&mut self, doing: Operation) {
         let step = Step(doing);
         step.apply(&mut self.state);
-        self.tape.steps.push(step);
+        self.recording.steps.push(step);
     }
 
     fn find(&self, name: &str) -> io::Result<FileId> {
@@ -227,7 +227,7 @@ impl Inner {
     }
 
     fn free_bytes(&self) -> u64 {
-        self.tape.capacity_bytes.saturating_sub(self.state.used_bytes())
+        self.recording.capacity_bytes.saturating_sub(self.state.used_bytes())
     }
 
     fn lies(&self, file: FileId) -> bool {
@@ -235,22 +235,22 @@ impl Inner {
         names.any(|(name, _)| self.liars.iter().any(|prefix| name.starts_with(prefix)))
     }
 
-    fn sync(&mut self, file: FileId, trouble: Option<Trouble>) -> io::Result<()> {
-        let reverted = match trouble {
+    fn sync(&mut self, file: FileId, fault: Option<IoFault>) -> io::Result<()> {
+        let reverted = match fault {
             None => {
-                self.step(Doing::Sync { file, ending: Some(Ending::Kept) });
+                self.step(Operation::Sync { file, ending: Some(SyncOutcome::Kept) });
                 return Ok(());
             }
-            Some(Trouble::FailsAndForgets) => false,
-            Some(Trouble::FailsAndReverts) => true,
+            Some(IoFault::FailsAndForgets) => false,
+            Some(IoFault::FailsAndReverts) => true,
             Some(_) => {
-                self.step(Doing::Sync { file, ending: None });
+                self.step(Operation::Sync { file, ending: None });
                 return Ok(());
             }
         };
         let survivors = Survivors::Random { seed: draw(&mut self.stream) };
-        let ending = Ending::Forgotten { survivors, reverted };
-        self.step(Doing::Sync { file, ending: Some(ending) });
+        let ending = SyncOutcome::Forgotten { survivors, reverted };
+        self.step(Operation::Sync { file, ending: Some(ending) });
         Err(io::Error::other("simulated: the sync failed"))
     }
 }
@@ -270,7 +270,7 @@ impl Disk for SimDisk {
         if inner.find(name).is_ok() {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("'{name}' exists")));
         }
-        inner.step(Doing::Create { name: name.to_owned() });
+        inner.step(Operation::Create { name: name.to_owned() });
         let id = inner.find(name)?;
         drop(inner);
         Ok(self.file(id))
@@ -280,7 +280,7 @@ impl Disk for SimDisk {
         let mut inner = self.lock();
         inner.next(Kind::Name)?;
         let file = inner.find(from)?;
-        inner.step(Doing::Name { file, name: Some(to.to_owned()) });
+        inner.step(Operation::Name { file, name: Some(to.to_owned()) });
         Ok(())
     }
 
@@ -288,7 +288,7 @@ impl Disk for SimDisk {
         let mut inner = self.lock();
         inner.next(Kind::Name)?;
         let file = inner.find(name)?;
-        inner.step(Doing::Name { file, name: None });
+        inner.step(Operation::Name { file, name: None });
         Ok(())
     }
 
@@ -301,14 +301,14 @@ impl Disk for SimDisk {
     fn sync_folder(&self) -> io::Result<()> {
         let mut inner = self.lock();
         let kept = inner.next(Kind::SyncFolder)?.is_none();
-        inner.step(Doing::SyncFolder { kept });
+        inner.step(Operation::SyncFolder { kept });
         Ok(())
     }
 
     fn room(&self) -> io::Result<Room> {
         let mut inner = self.lock();
         inner.next(Kind::Look)?;
-        let total_bytes = inner.tape.capacity_bytes;
+        let total_bytes = inner.recording.capacity_bytes;
         Ok(Room { free_bytes: inner.free_bytes(), total_bytes })
     }
 }
@@ -316,13 +316,13 @@ impl Disk for SimDisk {
 impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<()> {
         let mut inner = self.disk.lock();
-        let trouble = inner.next(Kind::Read)?;
+        let fault = inner.next(Kind::Read)?;
         let content = inner.state.content(self.id);
         if at.checked_add(buffer.len() as u64).is_none_or(|end| end > content.length) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         content.read(buffer, at);
-        if trouble == Some(Trouble::Flips) && !buffer.is_empty() {
+        if fault == Some(IoFault::Flips) && !buffer.is_empty() {
             let number = draw(&mut inner.stream);
             let place = super::content::index(number % buffer.len() as u64);
             buffer[place] ^= 1 << (number >> 61);
@@ -332,10 +332,10 @@ impl DiskFile for SimFile {
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
         let mut inner = self.disk.lock();
-        let trouble = inner.next(Kind::Write)?;
+        let fault = inner.next(Kind::Write)?;
         let mut fits = bytes.len();
         let mut error = None;
-        if let Some(Trouble::Stops(after)) = trouble {
+        if let Some(IoFault::Stops(after)) = fault {
             fits = fits.min(after);
             error = Some(io::Error::other("simulated: the write stopped"));
         }
@@ -344,16 +344,16 @@ impl DiskFile for SimFile {
             error = Some(io::ErrorKind::StorageFull.into());
         }
         if fits > 0 {
-            inner.step(Doing::Write { file: self.id, at, bytes: bytes[..fits].into() });
+            inner.step(Operation::Write { file: self.id, at, bytes: bytes[..fits].into() });
         }
         error.map_or(Ok(()), Err)
     }
 
     fn sync(&self) -> io::Result<()> {
         let mut inner = self.disk.lock();
-        let trouble = inner.next(Kind::Sync)?;
-        let trouble = if inner.lies(self.id) { Some(Trouble::Lies) } else { trouble };
-        inner.sync(self.id, trouble)
+        let fault = inner.next(Kind::Sync)?;
+        let fault = if inner.lies(self.id) { Some(IoFault::Lies) } else { fault };
+        inner.sync(self.id, fault)
     }
 
     fn length(&self) -> io::Result<u64> {
@@ -365,7 +365,7 @@ impl DiskFile for SimFile {
     fn set_length(&self, bytes: u64) -> io::Result<()> {
         let mut inner = self.disk.lock();
         inner.next(Kind::SetLength)?;
-        inner.step(Doing::SetLength { file: self.id, length: bytes });
+        inner.step(Operation::SetLength { file: self.id, length: bytes });
         Ok(())
     }
 }

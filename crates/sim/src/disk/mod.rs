@@ -1,14 +1,14 @@
 //! A simulated disk with fault injection: it keeps the weak guarantees of [`outrigger_kernel::disk`] and no others.
 //!
 //! ```text
-//!   SimDisk --write, sync, rename ..--> State  current: what reads see          durable: what a power cut leaves
-//!      |  \                                    pending: changes since the sync, each may last, be lost or be torn
-//!      |   \--every step--> Tape --moment(n)--> Moment --crash(Survivors)--> SimDisk   power cut after step n
-//!      |                                               \--kill()-----------> SimDisk   process killed after step n
-//!      \--Trouble: a sync fails or lies, a write stops half-way, a read fails, the disk is full
+//!   SimDisk --write, sync, rename ..--> DiskState  current: what reads see          durable: what a power cut leaves
+//!      |  \                                        pending: changes since the sync, each may last, be lost or be torn
+//!      |   \--every step--> Recording --moment(n)--> Moment --crash(Survivors)--> SimDisk   power cut after step n
+//!      |                                                    \--kill()-----------> SimDisk   process killed after step n
+//!      \--IoFault: a sync fails or lies, a write stops half-way, a read fails, the disk is full
 //! ```
 //!
-//! One run of a workload is enough to try every crash in it: the [`Tape`] holds each step, so the state after any of
+//! One run of a workload is enough to try every crash in it: the [`Recording`] holds each step, so the state after any of
 //! them can be had again, and from it any image that a power cut may leave.
 //!
 //! The invariants: the same steps, survivors and seed give the same bytes; a change that was synced honestly is in
@@ -16,19 +16,19 @@
 //! because a page cache writes whole sectors.
 
 mod content;
+mod fault;
 mod handles;
+mod recording;
 mod state;
 mod survivors;
-mod tape;
-mod trouble;
 
 #[cfg(test)]
 mod tests;
 
+pub use fault::{IoFault, Kind};
 pub use handles::SimDisk;
+pub use recording::{Moment, Recording, Step};
 pub use survivors::Survivors;
-pub use tape::{Moment, Step, Tape};
-pub use trouble::{Kind, Trouble};
 
 /// What a disk writes whole, in bytes: the smallest piece of a torn write.
 pub const SECTOR_BYTES: usize = 512;

@@ -3,7 +3,7 @@
 use super::{
     SECTOR_BYTES,
     content::{Content, index},
-    survivors::{Fate, Survivors},
+    survivors::{SurvivorPicker, Survivors},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,11 +15,11 @@ pub(super) type FileId = u64;
 
 /// Everything about a disk that a power cut could change.
 #[derive(Clone, Debug, Default)]
-pub(super) struct State {
+pub(super) struct DiskState {
     files: BTreeMap<FileId, File>,
     pub(super) names: BTreeMap<String, FileId>,
     durable_names: BTreeMap<String, FileId>,
-    pending_names: Vec<(u64, Naming)>,
+    pending_names: Vec<(u64, NameChange)>,
     changes: u64,
     files_made: u64,
 }
@@ -38,23 +38,23 @@ enum Change {
     Length(u64),
 }
 
-/// A change to the names, told of the file: under which name it is from now on.
+/// A change of a file's name: the name that it has from now on.
 #[derive(Clone, Debug)]
-struct Naming {
+struct NameChange {
     file: FileId,
     name: Option<String>,
 }
 
 /// How a sync ends for what is pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum SyncOutcome {
     /// All of it lasts.
     Kept,
     /// What survives lasts, the rest is never written; reads go on seeing it unless `reverted`.
     Forgotten { survivors: Survivors, reverted: bool },
 }
 
-impl State {
+impl DiskState {
     pub(super) fn content(&self, file: FileId) -> &Content {
         static EMPTY: Content = Content::empty();
         self.files.get(&file).map_or(&EMPTY, |file| &file.current)
@@ -80,7 +80,7 @@ impl State {
 
     /// Gives the file a name (which may have been another's), or none.
     pub(super) fn rename(&mut self, file: FileId, name: Option<&str>) {
-        let naming = Naming { file, name: name.map(str::to_owned) };
+        let naming = NameChange { file, name: name.map(str::to_owned) };
         naming.apply(&mut self.names);
         let change = self.change();
         self.pending_names.push((change, naming));
@@ -112,16 +112,16 @@ impl State {
         }
     }
 
-    pub(super) fn sync(&mut self, file: FileId, ending: Ending) {
+    pub(super) fn sync(&mut self, file: FileId, ending: SyncOutcome) {
         let order = self.pending();
         let Some(file) = self.files.get_mut(&file) else { return };
         let survivors = match ending {
-            Ending::Kept => Survivors::Everything,
-            Ending::Forgotten { survivors, .. } => survivors,
+            SyncOutcome::Kept => Survivors::Everything,
+            SyncOutcome::Forgotten { survivors, .. } => survivors,
         };
-        file.durable = file.survive(&order, &mut Fate::new(survivors));
+        file.durable = file.survive(&order, &mut SurvivorPicker::new(survivors));
         file.pending.clear();
-        if let Ending::Forgotten { reverted: true, .. } = ending {
+        if let SyncOutcome::Forgotten { reverted: true, .. } = ending {
             file.current = file.durable.clone();
         }
     }
@@ -143,7 +143,7 @@ impl State {
     /// What is there after a power cut.
     pub(super) fn crash(&self, survivors: Survivors) -> Self {
         let order = self.pending();
-        let mut fate = Fate::new(survivors);
+        let mut fate = SurvivorPicker::new(survivors);
         let mut names = self.durable_names.clone();
         for (change, naming) in &self.pending_names {
             if fate.lasts(rank(&order, *change)) {
@@ -167,7 +167,7 @@ impl State {
         }
     }
 
-    /// Turns over one bit of what reads see and of what a power cut leaves.
+    /// Flips one bit of what reads see and of what a power cut leaves.
     pub(super) fn flip(&mut self, file: FileId, at: u64, bit: u8) {
         let Some(file) = self.files.get_mut(&file) else { return };
         for content in [&mut file.current, &mut file.durable] {
@@ -187,7 +187,7 @@ impl State {
 
 impl File {
     /// The durable content with those pending changes that last.
-    fn survive(&self, order: &[u64], fate: &mut Fate) -> Content {
+    fn survive(&self, order: &[u64], fate: &mut SurvivorPicker) -> Content {
         let mut content = self.durable.clone();
         // A block or a length that has missed one change is as it was at that moment, whatever came after.
         let mut stale_blocks: BTreeSet<u64> = BTreeSet::new();
@@ -232,7 +232,7 @@ impl File {
     }
 }
 
-impl Naming {
+impl NameChange {
     fn apply(&self, names: &mut BTreeMap<String, FileId>) {
         names.retain(|_, file| *file != self.file);
         if let Some(name) = &self.name {

@@ -38,7 +38,7 @@ pub enum Survivors {
 }
 
 /// The survivors at work on one state.
-pub(super) struct Fate {
+pub(super) struct SurvivorPicker {
     survivors: Survivors,
     stream: u64,
     /// Of 256 tosses, how many are won.
@@ -46,7 +46,7 @@ pub(super) struct Fate {
     pub(super) block_bytes: usize,
 }
 
-impl Fate {
+impl SurvivorPicker {
     pub(super) fn new(survivors: Survivors) -> Self {
         let mut stream = match survivors {
             Survivors::Torn { seed, .. }

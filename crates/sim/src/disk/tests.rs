@@ -1,6 +1,6 @@
 //! The simulated disk keeps what the contract says and loses the rest, the same way every time.
 
-use super::{Kind, SECTOR_BYTES, SimDisk, Survivors, Trouble, draw};
+use super::{IoFault, Kind, SECTOR_BYTES, SimDisk, Survivors, draw};
 use outrigger_kernel::disk::Disk;
 use std::io;
 
@@ -129,10 +129,10 @@ fn a_sync_fails_lies_and_forgets() {
     let disk = settled();
     let file = disk.open("a").unwrap();
     file.write_at(&[2; 2_000], 0).unwrap();
-    disk.plan(Kind::Sync, 0, Trouble::Lies);
+    disk.plan(Kind::Sync, 0, IoFault::Lies);
     file.sync().unwrap();
     assert_eq!(disk.crash(Survivors::Nothing).bytes("a"), Some(vec![1; 2_000]));
-    disk.plan(Kind::Sync, 0, Trouble::FailsAndForgets);
+    disk.plan(Kind::Sync, 0, IoFault::FailsAndForgets);
     file.sync().unwrap_err();
     file.sync().unwrap();
     assert_eq!(disk.bytes("a"), Some(vec![2; 2_000]), "reads still see it");
@@ -143,7 +143,7 @@ fn a_sync_fails_lies_and_forgets() {
         disk.set_seed(seed);
         let file = disk.open("a").unwrap();
         file.write_at(&[3; 2_000], 0).unwrap();
-        disk.plan(Kind::Sync, 0, Trouble::FailsAndReverts);
+        disk.plan(Kind::Sync, 0, IoFault::FailsAndReverts);
         file.sync().unwrap_err();
         assert_eq!(disk.bytes("a"), disk.crash(Survivors::Nothing).bytes("a"));
         lost |= disk.bytes("a") != Some(vec![3; 2_000]);
@@ -159,7 +159,7 @@ fn the_syncs_of_some_files_lie() {
     file.write_at(&[2; 2_000], 0).unwrap();
     file.sync().unwrap();
     assert_eq!(disk.crash(Survivors::Nothing).bytes("a"), Some(vec![1; 2_000]));
-    disk.calm();
+    disk.clear_faults();
     file.sync().unwrap();
     assert_eq!(disk.crash(Survivors::Nothing).bytes("a"), Some(vec![2; 2_000]));
 }
@@ -182,21 +182,21 @@ fn a_full_disk_takes_what_fits_and_says_so() {
 fn other_troubles_befall_the_operation_they_were_planned_for() {
     let disk = settled();
     let file = disk.open("a").unwrap();
-    disk.plan(Kind::Write, 1, Trouble::Stops(3));
+    disk.plan(Kind::Write, 1, IoFault::Stops(3));
     file.write_at(&[2; 8], 0).unwrap();
     file.write_at(&[3; 8], 0).unwrap_err();
     assert_eq!(disk.bytes("a").unwrap()[..8], [3, 3, 3, 2, 2, 2, 2, 2]);
-    disk.plan(Kind::Read, 0, Trouble::Fails);
+    disk.plan(Kind::Read, 0, IoFault::Fails);
     let mut buffer = [0; 8];
     file.read_at(&mut buffer, 0).unwrap_err();
-    disk.plan(Kind::Read, 0, Trouble::Flips);
+    disk.plan(Kind::Read, 0, IoFault::Flips);
     file.read_at(&mut buffer, 16).unwrap();
     let wrong: u32 = buffer.iter().map(|byte| (byte ^ 1).count_ones()).sum();
     assert_eq!(wrong, 1);
     assert!(disk.flip("a", 5, 0));
     assert!(!disk.flip("a", 2_000, 0));
     assert_eq!(disk.crash(Survivors::Nothing).bytes("a").unwrap()[5], 0);
-    disk.pull_out();
+    disk.unplug();
     file.read_at(&mut buffer, 0).unwrap_err();
 }
 
@@ -209,11 +209,11 @@ fn a_tape_gives_every_moment_again() {
         file.write_at(&[round; 700], u64::from(round) * 300).unwrap();
         seen.push(disk.fingerprint());
     }
-    let tape = disk.tape();
-    let first = tape.len() - 10;
-    let again: Vec<u64> = tape.moments().skip(first).map(|m| m.kill().fingerprint()).collect();
+    let recording = disk.recording();
+    let first = recording.len() - 10;
+    let again: Vec<u64> = recording.moments().skip(first).map(|m| m.kill().fingerprint()).collect();
     assert_eq!(again, seen);
-    assert_eq!(tape.moment(first + 3).kill().fingerprint(), seen[3]);
+    assert_eq!(recording.moment(first + 3).kill().fingerprint(), seen[3]);
 }
 
 /// Everything that can be done to a disk, by a seed; what a power cut leaves of it, as one number.
@@ -232,7 +232,7 @@ fn play(seed: u64) -> u64 {
             3 => disk.sync_folder().unwrap(),
             4 => file.sync().unwrap(),
             5 => {
-                disk.plan(Kind::Sync, 0, Trouble::FailsAndForgets);
+                disk.plan(Kind::Sync, 0, IoFault::FailsAndForgets);
                 file.sync().unwrap_err();
             }
             _ => file.write_at(&[number.to_le_bytes()[0]; 1_500], at).unwrap(),

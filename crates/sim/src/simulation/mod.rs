@@ -1,18 +1,18 @@
 //! Deterministic simulation of several nodes on one thread: time, network and scheduling follow from one seed.
 //!
 //! ```text
-//!   Simulation --node("a")--> Node: pause, go_on, kill, start, jump_wall, set_drift
+//!   Simulation --node("a")--> Node: pause, resume, kill, start, jump_wall, set_drift
 //!       |                       +--process()--> Process: the World of the code under test; send to other nodes
-//!       +--network()--> Network: weather, cut, mend, heal
+//!       +--network()--> Network: link quality, cut, reconnect, heal
 //!       +--run_for, run_until: nothing happens but in these
 //! ```
 //!
 //! | file | what |
 //! |---|---|
-//! | `core.rs` | the executor: who is ready, what happens next |
+//! | `executor.rs` | the executor: which tasks are ready, what happens next |
 //! | `node.rs` | [`Node`], and [`Process`] with its clocks, timers and tasks |
 //! | `clock.rs` | clocks that drift and jump |
-//! | `network.rs` | [`Network`] and its [`Weather`] |
+//! | `network.rs` | [`Network`] and its [`LinkQuality`] |
 //! | `trace.rs` | what happened, as a number and as lines |
 //!
 //! The code under test needs no async runtime: whatever it waits for is a waker's business, and its time and tasks come
@@ -22,29 +22,29 @@
 //! Code under test can break that, by iterating over a map whose order is random, or by asking another clock.
 
 mod clock;
-mod core;
+mod executor;
 mod network;
 mod node;
 #[cfg(test)]
 mod tests;
 mod trace;
 
-pub use network::{Network, Weather};
+pub use network::{LinkQuality, Network};
 pub use node::{Node, Process};
 
 use crate::random::Stream;
-use core::Core;
+use executor::Executor;
 use std::{sync::Arc, time::Duration};
 
 /// A run. Dropped, it ends everything in it.
 #[derive(Debug)]
-pub struct Simulation(Arc<Core>);
+pub struct Simulation(Arc<Executor>);
 
 impl Simulation {
     /// The run that follows from `seed`. It begins on 2026-01-01T00:00:00Z.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self(Core::new(seed))
+        Self(Executor::new(seed))
     }
 
     /// Adds a machine whose first process runs at once.
@@ -55,7 +55,7 @@ impl Simulation {
         Node { core: Arc::clone(&self.0), index }
     }
 
-    /// The hands on the network.
+    /// Controls the network.
     #[must_use]
     pub fn network(&self) -> Network {
         Network(Arc::clone(&self.0))
@@ -114,7 +114,7 @@ impl Drop for Simulation {
     fn drop(&mut self) {
         let mut state = self.0.state();
         // What waits to be handed over knows this world, and would keep it.
-        let mail: Vec<_> = state.nodes.iter_mut().map(core::Place::close).collect();
+        let mail: Vec<_> = state.nodes.iter_mut().map(executor::NodeState::close).collect();
         drop(state);
         drop(mail);
         self.0.end_tasks(None);

@@ -1,13 +1,13 @@
 //! The simulated network: a directed link between every two nodes, with loss, duplication, delay and partitions.
 
-use super::{Node, core::Core};
+use super::{Node, executor::Executor};
 use crate::random::Stream;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// How a message fares.
+/// Latency, loss and duplication of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Weather {
-    /// The shortest and the longest way. Messages pass each other where these differ.
+pub struct LinkQuality {
+    /// The shortest and the longest delay. Messages pass each other where these differ.
     pub latency: (Duration, Duration),
     /// How many of 1,000 messages get lost.
     pub loss: u32,
@@ -19,9 +19,9 @@ pub struct Weather {
     pub late_by: Duration,
 }
 
-impl Weather {
+impl LinkQuality {
     /// Nothing gets lost, and every message takes about half a millisecond.
-    pub const CALM: Self = Self {
+    pub const RELIABLE: Self = Self {
         latency: (Duration::from_micros(300), Duration::from_micros(700)),
         loss: 0,
         duplication: 0,
@@ -33,7 +33,7 @@ impl Weather {
 /// The state of all links.
 #[derive(Debug)]
 pub(super) struct Links {
-    weather: Weather,
+    quality: LinkQuality,
     /// From whom to whom nothing gets through.
     cut: BTreeSet<(usize, usize)>,
     stream: Stream,
@@ -41,7 +41,7 @@ pub(super) struct Links {
 
 impl Links {
     pub(super) fn new(stream: Stream) -> Self {
-        Self { weather: Weather::CALM, cut: BTreeSet::new(), stream }
+        Self { quality: LinkQuality::RELIABLE, cut: BTreeSet::new(), stream }
     }
 
     pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
@@ -49,11 +49,11 @@ impl Links {
     }
 
     /// After what times a message arrives: never, once or twice. Draws as often whatever comes of it.
-    pub(super) fn ways(&mut self, from: usize, to: usize) -> [Option<Duration>; 2] {
-        let Weather { latency, loss, duplication, lateness, late_by } = self.weather;
+    pub(super) fn delays(&mut self, from: usize, to: usize) -> [Option<Duration>; 2] {
+        let LinkQuality { latency, loss, duplication, lateness, late_by } = self.quality;
         let lost = self.stream.chance(loss) || self.is_cut(from, to);
         let twice = self.stream.chance(duplication);
-        let ways = [(), ()].map(|()| {
+        let delays = [(), ()].map(|()| {
             let late = self.stream.chance(lateness);
             let by = self.stream.between(Duration::ZERO, late_by);
             self.stream.between(latency.0, latency.1) + if late { by } else { Duration::ZERO }
@@ -61,41 +61,41 @@ impl Links {
         if from == to {
             return [Some(Duration::ZERO), None];
         }
-        [(!lost).then_some(ways[0]), (!lost && twice).then_some(ways[1])]
+        [(!lost).then_some(delays[0]), (!lost && twice).then_some(delays[1])]
     }
 }
 
-/// The hands on the network.
+/// Controls the network.
 #[derive(Clone, Debug)]
-pub struct Network(pub(super) Arc<Core>);
+pub struct Network(pub(super) Arc<Executor>);
 
 impl Network {
-    /// Changes how messages fare from now on.
-    pub fn set_weather(&self, weather: Weather) {
+    /// Changes the quality of all links from now on.
+    pub fn set_quality(&self, quality: LinkQuality) {
         let mut state = self.0.state();
-        state.links.weather = weather;
-        state.note("network", &format!("{weather:?}"));
+        state.links.quality = quality;
+        state.note("network", &format!("{quality:?}"));
     }
 
     /// Lets nothing through `from` one node `to` another, what is under way included. The other direction stays as it is.
     pub fn cut(&self, from: &Node, to: &Node) {
         let mut state = self.0.state();
         if state.links.cut.insert((from.index, to.index)) {
-            state.note_way("cut", from.index, to.index);
+            state.note_link("cut", from.index, to.index);
         }
     }
 
     /// Lets messages through again.
-    pub fn mend(&self, from: &Node, to: &Node) {
+    pub fn reconnect(&self, from: &Node, to: &Node) {
         let mut state = self.0.state();
         if state.links.cut.remove(&(from.index, to.index)) {
-            state.note_way("mended", from.index, to.index);
+            state.note_link("mended", from.index, to.index);
         }
     }
 
-    /// Mends every link, and makes the weather calm.
+    /// Reconnects every link, and makes it reliable.
     pub fn heal(&self) {
         self.0.state().links.cut.clear();
-        self.set_weather(Weather::CALM);
+        self.set_quality(LinkQuality::RELIABLE);
     }
 }

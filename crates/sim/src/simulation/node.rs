@@ -1,6 +1,6 @@
 //! Simulated nodes and their processes: pause, kill and restart, and the `World` that a process sees.
 
-use super::core::Core;
+use super::executor::Executor;
 use outrigger_kernel::{BoxFuture, Mono, TaskHandle, Wall, World};
 use std::{
     future::Future,
@@ -13,7 +13,7 @@ use std::{
 /// A machine with one process at a time. Cheap to clone; clones are the same one.
 #[derive(Clone, Debug)]
 pub struct Node {
-    pub(super) core: Arc<Core>,
+    pub(super) core: Arc<Executor>,
     pub(super) index: usize,
 }
 
@@ -45,7 +45,7 @@ impl Node {
         }
         state.note_of(self.index, "is killed");
         if state.nodes[self.index].paused {
-            state.go_on(self.index);
+            state.resume(self.index);
         }
         drop(state);
         self.core.end_tasks(Some(self.index));
@@ -79,11 +79,11 @@ impl Node {
     }
 
     /// Its process gets everything at once that it did not get meanwhile.
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         let mut state = self.core.state();
         if state.nodes[self.index].paused {
             state.note_of(self.index, "goes on");
-            state.go_on(self.index);
+            state.resume(self.index);
         }
     }
 
@@ -122,7 +122,7 @@ impl Node {
 /// nothing any more.
 #[derive(Debug)]
 pub struct Process {
-    core: Arc<Core>,
+    core: Arc<Executor>,
     node: usize,
     process: u64,
 }
@@ -141,7 +141,7 @@ impl Process {
     }
 
     /// Sends a message to whatever process runs on `to` when it arrives. Then `deliver` is run there: once, never or
-    /// twice, see [`super::Weather`]. `what` names it for readers of the run.
+    /// twice, see [`super::LinkQuality`]. `what` names it for readers of the run.
     pub fn send(&self, to: &Node, what: &'static str, deliver: impl Fn() + Send + Sync + 'static) {
         if self.runs() {
             self.core.send(self.node, to.index, what, &(Arc::new(deliver) as _));
@@ -179,7 +179,7 @@ impl World for Process {
 
 /// Ready when the node's monotonic clock shows `until`.
 struct Sleep {
-    core: Arc<Core>,
+    core: Arc<Executor>,
     node: usize,
     until: Mono,
     timer: Option<(u64, u64)>,

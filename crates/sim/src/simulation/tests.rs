@@ -1,6 +1,6 @@
 //! The simulation itself: time, order, faults, and that the same seed gives the same run.
 
-use super::{Node, Simulation, Weather};
+use super::{LinkQuality, Node, Simulation};
 use outrigger_kernel::World;
 use std::{
     sync::{Arc, Mutex},
@@ -55,7 +55,7 @@ fn who_is_paused_gets_everything_afterwards_and_who_is_killed_nothing() {
     });
     run.run_for(3 * SECOND);
     assert_eq!(names(&log), ["b", "b", "b"]);
-    a.go_on();
+    a.resume();
     run.run_for(Duration::ZERO);
     let mut late = log.take();
     late.sort();
@@ -107,7 +107,7 @@ fn links_are_cut_one_way_and_lose_double_and_overtake() {
     send(&b, &a, "back");
     run.run_for(SECOND);
     assert_eq!(names(&log), ["back"]);
-    run.network().mend(&a, &b);
+    run.network().reconnect(&a, &b);
     // Under way when the link is cut: lost as well.
     send(&a, &b, "there");
     run.network().cut(&a, &b);
@@ -115,8 +115,9 @@ fn links_are_cut_one_way_and_lose_double_and_overtake() {
     assert!(log.take().is_empty());
     run.network().heal();
 
-    let weather = Weather { latency: (SECOND / 1_000, SECOND), loss: 300, ..Weather::CALM };
-    run.network().set_weather(Weather { duplication: 300, ..weather });
+    let quality =
+        LinkQuality { latency: (SECOND / 1_000, SECOND), loss: 300, ..LinkQuality::RELIABLE };
+    run.network().set_quality(LinkQuality { duplication: 300, ..quality });
     let sent: Vec<&'static str> = (0..1_000_u32).map(|n| &*format!("{n:04}").leak()).collect();
     sent.iter().for_each(|what| send(&a, &b, what));
     run.run_for(2 * SECOND);
@@ -136,7 +137,7 @@ fn chatter(seed: u64, draw_one_more: bool) -> (u64, String) {
     if draw_one_more {
         run.stream("something else").draw();
     }
-    run.network().set_weather(Weather { loss: 100, duplication: 100, ..Weather::CALM });
+    run.network().set_quality(LinkQuality { loss: 100, duplication: 100, ..LinkQuality::RELIABLE });
     let nodes: Vec<Node> = ["a", "b", "c"].iter().map(|name| run.node(name)).collect();
     for node in &nodes {
         let (world, nodes) = (node.process(), nodes.clone());

@@ -1,4 +1,4 @@
-//! The nodes of a run, and what those are given who work on them.
+//! The nodes of a run, and what their workloads are given.
 
 use crate::{holder::Holder, remote::Remote, swarm::Swarm};
 use outrigger_kernel::{Deadline, World};
@@ -17,9 +17,9 @@ use std::{
 pub(crate) struct Cluster {
     pub(crate) run: Simulation,
     pub(crate) ground: Ground,
-    /// Where the faults come from. Nothing befalls it.
+    /// Where the faults come from. It has no faults.
     pub(crate) faults: Node,
-    /// Where the run is looked at from. Nothing befalls it.
+    /// Where the run is looked at from. It has no faults.
     pub(crate) judge: Node,
 }
 
@@ -45,7 +45,7 @@ impl Cluster {
         Self { run, ground: Ground { swarm, holder, nodes, findings }, faults, judge }
     }
 
-    /// One who looks on: the key space as its holder has it, with no network in between.
+    /// An observer: the key space as its holder has it, with no network in between.
     pub(crate) fn judge(&self) -> Member {
         let process = self.judge.process();
         let space = Space::new(Arc::clone(&self.ground.holder) as _, Arc::clone(&process) as _);
@@ -54,9 +54,9 @@ impl Cluster {
 }
 
 impl Ground {
-    /// One who takes part: the key space as `process` has it.
+    /// A participant: the key space as `process` has it.
     pub(crate) fn member(&self, process: Arc<Process>) -> Member {
-        let remote = Remote::new(Arc::clone(&process), &self.holder, self.swarm.manners);
+        let remote = Remote::new(Arc::clone(&process), &self.holder, self.swarm.client);
         let space = Space::new(remote, Arc::clone(&process) as _);
         Member { name: process.node().name(), process, space, ground: self.clone() }
     }

@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 const MILLI: Duration = Duration::from_millis(1);
 
 /// What a kind of fault works with.
-struct Hand {
+struct Injector {
     world: Arc<Process>,
     dice: Stream,
     /// The nodes that use the key space.
@@ -29,7 +29,7 @@ struct Hand {
 
 /// Starts the faults of `swarm`. `start` starts a node that was killed.
 pub(crate) fn begin(cluster: &Cluster, swarm: &Swarm, start: &Arc<dyn Fn(&Node) + Send + Sync>) {
-    let hand = |name: &str| Hand {
+    let injector = |name: &str| Injector {
         world: cluster.faults.process(),
         dice: cluster.run.stream(name),
         nodes: cluster.ground.nodes.clone(),
@@ -37,24 +37,24 @@ pub(crate) fn begin(cluster: &Cluster, swarm: &Swarm, start: &Arc<dyn Fn(&Node) 
         network: cluster.run.network(),
         start: Arc::clone(start),
     };
-    let begin = |name, on: bool, fault: fn(Hand) -> BoxFuture<'static, ()>| {
+    let begin = |name, on: bool, fault: fn(Injector) -> BoxFuture<'static, ()>| {
         if on {
-            drop(cluster.faults.process().spawn(name, fault(hand(name))));
+            drop(cluster.faults.process().spawn(name, fault(injector(name))));
         }
     };
-    cluster.run.network().set_weather(swarm.weather);
+    cluster.run.network().set_quality(swarm.quality);
     let mut dice = cluster.run.stream("drift");
     for node in cluster.ground.nodes.iter().filter(|_| swarm.drift_ppm > 0) {
         let ppm = i64::try_from(dice.below(2 * swarm.drift_ppm)).unwrap_or(0);
         node.set_drift(ppm.saturating_sub_unsigned(swarm.drift_ppm));
     }
-    begin("pauses", swarm.pauses, |hand| Box::pin(pauses(hand)));
-    begin("kills", swarm.kills, |hand| Box::pin(kills(hand)));
-    begin("holder kills", swarm.holder_kills, |hand| Box::pin(holder_kills(hand)));
-    begin("power cuts", swarm.power_cuts, |hand| Box::pin(power_cuts(hand)));
-    begin("partitions", swarm.partitions, |hand| Box::pin(partitions(hand)));
+    begin("pauses", swarm.pauses, |injector| Box::pin(pauses(injector)));
+    begin("kills", swarm.kills, |injector| Box::pin(kills(injector)));
+    begin("holder kills", swarm.holder_kills, |injector| Box::pin(holder_kills(injector)));
+    begin("power cuts", swarm.power_cuts, |injector| Box::pin(power_cuts(injector)));
+    begin("partitions", swarm.partitions, |injector| Box::pin(partitions(injector)));
     if let Some(furthest) = swarm.jumps {
-        let task = jumps(hand("jumps"), furthest);
+        let task = jumps(injector("jumps"), furthest);
         drop(cluster.faults.process().spawn("jumps", Box::pin(task)));
     }
 }
@@ -68,14 +68,14 @@ pub(crate) fn heal(cluster: &Cluster, start: &Arc<dyn Fn(&Node) + Send + Sync>) 
     }
     for node in &cluster.ground.nodes {
         node.set_wall_right();
-        node.go_on();
+        node.resume();
         if !node.is_up() {
             start(node);
         }
     }
 }
 
-impl Hand {
+impl Injector {
     async fn rest(&mut self, least: Duration, most: Duration) {
         let time = self.dice.between(least, most);
         self.world.sleep(time).await;
@@ -87,78 +87,78 @@ impl Hand {
     }
 }
 
-async fn pauses(mut hand: Hand) {
+async fn pauses(mut injector: Injector) {
     loop {
-        hand.rest(100 * MILLI, 4_000 * MILLI).await;
-        let node = hand.some_node();
+        injector.rest(100 * MILLI, 4_000 * MILLI).await;
+        let node = injector.some_node();
         node.pause();
         // Most pauses are short ones.
-        let most = hand.dice.pick(&[50, 500, 8_000]);
-        hand.rest(MILLI, most * MILLI).await;
-        node.go_on();
+        let most = injector.dice.pick(&[50, 500, 8_000]);
+        injector.rest(MILLI, most * MILLI).await;
+        node.resume();
     }
 }
 
-async fn kills(mut hand: Hand) {
+async fn kills(mut injector: Injector) {
     loop {
-        hand.rest(500 * MILLI, 6_000 * MILLI).await;
-        let node = hand.some_node();
+        injector.rest(500 * MILLI, 6_000 * MILLI).await;
+        let node = injector.some_node();
         node.kill();
-        hand.rest(MILLI, 4_000 * MILLI).await;
-        (hand.start)(&node);
+        injector.rest(MILLI, 4_000 * MILLI).await;
+        (injector.start)(&node);
     }
 }
 
-async fn holder_kills(mut hand: Hand) {
+async fn holder_kills(mut injector: Injector) {
     loop {
-        hand.rest(500 * MILLI, 8_000 * MILLI).await;
-        hand.holder.end(End::Kill);
-        hand.rest(MILLI, 1_500 * MILLI).await;
-        hand.holder.start();
+        injector.rest(500 * MILLI, 8_000 * MILLI).await;
+        injector.holder.end(End::Kill);
+        injector.rest(MILLI, 1_500 * MILLI).await;
+        injector.holder.start();
     }
 }
 
 /// One machine is one system: all processes end, and of what was not flushed the disk keeps what it likes.
-async fn power_cuts(mut hand: Hand) {
+async fn power_cuts(mut injector: Injector) {
     loop {
-        hand.rest(500 * MILLI, 10_000 * MILLI).await;
-        hand.nodes.iter().for_each(Node::kill);
-        hand.holder.end(End::PowerCut(hand.dice.draw()));
-        hand.rest(MILLI, 1_500 * MILLI).await;
-        hand.holder.start();
-        hand.nodes.iter().for_each(|node| (hand.start)(node));
+        injector.rest(500 * MILLI, 10_000 * MILLI).await;
+        injector.nodes.iter().for_each(Node::kill);
+        injector.holder.end(End::PowerCut(injector.dice.draw()));
+        injector.rest(MILLI, 1_500 * MILLI).await;
+        injector.holder.start();
+        injector.nodes.iter().for_each(|node| (injector.start)(node));
     }
 }
 
-async fn partitions(mut hand: Hand) {
+async fn partitions(mut injector: Injector) {
     loop {
-        hand.rest(200 * MILLI, 4_000 * MILLI).await;
-        let (node, holder) = (hand.some_node(), hand.holder.node.clone());
-        let (out, back) = hand.dice.pick(&[(true, true), (true, false), (false, true)]);
-        let times = hand.dice.pick(&[1, 1, 8]);
+        injector.rest(200 * MILLI, 4_000 * MILLI).await;
+        let (node, holder) = (injector.some_node(), injector.holder.node.clone());
+        let (out, back) = injector.dice.pick(&[(true, true), (true, false), (false, true)]);
+        let times = injector.dice.pick(&[1, 1, 8]);
         for _ in 0..times {
             if out {
-                hand.network.cut(&node, &holder);
+                injector.network.cut(&node, &holder);
             }
             if back {
-                hand.network.cut(&holder, &node);
+                injector.network.cut(&holder, &node);
             }
-            hand.rest(10 * MILLI, 5_000 * MILLI / times).await;
-            hand.network.mend(&node, &holder);
-            hand.network.mend(&holder, &node);
-            hand.rest(MILLI, 200 * MILLI).await;
+            injector.rest(10 * MILLI, 5_000 * MILLI / times).await;
+            injector.network.reconnect(&node, &holder);
+            injector.network.reconnect(&holder, &node);
+            injector.rest(MILLI, 200 * MILLI).await;
         }
     }
 }
 
-async fn jumps(mut hand: Hand, furthest: Duration) {
+async fn jumps(mut injector: Injector, furthest: Duration) {
     let furthest = i64::try_from(furthest.as_millis()).unwrap_or(i64::MAX / 4);
     loop {
-        hand.rest(200 * MILLI, 5_000 * MILLI).await;
-        let node = hand.some_node();
+        injector.rest(200 * MILLI, 5_000 * MILLI).await;
+        let node = injector.some_node();
         // From right, so that no clock wanders further than that.
         node.set_wall_right();
-        let by_ms = i64::try_from(hand.dice.below(furthest.unsigned_abs() * 2)).unwrap_or(0);
+        let by_ms = i64::try_from(injector.dice.below(furthest.unsigned_abs() * 2)).unwrap_or(0);
         node.jump_wall(by_ms - furthest);
     }
 }

@@ -18,7 +18,7 @@ const AT_REST: Duration = Duration::from_millis(2_500);
 
 /// What is wrong with the workers, so that it can be seen that an invariant would notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Habit {
+pub(crate) enum Behaviour {
     /// They do what they are told.
     Good,
     /// They let go of what they have just been given, now and again.
@@ -32,7 +32,7 @@ pub(crate) enum Habit {
 /// The workers.
 pub(crate) struct Fleet {
     slots: u32,
-    habit: Habit,
+    behaviour: Behaviour,
     /// The numbers of those who take part.
     present: Mutex<BTreeSet<usize>>,
     /// What they work on, slots and epochs, by the names they go by.
@@ -66,10 +66,10 @@ impl Change {
 
 impl Fleet {
     /// Workers who are to share so many slots; the first `present` of them take part.
-    pub(crate) fn new(slots: u32, present: usize, habit: Habit) -> Self {
+    pub(crate) fn new(slots: u32, present: usize, behaviour: Behaviour) -> Self {
         Self {
             slots,
-            habit,
+            behaviour,
             present: Mutex::new((0..present).collect()),
             working: Mutex::default(),
             healed: Mutex::default(),
@@ -90,8 +90,8 @@ impl Fleet {
 
     async fn worker(self: Arc<Self>, member: Member, groups: Groups, number: usize) {
         let first = Joining { slots: self.slots, ..Joining::new("g", &format!("w{number}")) };
-        let first = match self.habit {
-            Habit::Lasting => Joining { lifetime: first.lifetime * 2, ..first },
+        let first = match self.behaviour {
+            Behaviour::Lasting => Joining { lifetime: first.lifetime * 2, ..first },
             _ => first,
         };
         let (mut joining, mut running) = (first.clone(), BTreeMap::new());
@@ -116,12 +116,12 @@ impl Fleet {
                     }
                     running.extend(orders.start.iter().map(|slot| (slot.slot, slot.epoch)));
                     let session = joining.session.insert(orders.session);
-                    if self.habit == Habit::Restless && member.chance(300) {
+                    if self.behaviour == Behaviour::Restless && member.chance(300) {
                         let some: Vec<u32> = orders.start.iter().map(|s| s.slot).collect();
                         let deadline = member.within(1_000 * MILLI);
                         let _released = groups.release("g", session, &some, deadline).await;
                     }
-                    if self.habit == Habit::Nameless && !orders.drain.is_empty() {
+                    if self.behaviour == Behaviour::Nameless && !orders.drain.is_empty() {
                         let deadline = member.within(1_000 * MILLI);
                         let _left = groups.leave("g", session, deadline).await;
                         locked(&self.working).remove(&joining.member);

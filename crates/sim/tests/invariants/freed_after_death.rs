@@ -33,7 +33,7 @@ fn the_lock_of_a_dead_holder_is_free_in_time() {
 struct Deaths {
     ttl: Duration,
     /// How far the clocks may be apart by which lifetimes are counted.
-    apart: Duration,
+    skew: Duration,
     healed: Mutex<bool>,
     survived: Mutex<usize>,
 }
@@ -57,7 +57,7 @@ impl Deaths {
         let holder = status.holders.first()?;
         let node = judge.ground.nodes.iter().find(|node| node.name() == holder.owner)?;
         node.kill();
-        let deadline = judge.within(self.ttl + SLACK + self.apart);
+        let deadline = judge.within(self.ttl + SLACK + self.skew);
         while !judge.is_over(deadline) {
             let now = locks.status("r", 10).await.ok()?;
             if now.token() > holder.token {
@@ -78,7 +78,7 @@ impl Invariant for Deaths {
         let drift = if swarm.drift_ppm > 0 { 4_000 * MILLI } else { Duration::ZERO };
         Self {
             ttl: dice.between(300 * MILLI, 3_000 * MILLI),
-            apart: if swarm.manners.own_clocks { drift } else { drift / 20 },
+            skew: if swarm.client.own_clocks { drift } else { drift / 20 },
             healed: Mutex::default(),
             survived: Mutex::default(),
         }

@@ -108,10 +108,10 @@ impl Holder {
         let world: Arc<dyn World> = Arc::clone(process) as _;
         let opened = Local::open_by_hand(Arc::new(disk), world, options);
         let (engine, driver) = opened.unwrap_or_else(|error| panic!("cannot be opened: {error}"));
-        let bell = Arc::new(Notify::new());
-        let work = serve(Arc::clone(process), driver, Arc::clone(&bell));
+        let wake = Arc::new(Notify::new());
+        let work = serve(Arc::clone(process), driver, Arc::clone(&wake));
         drop(process.spawn("driver", Box::pin(work)));
-        self.engine.send_replace(Some(Arc::new(Served { engine, bell })));
+        self.engine.send_replace(Some(Arc::new(Served { engine, wake })));
     }
 
     /// Asks the engine; again, when it ended before it answered.
@@ -212,7 +212,7 @@ impl WatchSource for Following {
 /// The durable engine, whose driver is called whenever asking alone does not get any further.
 struct Served {
     engine: Arc<Local>,
-    bell: Arc<Notify>,
+    wake: Arc<Notify>,
 }
 
 impl Served {
@@ -221,7 +221,7 @@ impl Served {
         poll_fn(|context| {
             let answer = work.as_mut().poll(context);
             if answer.is_pending() {
-                self.bell.notify_one();
+                self.wake.notify_one();
             }
             answer
         })
@@ -256,15 +256,15 @@ impl KeySpace for Served {
 }
 
 /// What the engine's threads do in the binary.
-async fn serve(process: Arc<Process>, mut driver: Driver, bell: Arc<Notify>) {
+async fn serve(process: Arc<Process>, mut driver: Driver, wake: Arc<Notify>) {
     let mut rests = false;
     loop {
         let Some(mut batch) = driver.sequence() else {
             let rest = Deadline::after(&*process, REST_AFTER);
             if rests {
-                bell.notified().await;
+                wake.notified().await;
                 rests = false;
-            } else if within(&*process, rest, bell.notified()).await.is_err() {
+            } else if within(&*process, rest, wake.notified()).await.is_err() {
                 driver.rest();
                 rests = true;
             }

@@ -1,16 +1,16 @@
-//! What must hold in a cluster whatever befalls it, each in a file of its own.
+//! What must hold in a cluster under all faults, each in a file of its own.
 //!
 //! | file | invariant |
 //! |---|---|
 //! | `fenced_writes.rs` | what a lock protects is written by its holder only; and a control without the fence |
 //! | `tokens_grow.rs` | a later holder of a lock has the greater token |
-//! | `fair_line.rs` | the queue of a lock is served in the order of coming, and no request waits for ever |
+//! | `fair_queue.rs` | the queue of a lock is served in the order of coming, and no request waits for ever |
 //! | `freed_after_death.rs` | the lock of a dead holder is free when its lifetime ends |
 //! | `sessions_end.rs` | what hangs on a session is taken over only when its owner knows that it is lost |
 //! | `slot_owners.rs` | what belongs to a group's slot is written by its owner only, and every slot is served; and a control |
-//! | `told_in_time.rs` | the owner of a slot is told to stop before another begins; and a control |
-//! | `settled_at_once.rs` | after the last change of members every slot is given once at most; and a control |
-//! | `few_move.rs` | who comes or leaves moves its own share of slots and no other; and a control |
+//! | `revoked_in_time.rs` | the owner of a slot is told to stop before another begins; and a control |
+//! | `rebalanced_once.rs` | after the last change of members every slot is given once at most; and a control |
+//! | `minimal_movement.rs` | a member that joins or leaves moves its own share of slots and no other; and a control |
 //! | `served_after_death.rs` | the slots of a dead node are served again within three seconds; and a control |
 //! | `nothing_lost.rs` | what is committed is there, once |
 //! | `workflows_end.rs` | workflows come to their end, and each of their activities is applied once |
@@ -29,23 +29,23 @@
 //! all nodes share. Then see it fail: break the code, or plant a control.
 
 mod cluster;
-mod fair_line;
+mod fair_queue;
 mod faults;
 mod fenced_writes;
-mod few_move;
 mod fleet;
 mod freed_after_death;
 mod holder;
+mod minimal_movement;
 mod nothing_lost;
+mod rebalanced_once;
 mod remote;
+mod revoked_in_time;
 mod seeds;
 mod served_after_death;
 mod sessions_end;
-mod settled_at_once;
 mod slot_owners;
 mod swarm;
 mod tokens_grow;
-mod told_in_time;
 mod workflows_end;
 
 // The worker of the engine's own tests, which finds these here.

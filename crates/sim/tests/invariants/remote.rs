@@ -30,13 +30,13 @@ const HEARD_COUNTS: Duration = Duration::from_millis(500);
 /// How long the holder lets a question for news rest before it says that there are none.
 const NEWS_WITHIN: Duration = Duration::from_millis(400);
 
-/// How those who use the key space behave.
+/// How clients of the key space behave.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Manners {
+pub(crate) struct ClientSettings {
     /// How often a question is asked again.
     pub(crate) again: u32,
     /// How long an answer is waited for, each time.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     /// How long the holder takes for a commit, half of it before it counts.
     pub(crate) service: Duration,
     /// Whether lifetimes are counted by the node's own clock, as among processes of one machine; else by the holder's, as far
@@ -45,12 +45,12 @@ pub(crate) struct Manners {
 }
 
 /// The key space as one process has it.
-pub(crate) struct Remote(Arc<Line>);
+pub(crate) struct Remote(Arc<Link>);
 
-struct Line {
+struct Link {
     process: Arc<Process>,
     holder: Arc<Holder>,
-    manners: Manners,
+    client: ClientSettings,
     /// A time of the holder's that was heard of, and when.
     heard: Mutex<(Wall, Mono)>,
 }
@@ -62,15 +62,19 @@ type Work<T> = Arc<dyn Fn(Arc<Process>) -> BoxFuture<'static, T> + Send + Sync>;
 type Pinned = (Arc<dyn Snapshot>, Arc<Process>);
 
 impl Remote {
-    pub(crate) fn new(process: Arc<Process>, holder: &Arc<Holder>, manners: Manners) -> Arc<Self> {
+    pub(crate) fn new(
+        process: Arc<Process>,
+        holder: &Arc<Holder>,
+        client: ClientSettings,
+    ) -> Arc<Self> {
         let heard = Mutex::new((holder.now(), process.mono()));
         let holder = Arc::clone(holder);
-        Arc::new(Self(Arc::new(Line { process, holder, manners, heard })))
+        Arc::new(Self(Arc::new(Link { process, holder, client, heard })))
     }
 }
 
-impl Line {
-    /// Asks the holder until there is an answer, or no more patience.
+impl Link {
+    /// Asks the holder until there is an answer, or the attempts are used up.
     async fn call<T: Clone + Send + Sync + 'static>(
         self: &Arc<Self>,
         what: &'static str,
@@ -78,10 +82,10 @@ impl Line {
     ) -> Option<T> {
         let (answered, mut answer) = oneshot::channel();
         let answered = Arc::new(Mutex::new(Some(answered)));
-        for _ in 0..=self.manners.again {
+        for _ in 0..=self.client.again {
             self.ask(what, &work, &answered);
             let world = &*self.process;
-            let deadline = Deadline::after(world, self.manners.patience);
+            let deadline = Deadline::after(world, self.client.timeout);
             if let Ok(answer) = within(world, deadline, &mut answer).await {
                 return answer.ok();
             }
@@ -106,7 +110,7 @@ impl Line {
                 serving.send(&line.process.node(), "answer", move || {
                     line.hear(time);
                     let waiting = locked(&answered).take();
-                    // Who asked may have gone.
+                    // The client may have gone.
                     let _heard = waiting.map(|waiting| waiting.send(out.clone()));
                 });
             };
@@ -153,7 +157,7 @@ impl KeySpace for Remote {
     ) -> BoxFuture<'_, Result<Committed, CommitError>> {
         let world = &*self.0.process;
         transaction.id.get_or_insert_with(|| CommitId::random(world));
-        let (engine, service) = (Arc::clone(&self.0.holder), self.0.manners.service);
+        let (engine, service) = (Arc::clone(&self.0.holder), self.0.client.service);
         let work: Work<Result<Committed, CommitError>> = Arc::new(move |serving| {
             let (engine, transaction) = (Arc::clone(&engine), transaction.clone());
             Box::pin(async move {
@@ -171,13 +175,13 @@ impl KeySpace for Remote {
 
     fn watch(&self, range: KeyRange) -> Watch {
         // Made where the engine is, at this very moment: what comes between this and the next look is never told twice.
-        let told = Told { watch: self.0.holder.watch(range), latest: 0 };
-        let told = Arc::new(tokio::sync::Mutex::new(told));
-        Watch::new(0, Box::new(News { line: Arc::clone(&self.0), told }))
+        let watch_state = WatchState { watch: self.0.holder.watch(range), latest: 0 };
+        let watch_state = Arc::new(tokio::sync::Mutex::new(watch_state));
+        Watch::new(0, Box::new(Notification { line: Arc::clone(&self.0), watch_state }))
     }
 
     fn now(&self) -> Wall {
-        if self.0.manners.own_clocks {
+        if self.0.client.own_clocks {
             self.0.process.wall().max(locked(&self.0.heard).0)
         } else {
             self.0.estimate()
@@ -195,7 +199,7 @@ impl KeySpace for Remote {
 
 /// A view that the holder's process has; it ends with it.
 struct View {
-    line: Arc<Line>,
+    line: Arc<Link>,
     view: Arc<dyn Snapshot>,
     serving: Arc<Process>,
 }
@@ -259,29 +263,29 @@ impl Snapshot for View {
 }
 
 /// What the holder knows of a watch.
-struct Told {
+struct WatchState {
     watch: Watch,
     latest: u64,
 }
 
-struct News {
-    line: Arc<Line>,
-    told: Arc<tokio::sync::Mutex<Told>>,
+struct Notification {
+    line: Arc<Link>,
+    watch_state: Arc<tokio::sync::Mutex<WatchState>>,
 }
 
-impl WatchSource for News {
+impl WatchSource for Notification {
     fn newer_than(&mut self, seen: u64) -> BoxFuture<'_, u64> {
-        let told = Arc::clone(&self.told);
+        let watch_state = Arc::clone(&self.watch_state);
         let work: Work<Option<u64>> = Arc::new(move |serving| {
-            let told = Arc::clone(&told);
+            let watch_state = Arc::clone(&watch_state);
             Box::pin(async move {
-                let mut told = told.lock().await;
-                if told.latest <= seen {
+                let mut watch_state = watch_state.lock().await;
+                if watch_state.latest <= seen {
                     let deadline = Deadline::after(&*serving, NEWS_WITHIN);
-                    let changed = within(&*serving, deadline, told.watch.changed()).await;
-                    told.latest = changed.unwrap_or(told.latest);
+                    let changed = within(&*serving, deadline, watch_state.watch.changed()).await;
+                    watch_state.latest = changed.unwrap_or(watch_state.latest);
                 }
-                (told.latest > seen).then_some(told.latest)
+                (watch_state.latest > seen).then_some(watch_state.latest)
             })
         });
         Box::pin(async move {

@@ -4,7 +4,7 @@
 
 use crate::{
     cluster::Member,
-    fleet::{Fleet, Habit, Owners},
+    fleet::{Behaviour, Fleet, Owners},
     seeds::{self, Invariant},
     swarm::Swarm,
 };
@@ -27,7 +27,7 @@ fn with_longer_lifetimes_they_are_not() {
 struct Served<const GOOD: bool> {
     fleet: Arc<Fleet>,
     /// How much longer it may take where the clocks that count lifetimes are too far apart.
-    apart: Duration,
+    skew: Duration,
 }
 
 impl<const GOOD: bool> Invariant for Served<GOOD> {
@@ -36,11 +36,11 @@ impl<const GOOD: bool> Invariant for Served<GOOD> {
     const FAULTS_AT_MOST: Duration = Duration::from_secs(3);
 
     fn new(swarm: &Swarm, _dice: &mut Stream) -> Self {
-        let habit = if GOOD { Habit::Good } else { Habit::Lasting };
-        let apart = swarm.manners.own_clocks && swarm.drift_ppm > 0;
+        let behaviour = if GOOD { Behaviour::Good } else { Behaviour::Lasting };
+        let skew = swarm.client.own_clocks && swarm.drift_ppm > 0;
         Self {
-            fleet: Arc::new(Fleet::new(SLOTS, swarm.nodes, habit)),
-            apart: Duration::from_secs(if apart { 2 } else { 0 }),
+            fleet: Arc::new(Fleet::new(SLOTS, swarm.nodes, behaviour)),
+            skew: Duration::from_secs(if skew { 2 } else { 0 }),
         }
     }
 
@@ -56,7 +56,7 @@ impl<const GOOD: bool> Invariant for Served<GOOD> {
         judge.ground.nodes[dies].kill();
         self.fleet.lost(dies);
         let rest = self.fleet.come_to_rest(&judge, &rest.after).await;
-        if rest.took > WITHIN + self.apart {
+        if rest.took > WITHIN + self.skew {
             let node = judge.ground.nodes[dies].name();
             judge.broken(format!("the slots of {node} are served only after {:?}", rest.took));
         }

@@ -89,7 +89,7 @@ impl Slots {
         let Some((process, kept)) = former.filter(|(process, _)| process.runs()) else { return };
         member.seen("a slot taken from a member that runs");
         // Where clocks are seconds apart, only the commits tell who is late.
-        let one_clock = !member.ground.swarm.manners.own_clocks;
+        let one_clock = !member.ground.swarm.client.own_clocks;
         if one_clock && kept.is_alive() {
             let (own, other) = (&member.name, process.node().name());
             member.broken(format!("{own} has taken over from {other}, who was not told to stop"));

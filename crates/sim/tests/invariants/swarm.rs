@@ -3,8 +3,8 @@
 //! Every fault is in some runs and not in others, because faults hide each other: where everything is lost all the time,
 //! no process gets far enough to be killed at the wrong moment. Every fifth run has none at all.
 
-use crate::remote::Manners;
-use outrigger_sim::{Stream, simulation::Weather};
+use crate::remote::ClientSettings;
+use outrigger_sim::{Stream, simulation::LinkQuality};
 use std::time::Duration;
 
 /// The settings of a run.
@@ -12,9 +12,9 @@ use std::time::Duration;
 pub(crate) struct Swarm {
     /// How many nodes use the key space, beside the one that holds it.
     pub(crate) nodes: usize,
-    pub(crate) manners: Manners,
+    pub(crate) client: ClientSettings,
     /// What the network is like while there are faults.
-    pub(crate) weather: Weather,
+    pub(crate) quality: LinkQuality,
     /// Nodes get nothing for a while.
     pub(crate) pauses: bool,
     /// Nodes are killed, and started again after a while.
@@ -47,12 +47,12 @@ impl Swarm {
         let own_clocks = dice.chance(500);
         // By their own clocks, nodes count lifetimes wrong by as much as these differ.
         let furthest = if own_clocks { 2_000 * MILLI } else { 3_600_000 * MILLI };
-        let latency = if slow { (MILLI, 80 * MILLI) } else { Weather::CALM.latency };
+        let latency = if slow { (MILLI, 80 * MILLI) } else { LinkQuality::RELIABLE.latency };
         let mut up_to = |most: u32, on: bool| {
             let drawn = u32::try_from(dice.below(u64::from(most))).unwrap_or(0);
             if on { drawn } else { 0 }
         };
-        let weather = Weather {
+        let quality = LinkQuality {
             latency,
             loss: up_to(300, lossy),
             duplication: up_to(300, doubling),
@@ -65,13 +65,13 @@ impl Swarm {
             disk,
             power_cuts,
             nodes: 2 + usize::try_from(dice.below(4)).unwrap_or(0),
-            manners: Manners {
+            client: ClientSettings {
                 again: dice.pick(&[0, 2, 10]),
-                patience: 600 * MILLI,
+                timeout: 600 * MILLI,
                 service: dice.pick(&[Duration::ZERO, MILLI, 10 * MILLI]),
                 own_clocks,
             },
-            weather,
+            quality,
             pauses,
             kills,
             holder_kills,

@@ -1,4 +1,5 @@
-//! Workflows come to the same end whatever befalls the processes that drive them, and each of their activities is applied once.
+//! Workflows come to the same end whatever happens to the processes that drive them, and each of their activities is
+//! applied once.
 //!
 //! Every node has a worker, starts the instances that are not there, and looks how they stand. The owners of instances are
 //! killed, paused, cut off and wrong about the time. An activity may run several times, but each time with the execution id by

@@ -51,8 +51,8 @@ fn check_crash(crashed: &SimDisk, after: usize, states: &[(usize, Checkpoint, Ma
 fn every_crash_leads_to_a_checkpoint() {
     let disk = SimDisk::new(3);
     let states = workload(&disk);
-    let tape = disk.tape();
-    for (after, moment) in tape.moments().enumerate() {
+    let recording = disk.recording();
+    for (after, moment) in recording.moments().enumerate() {
         check_crash(&moment.kill(), after, &states, "killed");
         let mut fates = vec![Survivors::Nothing, Survivors::Everything];
         for change in 0..moment.pending() {

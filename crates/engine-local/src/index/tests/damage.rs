@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::index::{manifest::FORMAT, verify};
-use outrigger_sim::disk::{Kind, Trouble};
+use outrigger_sim::disk::{IoFault, Kind};
 
 /// A small index with runs, extents, large values and expiries.
 fn sample() -> (SimDisk, Map) {
@@ -145,7 +145,7 @@ fn after_a_failure_nothing_is_changed_any_more() {
     for kind in [Kind::Write, Kind::Sync, Kind::SyncFolder, Kind::Name] {
         let (disk, mut map) = sample();
         let index = open(&disk).unwrap();
-        disk.plan(kind, 0, Trouble::Fails);
+        disk.plan(kind, 0, IoFault::Fails);
         let next = plan(4, Vec::new(), vec![put(41, 4, 10)]);
         let failed = apply(&index, std::slice::from_ref(&next), 4).unwrap_err();
         assert!(matches!(failed, IndexError::Failed(_)), "{kind:?}: {failed}");
@@ -154,7 +154,7 @@ fn after_a_failure_nothing_is_changed_any_more() {
         // What was there is still read, and opening again goes on from it.
         check(&index.view(), &map, 45);
         drop(index);
-        disk.calm();
+        disk.clear_faults();
         let index = open(&disk).unwrap();
         apply_to(&mut map, &next);
         apply(&index, std::slice::from_ref(&next), 4).unwrap();
@@ -167,7 +167,7 @@ fn a_read_that_fails_may_be_tried_again() {
     let (disk, map) = sample();
     let index = open(&disk).unwrap();
     let view = index.view();
-    disk.plan(Kind::Read, 0, Trouble::Fails);
+    disk.plan(Kind::Read, 0, IoFault::Fails);
     assert!(matches!(view.get(&key(5)), Err(ReadError::Unavailable(_))));
     check(&view, &map, 45);
 }

@@ -93,7 +93,7 @@ fn small_memory_is_enough_and_is_kept_to() {
     assert!(files().count() > 50);
     for number in 0..2_000 {
         assert!(view.get(&key(number)).unwrap().is_some());
-        assert!(files().filter(|table| table.is_at_hand()).count() <= 8);
+        assert!(files().filter(|table| table.is_loaded()).count() <= 8);
     }
 }
 
@@ -107,10 +107,10 @@ fn files_that_an_old_view_reads_stay_until_it_is_gone() {
     apply(&index, &[plan(2, cleared, Vec::new())], 2).unwrap();
     maintain(&index);
     assert_eq!(rows(&old, &KeyRange::all(), Direction::Forward).unwrap().len(), 200);
-    assert!(figures(&index).doomed_bytes > 20_000);
+    assert!(figures(&index).obsolete_bytes > 20_000);
     drop(old);
     maintain(&index);
-    assert_eq!(figures(&index).doomed_bytes, 0);
+    assert_eq!(figures(&index).obsolete_bytes, 0);
     let left = on(&disk).list().unwrap();
     assert_eq!(left, ["index"], "an empty index has no other files");
 }

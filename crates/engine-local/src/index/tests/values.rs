@@ -1,4 +1,4 @@
-//! Values that stand apart: merges leave them where they are, and what is gone gives its room back.
+//! Separated values: merges leave them where they are, and what is gone gives its room back.
 
 use super::*;
 use std::sync::atomic::Ordering;
@@ -79,12 +79,12 @@ fn deleting_most_gives_room_back_once_nothing_is_written() {
     maintain(&index);
     let live = 10 * LARGE as u64;
     assert!(figures(&index).disk_bytes < live * 3 / 2, "{:?}", figures(&index));
-    // Who reads what was, reads it still.
+    // A reader of the old state can still read it.
     assert_eq!(old.get(&key(55)).unwrap().unwrap().bytes.len(), LARGE);
-    assert!(index.has_doomed());
+    assert!(index.has_obsolete());
     drop(old);
     maintain(&index);
-    assert!(!index.has_doomed());
+    assert!(!index.has_obsolete());
     assert!(disk.used_bytes() < live * 2, "{}", disk.used_bytes());
     drop(index);
     let index = open(&disk).unwrap();

@@ -101,7 +101,7 @@ fn every_crash_leaves_a_beginning_that_holds_all_that_was_synced() {
     workload(&disk, &options, &mut known);
     let created = 3;
     let (mut cuts, mut torn) = (0, 0);
-    for (steps, moment) in disk.tape().moments().enumerate().skip(created) {
+    for (steps, moment) in disk.recording().moments().enumerate().skip(created) {
         let (least, most) = known.bounds(steps);
         let mut images: Vec<SimDisk> =
             survivors(&moment, 3).into_iter().map(|survivors| moment.crash(survivors)).collect();
@@ -170,7 +170,7 @@ fn what_was_cut_never_comes_back() {
         for next in 1..=4 {
             append(&mut log, &plan(revision + next, 1_500));
         }
-        let moment = disk.tape().moment(steps + 4);
+        let moment = disk.recording().moment(steps + 4);
         assert_eq!(moment.pending(), 4);
         drop(log);
         let mut images = Vec::new();
@@ -351,7 +351,7 @@ fn a_name_that_was_not_synced_is_not_built_on() {
     let created = disk.steps();
     append(&mut log, &plan(1, 14_000));
     log.sync().unwrap();
-    let moments: Vec<_> = disk.tape().moments().skip(created).collect();
+    let moments: Vec<_> = disk.recording().moments().skip(created).collect();
     for (step, moment) in moments.iter().enumerate() {
         let image = moment.kill();
         let (mut log, _, revisions) = open(&image, options.clone()).unwrap();

@@ -7,7 +7,7 @@ use crate::log::{
     segment::{FRAMES_START, name},
 };
 use outrigger_kernel::disk::Disk;
-use outrigger_sim::disk::{Kind, SimDisk, Trouble};
+use outrigger_sim::disk::{IoFault, Kind, SimDisk};
 use proptest::prelude::*;
 
 /// How a log that was tampered with opened.
@@ -242,7 +242,7 @@ fn a_cut_that_fails_is_told() {
     drop(log);
     for kind in [Kind::Write, Kind::Sync, Kind::SyncFolder] {
         let image = disk.kill();
-        image.plan(kind, 0, Trouble::Fails);
+        image.plan(kind, 0, IoFault::Fails);
         let refused = open(&image, options.clone()).unwrap_err();
         assert!(matches!(refused, LogError::Io { .. }), "{refused}");
     }
@@ -411,12 +411,12 @@ fn a_read_that_fails_or_flips_never_loses_what_was_synced() {
     log.close().unwrap();
     let all: Vec<u64> = (1..=8).collect();
     for nth in 0..40 {
-        for trouble in [Trouble::Fails, Trouble::Flips] {
+        for fault in [IoFault::Fails, IoFault::Flips] {
             let image = disk.kill();
             image.set_seed(nth);
-            image.plan(Kind::Read, nth, trouble);
+            image.plan(Kind::Read, nth, fault);
             if let Ok((_, _, revisions)) = open(&image, options.clone()) {
-                assert_eq!(revisions, all, "read {nth}, {trouble:?}");
+                assert_eq!(revisions, all, "read {nth}, {fault:?}");
             }
         }
     }

@@ -7,7 +7,7 @@ use crate::log::{
     verify,
 };
 use outrigger_kernel::disk::Disk;
-use outrigger_sim::disk::{Kind, SimDisk, Trouble};
+use outrigger_sim::disk::{IoFault, Kind, SimDisk};
 use std::sync::Arc;
 
 const SIZE: u64 = 16_384;
@@ -196,12 +196,12 @@ fn verifying_reads_everything_and_changes_nothing() {
 /// A segment that cannot be made ahead of need is made when it is needed; one whose sync failed ends the log.
 #[test]
 fn failures_of_preparation() {
-    for (kind, trouble, survives) in [
-        (Kind::Write, Trouble::Fails, true),
-        (Kind::Write, Trouble::Stops(4096), true),
-        (Kind::Name, Trouble::Fails, true),
-        (Kind::Sync, Trouble::Fails, false),
-        (Kind::SyncFolder, Trouble::Fails, false),
+    for (kind, fault, survives) in [
+        (Kind::Write, IoFault::Fails, true),
+        (Kind::Write, IoFault::Stops(4096), true),
+        (Kind::Name, IoFault::Fails, true),
+        (Kind::Sync, IoFault::Fails, false),
+        (Kind::SyncFolder, IoFault::Fails, false),
     ] {
         let disk = SimDisk::new(1);
         let options = small(65_536, 65_536);
@@ -209,7 +209,7 @@ fn failures_of_preparation() {
         append_synced(&mut log, &plan(1, 9_000));
         assert_eq!(files(&disk).len(), 1);
         // The next append makes it time: its own write comes first.
-        disk.plan(kind, if kind == Kind::Write { 1 } else { 0 }, trouble);
+        disk.plan(kind, if kind == Kind::Write { 1 } else { 0 }, fault);
         append(&mut log, &plan(2, 9_000));
         log.sync().unwrap();
         assert!(!files(&disk).contains(&name(2)) || kind == Kind::SyncFolder, "{kind:?}");
@@ -225,7 +225,7 @@ fn failures_of_preparation() {
                 break None;
             }
         };
-        assert_eq!(ended.is_none(), survives, "{kind:?} {trouble:?}: {ended:?}");
+        assert_eq!(ended.is_none(), survives, "{kind:?} {fault:?}: {ended:?}");
         let all = if survives { last } else { last - 1 };
         log.sync().unwrap_or_else(|_| assert!(!survives));
         drop(log);

@@ -12,7 +12,7 @@ use outrigger_keyspace::{
     Committed,
     sequencer::{Change, Plan},
 };
-use outrigger_sim::disk::{Kind, SimDisk, Trouble};
+use outrigger_sim::disk::{IoFault, Kind, SimDisk};
 use std::sync::atomic::Ordering;
 
 #[test]
@@ -198,21 +198,21 @@ fn what_the_visitor_refuses_comes_back_and_nothing_is_changed() {
 /// After a write or a sync that fails nothing is taken, and nothing is tried again.
 #[test]
 fn an_error_poisons_the_log_for_good() {
-    for (kind, trouble) in [
-        (Kind::Write, Trouble::Fails),
-        (Kind::Write, Trouble::Stops(50)),
-        (Kind::Sync, Trouble::Fails),
-        (Kind::Sync, Trouble::FailsAndForgets),
-        (Kind::Sync, Trouble::FailsAndReverts),
+    for (kind, fault) in [
+        (Kind::Write, IoFault::Fails),
+        (Kind::Write, IoFault::Stops(50)),
+        (Kind::Sync, IoFault::Fails),
+        (Kind::Sync, IoFault::FailsAndForgets),
+        (Kind::Sync, IoFault::FailsAndReverts),
     ] {
         let disk = SimDisk::new(1);
         let mut log = Log::create(shared(&disk), STORE, small(65_536, 65_536)).unwrap();
         append_synced(&mut log, &plan(1, 100));
-        disk.plan(kind, 0, trouble);
+        disk.plan(kind, 0, fault);
         let mut frame = Frame::default();
         frame.push(&plan(2, 100));
         let failed = log.append(&mut frame).map(|_| ()).and_then(|()| log.sync());
-        assert!(failed.is_err() && log.poisoned.is_some(), "{kind:?} {trouble:?}");
+        assert!(failed.is_err() && log.poisoned.is_some(), "{kind:?} {fault:?}");
         assert!(frame.is_empty());
         let (writes, syncs) = (disk.seen(Kind::Write), disk.seen(Kind::Sync));
         frame.push(&plan(3, 100));

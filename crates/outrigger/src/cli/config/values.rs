@@ -109,7 +109,7 @@ pub(super) async fn run(verb: Verb, context: Context) -> Outcome {
             let path = format!("/v1.0/configuration/{}?{}", segment(&store), query.join("&"));
             let client = target.client_of_store(Some(&store), &context)?;
             let what = format!("reading the configuration in {store}");
-            let rows = standing(client.ask(Method::GET, &path, "", &what).await?);
+            let rows = item_rows(client.ask(Method::GET, &path, "", &what).await?);
             if rows.is_empty() && !keys.is_empty() {
                 let what = format!("{store} has no value for {}", keys.join(", "));
                 return Err(Failure::new("OUTR-0022", Exit::NotFound, what));
@@ -200,13 +200,13 @@ async fn commit(
     let headers = [("content-type", "application/json")];
     let client = how.target.client_of_store(Some(store), context)?;
     let answer = client.send(Method::POST, &path, &headers, body.to_string()).await?;
-    let rows = standing(answer.json(&format!("changing the configuration in {store}"))?);
+    let rows = item_rows(answer.json(&format!("changing the configuration in {store}"))?);
     output::rows(how.output.form(), &STANDING, &rows);
     Ok(())
 }
 
 /// Items by key as rows.
-fn standing(items: Value) -> Vec<Value> {
+fn item_rows(items: Value) -> Vec<Value> {
     let Value::Object(items) = items else { return Vec::new() };
     let row = |(key, mut item): (String, Value)| {
         item["key"] = key.into();

@@ -1,7 +1,7 @@
 //! Runs a child command while a lock is held, and renews the lock meanwhile.
 //!
 //! ```text
-//!   in line --> HELD: command runs --ends--> released, and its exit code is ours
+//!   queued  --> HELD: command runs --ends--> released, and its exit code is ours
 //!      ^          | every third of the lifetime: renewed; at once when it is released by force
 //!      |          +--lost--> SIGTERM, then SIGKILL before the lock can have another owner
 //!      +-- again, where it is an election
@@ -11,11 +11,11 @@
 //! it is ended after nine tenths: the next holder's command never meets this one, as long as this process is not paused itself. Against
 //! that, the fencing token helps, which the command has in its environment.
 
-use super::{super::output, Outcome, Which};
+use super::{super::output, LockName, Outcome};
 use crate::{
     client::{Client, segment},
     failure::{Exit, Failure},
-    lifecycle::signals::{Asked, Signals},
+    lifecycle::signals::{SignalRequest, Signals},
     supervise::{self, Ending, Process},
 };
 use http::{Method, StatusCode};
@@ -31,9 +31,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// How long a command has to end when a signal asks for it.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Whether to stand in line again after the lock was lost.
+/// Whether to queue again after the lock was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Again {
+pub(super) enum Requeue {
     Yes,
     No,
 }
@@ -41,12 +41,12 @@ pub(super) enum Again {
 /// What to hold, and what to run meanwhile.
 #[derive(Debug)]
 pub(super) struct Holding {
-    pub(super) which: Which,
+    pub(super) which: LockName,
     pub(super) owner: String,
     pub(super) ttl: Duration,
     /// How long to stand in line; `None` for as long as it takes.
     pub(super) wait: Option<Duration>,
-    pub(super) again: Again,
+    pub(super) again: Requeue,
     pub(super) command: Vec<String>,
 }
 
@@ -58,18 +58,18 @@ pub(super) struct Lock {
     asked_at: Mono,
 }
 
-/// Why there is no telling whose the lock is.
-struct Trouble {
+/// Why the lock's holder is unknown.
+struct LockError {
     failure: Failure,
     /// Whether it may be over in a moment.
     passes: bool,
 }
 
 /// How one time of holding the lock ended.
-enum Over {
+enum HoldEnd {
     Ended(Ending),
     Lost(&'static str),
-    Signal(Asked),
+    Signal(SignalRequest),
 }
 
 pub(super) async fn run(holding: &Holding, client: &Client, world: &Arc<TokioWorld>) -> Outcome {
@@ -81,19 +81,19 @@ pub(super) async fn run(holding: &Holding, client: &Client, world: &Arc<TokioWor
         };
         let (over, released) = holding.work(client, world, lock, &mut signals).await?;
         match over {
-            Over::Ended(ending) => return Ok(Exit::App(ending.exit_code()).into()),
-            Over::Signal(asked) => return Ok(asked.exit().into()),
-            Over::Lost(why) if holding.again == Again::Yes => {
+            HoldEnd::Ended(ending) => return Ok(Exit::App(ending.exit_code()).into()),
+            HoldEnd::Signal(asked) => return Ok(asked.exit().into()),
+            HoldEnd::Lost(why) if holding.again == Requeue::Yes => {
                 let next = if released {
                     "standing again"
                 } else {
                     "standing again when its time is over"
                 };
-                let Which { store, resource } = &holding.which;
+                let LockName { store, resource } = &holding.which;
                 output::note(&format!("{resource} of {store} is lost: {why}; {next}"));
             }
-            Over::Lost(why) => {
-                let Which { store, resource } = &holding.which;
+            HoldEnd::Lost(why) => {
+                let LockName { store, resource } = &holding.which;
                 let what = format!("{resource} of {store} was lost, and the command ended");
                 return Err(Failure::new("OUTR-0035", Exit::Conflict, what).why(why));
             }
@@ -102,18 +102,18 @@ pub(super) async fn run(holding: &Holding, client: &Client, world: &Arc<TokioWor
 }
 
 impl Holding {
-    /// Stands in line until the lock is there.
+    /// Waits in the queue until the lock is granted.
     pub(super) async fn take(&self, client: &Client, world: &dyn World) -> Result<Lock, Failure> {
         let until = self.wait.map(|wait| world.mono().plus(wait));
-        let mut told = false;
+        let mut reported = false;
         loop {
             // All the time in one request: with the next one it would stand at the end of the line.
             let wait = until.map_or(WAIT_MAX, |until| until.since(world.mono()));
-            match self.stand_in_line(client, world, wait).await {
+            match self.wait_in_queue(client, world, wait).await {
                 Ok(Some(lock)) => return Ok(lock),
-                Ok(None) => told = false,
-                Err(trouble) if trouble.passes && self.again == Again::Yes => {
-                    if !std::mem::replace(&mut told, true) {
+                Ok(None) => reported = false,
+                Err(trouble) if trouble.passes && self.again == Requeue::Yes => {
+                    if !std::mem::replace(&mut reported, true) {
                         output::note(&format!(
                             "{}\nstanding again until that is over",
                             trouble.failure
@@ -125,32 +125,32 @@ impl Holding {
                 Err(trouble) => return Err(trouble.failure),
             }
             if until.is_some_and(|until| world.mono() >= until) {
-                return Err(self.which.not_to_be_had());
+                return Err(self.which.lock_unavailable());
             }
         }
     }
 
     /// Stands in line for `wait`; `None` when the lock was not to be had, or is lost again.
-    async fn stand_in_line(
+    async fn wait_in_queue(
         &self,
         client: &Client,
         world: &dyn World,
         wait: Duration,
-    ) -> Result<Option<Lock>, Trouble> {
+    ) -> Result<Option<Lock>, LockError> {
         let asked = self.asked(&[("waitInSeconds", json!(wait.as_secs_f64()))]);
-        let Which { store, resource } = &self.which;
+        let LockName { store, resource } = &self.which;
         let path = format!("/v1.0-alpha1/lock/{}", segment(store));
         let request = client.within(wait + ANSWERED_WITHIN);
         let answer = request.send(Method::POST, &path, &[], asked).await;
-        let answer = answer.map_err(|failure| Trouble { failure, passes: true })?;
+        let answer = answer.map_err(|failure| LockError { failure, passes: true })?;
         let busy =
             answer.status.is_server_error() || answer.status == StatusCode::TOO_MANY_REQUESTS;
-        let told = answer.json(&format!("taking {resource} of {store}")).map_err(|failure| {
+        let reply = answer.json(&format!("taking {resource} of {store}")).map_err(|failure| {
             // A store that is not configured will not be in a moment.
             let passes = busy && failure.exit() != Exit::NotFound;
-            Trouble { failure, passes }
+            LockError { failure, passes }
         })?;
-        let Some(token) = told["fencingToken"].as_u64() else { return Ok(None) };
+        let Some(token) = reply["fencingToken"].as_u64() else { return Ok(None) };
         // A lock given after a wait lives from then on; counting from the answer would be too long by its way back. So the
         // first thing is to renew it, which says when it ends.
         let lock = Lock { token, asked_at: world.mono() };
@@ -170,7 +170,7 @@ impl Holding {
         world: &Arc<TokioWorld>,
         lock: Lock,
         signals: &mut Signals,
-    ) -> Result<(Over, bool), Failure> {
+    ) -> Result<(HoldEnd, bool), Failure> {
         let mut kept = lock;
         let started = Process::attached(&self.command(lock.token), Arc::clone(world) as _);
         let mut process = match started {
@@ -181,21 +181,21 @@ impl Holding {
             }
         };
         let over = tokio::select! {
-            ending = process.wait() => Over::Ended(ending),
-            why = self.keep(client, &**world, &mut kept) => Over::Lost(why),
-            asked = signals.end() => Over::Signal(asked),
+            ending = process.wait() => HoldEnd::Ended(ending),
+            why = self.keep(client, &**world, &mut kept) => HoldEnd::Lost(why),
+            asked = signals.end() => HoldEnd::Signal(asked),
         };
         match over {
-            Over::Ended(_) => {}
+            HoldEnd::Ended(_) => {}
             // Kept while the command ends.
-            Over::Signal(_) => {
+            HoldEnd::Signal(_) => {
                 tokio::select! {
                     _ = process.stop(GRACE) => {}
                     _ = self.keep(client, &**world, &mut kept) => {}
                 }
                 drop(process);
             }
-            Over::Lost(_) => {
+            HoldEnd::Lost(_) => {
                 let end = kept.asked_at.plus(self.ttl / 10 * 9);
                 process.stop(end.since(world.mono())).await;
             }
@@ -233,8 +233,8 @@ impl Holding {
         let until = world.mono().plus(time);
         let path = self.which.path();
         let path = format!("{path}?after={token}&waitInSeconds={}", time.as_secs_f64());
-        let told = client.within(time).ask(Method::GET, &path, "", "").await.unwrap_or_default();
-        let holders = told["holders"].as_array();
+        let reply = client.within(time).ask(Method::GET, &path, "", "").await.unwrap_or_default();
+        let holders = reply["holders"].as_array();
         let lost = holders.is_some_and(|all| !all.iter().any(|one| one["fencingToken"] == token));
         if !lost {
             world.sleep(until.since(world.mono())).await;
@@ -251,8 +251,8 @@ impl Holding {
         let asked_at = world.mono();
         let asked = self.asked(&[("fencingToken", json!(lock.token))]);
         let path = format!("/v1.0-alpha1/lock/{}/renew", segment(&self.which.store));
-        let told = client.within(self.ttl / 6).ask(Method::POST, &path, asked, "renewing").await?;
-        Ok((told["success"] == true).then_some(Lock { asked_at, ..lock }))
+        let reply = client.within(self.ttl / 6).ask(Method::POST, &path, asked, "renewing").await?;
+        Ok((reply["success"] == true).then_some(Lock { asked_at, ..lock }))
     }
 
     async fn release(&self, client: &Client, token: u64) -> bool {

@@ -8,14 +8,14 @@ mod tests;
 
 use super::{
     Context, Outcome,
-    output::{self, Column, Form, OutputArgs},
+    output::{self, Column, OutputArgs, OutputFormat},
     target::{TargetArgs, seconds},
 };
 use crate::{
     client::{Client, segment},
     failure::{Exit, Failure},
 };
-use held::{Again, Holding};
+use held::{Holding, Requeue};
 use http::Method;
 use outrigger_coordination::WAIT_MAX;
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ pub(super) struct LockArgs {
 
 /// Which lock.
 #[derive(Clone, Debug, clap::Args)]
-struct Which {
+struct LockName {
     /// The lock store.
     store: String,
     /// What to lock.
@@ -42,7 +42,7 @@ enum Verb {
     /// Take a lock for a while, and print its fencing token.
     Take {
         #[command(flatten)]
-        which: Which,
+        which: LockName,
         /// The owner: the name that it is released by.
         #[arg(long, value_name = "NAME")]
         owner: String,
@@ -60,7 +60,7 @@ enum Verb {
     /// Hold a lock while a command runs, and end the command should the lock be lost.
     Run {
         #[command(flatten)]
-        which: Which,
+        which: LockName,
         /// Stand in line for it for this time [default: as long as it takes].
         #[arg(long, value_name = "TIME", value_parser = seconds)]
         wait: Option<Duration>,
@@ -70,7 +70,7 @@ enum Verb {
     /// Show who holds a lock, and who waits for it.
     Status {
         #[command(flatten)]
-        which: Which,
+        which: LockName,
         #[command(flatten)]
         output: OutputArgs,
         #[command(flatten)]
@@ -79,7 +79,7 @@ enum Verb {
     /// Release a lock.
     Release {
         #[command(flatten)]
-        which: Which,
+        which: LockName,
         /// Whose it is.
         #[arg(long, value_name = "NAME", required_unless_present = "force")]
         owner: Option<String>,
@@ -98,7 +98,7 @@ enum Verb {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ElectArgs {
     #[command(flatten)]
-    which: Which,
+    which: LockName,
     #[command(flatten)]
     holding: HoldingArgs,
 }
@@ -125,9 +125,9 @@ const TTL_MAX: Duration = Duration::from_secs(86_400);
 impl HoldingArgs {
     fn holding(
         self,
-        which: Which,
+        which: LockName,
         wait: Option<Duration>,
-        again: Again,
+        again: Requeue,
     ) -> Result<Holding, Failure> {
         if !(TTL_MIN..=TTL_MAX).contains(&self.ttl) {
             let what = format!("a command runs under a lock of 1s to 24h, not of {:?}", self.ttl);
@@ -154,23 +154,23 @@ pub(super) async fn run(args: LockArgs, context: Context) -> Outcome {
             let client = target.client(&context)?.within(time);
             let taken = which.post(&client, "lock", &body).await?;
             if taken["success"] != true {
-                return Err(which.not_to_be_had());
+                return Err(which.lock_unavailable());
             }
             let token = taken["fencingToken"].to_string();
             match output.form() {
-                Form::Table | Form::Name => output::line(&token),
+                OutputFormat::Table | OutputFormat::Name => output::line(&token),
                 form => output::rows(form, &[], &[taken]),
             }
         }
         Verb::Run { which, wait, holding } => {
             let client = holding.target.client(&context)?;
-            let holding = holding.holding(which, wait, Again::No)?;
+            let holding = holding.holding(which, wait, Requeue::No)?;
             return held::run(&holding, &client, &context.world).await;
         }
         Verb::Status { which, output, target } => {
             let client = target.client(&context)?;
-            let told = client.ask(Method::GET, &which.path(), "", &which.what()).await?;
-            output::rows(output.form(), &STANDING, &standing(&told));
+            let reply = client.ask(Method::GET, &which.path(), "", &which.what()).await?;
+            output::rows(output.form(), &STANDING, &status_rows(&reply));
         }
         Verb::Release { which, owner: None, target, .. } => {
             let what = format!("releasing {} of {}", which.resource, which.store);
@@ -193,11 +193,11 @@ pub(super) async fn run(args: LockArgs, context: Context) -> Outcome {
 
 pub(super) async fn elect(args: ElectArgs, context: Context) -> Outcome {
     let client = args.holding.target.client(&context)?;
-    let holding = args.holding.holding(args.which, None, Again::Yes)?;
+    let holding = args.holding.holding(args.which, None, Requeue::Yes)?;
     held::run(&holding, &client, &context.world).await
 }
 
-impl Which {
+impl LockName {
     /// The path of the lock itself.
     fn path(&self) -> String {
         format!("/v1.0-alpha1/lock/{}/{}", segment(&self.store), segment(&self.resource))
@@ -212,7 +212,7 @@ impl Which {
         client.ask(Method::POST, &path, body.to_string(), &self.what()).await
     }
 
-    fn not_to_be_had(&self) -> Failure {
+    fn lock_unavailable(&self) -> Failure {
         let what = format!("{} of {} is not to be had", self.resource, self.store);
         Failure::new("OUTR-0035", Exit::Conflict, what)
             .why("others hold it, or wait for it")
@@ -229,14 +229,14 @@ const STANDING: [Column; 5] = [
 ];
 
 /// The owners of a lock, then the waiting ones.
-fn standing(told: &Value) -> Vec<Value> {
-    let holders = output::items(&told["holders"]).iter().map(|holder| {
+fn status_rows(reply: &Value) -> Vec<Value> {
+    let holders = output::items(&reply["holders"]).iter().map(|holder| {
         json!({
             "owner": holder["lockOwner"], "stands": format!("holds {}", holder["mode"].as_str().unwrap_or_default()),
             "token": holder["fencingToken"], "since": holder["since"], "until": holder["expiresAt"],
         })
     });
-    let waiting = (1..).zip(output::items(&told["waiting"]));
+    let waiting = (1..).zip(output::items(&reply["waiting"]));
     let waiting = waiting
         .map(|(place, owner)| json!({ "owner": owner, "stands": format!("waits, place {place}") }));
     holders.chain(waiting).collect()

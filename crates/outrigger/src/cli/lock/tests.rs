@@ -1,8 +1,8 @@
 //! What the commands make of a runtime's answers, one by one.
 
 use super::{
-    Which,
-    held::{Again, Holding},
+    LockName,
+    held::{Holding, Requeue},
 };
 use crate::client::Client;
 use outrigger_kernel::TokioWorld;
@@ -44,11 +44,11 @@ async fn runtime(answers: Vec<(u16, &'static str)>) -> u16 {
 }
 
 /// What taking the lock comes to: its token, or the failure.
-async fn take(again: Again, answers: Vec<(u16, &'static str)>) -> Result<u64, String> {
+async fn take(again: Requeue, answers: Vec<(u16, &'static str)>) -> Result<u64, String> {
     let world = TokioWorld::new();
     let port = runtime(answers).await;
     let client = Client::new(port, None, Duration::from_secs(5), Arc::clone(&world) as _);
-    let which = Which { store: "s".to_owned(), resource: "r".to_owned() };
+    let which = LockName { store: "s".to_owned(), resource: "r".to_owned() };
     let owner = "o".to_owned();
     let (ttl, command) = (Duration::from_secs(5), Vec::new());
     let holding = Holding { which, owner, ttl, wait: None, again, command };
@@ -65,7 +65,7 @@ async fn a_candidate_stands_again_when_the_store_was_silent() {
     // Given, and the store is silent again before it says until when.
     let answers =
         vec![(504, silent), (500, silent), (429, ""), (200, GIVEN), (503, silent), renewed];
-    assert_eq!(take(Again::Yes, answers).await, Ok(7));
+    assert_eq!(take(Requeue::Yes, answers).await, Ok(7));
 }
 
 #[tokio::test]
@@ -73,7 +73,8 @@ async fn what_will_not_be_better_in_a_moment_ends_it() {
     let unknown = r#"{"errorCode":"ERR_LOCK_STORE_NOT_FOUND","message":"no such store"}"#;
     let none = r#"{"errorCode":"ERR_LOCK_STORE_NOT_CONFIGURED","message":"there is none"}"#;
     let silent = r#"{"errorCode":"ERR_TRY_LOCK","message":"no answer"}"#;
-    let cases = [(Again::Yes, 400, unknown), (Again::Yes, 500, none), (Again::No, 504, silent)];
+    let cases =
+        [(Requeue::Yes, 400, unknown), (Requeue::Yes, 500, none), (Requeue::No, 504, silent)];
     for (again, status, body) in cases {
         let answers = vec![(status, body), (200, GIVEN), (200, GIVEN)];
         let failure = take(again, answers).await.unwrap_err();

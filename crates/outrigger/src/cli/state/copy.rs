@@ -29,8 +29,8 @@ const PAGE: usize = 200;
 const TRIES: u32 = 20;
 /// How long a page may take to be written.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
-/// How often progress is told.
-const TOLD_EVERY: Duration = Duration::from_secs(2);
+/// How often progress is reported.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// What stands before the name of a component whose entries in the embedded store are meant.
 const EMBEDDED: &str = "embedded:";
 
@@ -87,17 +87,17 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
     node.close_store(GRACE).await;
     let Counts { read, written, same, kept, bytes } = copied?;
     let verb = if args.dry_run { "would be copied" } else { "copied" };
-    let mut told =
+    let mut last_report =
         format!("{written} of {read} entries {verb} from {from} to {to} ({bytes} bytes)");
     if same > 0 {
-        told.push_str(&format!("; {same} were there already"));
+        last_report.push_str(&format!("; {same} were there already"));
     }
     if kept > 0 {
-        told.push_str(&format!("; {kept} were left as the target has them"));
+        last_report.push_str(&format!("; {kept} were left as the target has them"));
     }
     output::done(
         args.output.form(),
-        &told,
+        &last_report,
         "written",
         &json!({ "from": from, "to": to, "read": read, "written": written, "same": same, "kept": kept, "bytes": bytes }),
     );
@@ -124,14 +124,14 @@ struct Copy<'a> {
 impl Copy<'_> {
     async fn all(&mut self) -> Result<(), Failure> {
         let mut after = None;
-        let mut told = self.world.mono();
+        let mut last_report = self.world.mono();
         loop {
             let page = self.source.list("", after.as_deref(), PAGE).await;
             let page = page.map_err(|error| failed(&self.args.from, "read", &error))?;
             self.page(&page.entries).await?;
             let now = self.world.mono();
-            if now.since(told) >= TOLD_EVERY {
-                told = now;
+            if now.since(last_report) >= PROGRESS_EVERY {
+                last_report = now;
                 let Counts { read, written, .. } = self.counts;
                 output::note(&format!("{read} entries read, {written} of them differ ..."));
             }

@@ -17,7 +17,7 @@ use outrigger_engine_raft::{self as raft, Blocking, Cluster, NodeStatus, Options
 use outrigger_engine_remote::Opened;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{Direction, KeyRange, replica::Replica};
-use port::Port;
+use port::ClusterPort;
 use std::{
     io,
     path::{Path, PathBuf},
@@ -43,7 +43,7 @@ pub(super) async fn open(
     world: &Arc<dyn World>,
 ) -> Result<(Arc<Cluster>, Opened), NotStarted> {
     let file = ClusterFile::with(folder, settings)?;
-    let port = Port::open(&file, settings.listen, Arc::clone(world)).await?;
+    let port = ClusterPort::open(&file, settings.listen, Arc::clone(world)).await?;
     let closes_port = port.stop.clone().drop_guard();
     let client = file.client(Arc::clone(world))?;
     let has_list = !settings.join.is_empty() && !settings.has_token;
@@ -115,7 +115,7 @@ async fn find_cluster(
     until: Deadline,
     world: &dyn World,
 ) -> io::Result<Option<u64>> {
-    let (others, mut told) = (file.others(), String::new());
+    let (others, mut reported) = (file.others(), String::new());
     if others.is_empty() && !may_found {
         return Err(io::Error::other(
             "no other node is known to join through; give --join with a new token",
@@ -140,9 +140,9 @@ async fn find_cluster(
         if until.expired(world.mono()) {
             return Err(io::Error::other(reasons));
         }
-        if told != reasons {
+        if reported != reasons {
             tracing::warn!("waiting for the cluster: {reasons}");
-            told = reasons;
+            reported = reasons;
         }
         world.sleep(PAUSE).await;
     }

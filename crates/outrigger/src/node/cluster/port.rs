@@ -30,7 +30,7 @@ const STREAMS_MAX: u32 = 1_024;
 /// After this much silence the system checks whether the other machine is still there.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-pub(super) struct Port {
+pub(super) struct ClusterPort {
     /// Set once the node has founded or joined a cluster.
     pub(super) node: OnceLock<Arc<Cluster>>,
     /// Set once it has the data.
@@ -40,7 +40,7 @@ pub(super) struct Port {
     world: Arc<dyn World>,
 }
 
-impl Port {
+impl ClusterPort {
     pub(super) async fn open(
         file: &ClusterFile,
         listen: Option<IpAddr>,

@@ -13,8 +13,8 @@
 //! that asks for the [embedded store](EMBEDDED) gets it, whatever listens. One that was served outside once stays there:
 //! a Redis that is away for a moment must not be replaced by an empty store.
 //!
-//! `ignoreErrors: true` turns "fails" into "left out", and `false` the other way round. What is left out is told at the start,
-//! and to every caller.
+//! `ignoreErrors: true` turns "fails" into "left out", and `false` the other way round. What is left out is reported at the
+//! start, and to every caller.
 
 use crate::{
     failure::{Exit, Failure},
@@ -65,7 +65,7 @@ impl Unserved {
     }
 
     /// The reason and the way out, as the end of a sentence.
-    pub(super) fn told(&self) -> String {
+    pub(super) fn explanation(&self) -> String {
         match &self.instead {
             Some(instead) => format!("{}; {instead}", self.why),
             None => self.why.clone(),
@@ -87,7 +87,7 @@ impl Unserved {
 }
 
 /// What is looked up while deciding, and only when it matters.
-pub(super) struct Asked<'a> {
+pub(super) struct Lookups<'a> {
     /// Whether something takes connections at an address.
     pub(super) listens: &'a dyn Fn(&HostPort) -> bool,
     /// Whether this component was served outside before.
@@ -100,7 +100,7 @@ pub(super) struct Asked<'a> {
 pub(super) fn decide(
     component: &Component,
     mode: ComponentsMode,
-    asked: &Asked<'_>,
+    asked: &Lookups<'_>,
 ) -> Result<Decision, Unserved> {
     if let Some(Ok(offer)) = asked.plugged
         && mode != ComponentsMode::Embedded
@@ -108,8 +108,8 @@ pub(super) fn decide(
     {
         let (name, kind, socket) = (&component.head.name, &component.type_name, &offer.socket);
         let socket = socket.display();
-        let told = format!("{name} ({kind}) is served by the pluggable component at {socket}");
-        return Ok((Backend::Outside, Some(told)));
+        let message = format!("{name} ({kind}) is served by the pluggable component at {socket}");
+        return Ok((Backend::Outside, Some(message)));
     }
     let connected = outrigger_connectors::serves(&component.type_name);
     let known = type_catalog::find(&component.type_name).map(|known| known.provision);
@@ -148,13 +148,14 @@ fn is_of_this_machine(type_name: &str) -> bool {
 fn outside(
     component: &Component,
     mode: ComponentsMode,
-    asked: &Asked<'_>,
+    asked: &Lookups<'_>,
     connected: bool,
 ) -> Result<Decision, Unserved> {
     let Component { head, type_name, .. } = component;
     let embedded = |why: &str| {
-        let told = format!("{} ({type_name}) is served from the embedded store: {why}", head.name);
-        Ok((Backend::Engine, Some(told)))
+        let message =
+            format!("{} ({type_name}) is served from the embedded store: {why}", head.name);
+        Ok((Backend::Engine, Some(message)))
     };
     let addresses = type_catalog::addresses(component);
     let (why, place) = match mode {
@@ -179,8 +180,8 @@ fn outside(
     };
     if connected {
         let place = place.map_or_else(|| "the system it names".to_owned(), ToString::to_string);
-        let told = format!("{} ({type_name}) is served by {place}", head.name);
-        return Ok((Backend::Outside, Some(told)));
+        let message = format!("{} ({type_name}) is served by {place}", head.name);
+        return Ok((Backend::Outside, Some(message)));
     }
     if is_of_home(&component.origin) && mode == ComponentsMode::Auto {
         return embedded(
@@ -202,12 +203,13 @@ fn asks_for_embedded(component: &Component) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Asked, Backend, decide};
+    use super::{Backend, Lookups, decide};
     use crate::settings::node::ComponentsMode::{self, Auto, Embedded, Real};
     use outrigger_resources::{Body, Component};
     use std::path::Path;
 
-    const LISTENS: Asked<'static> = Asked { listens: &|_| true, was_outside: false, plugged: None };
+    const LISTENS: Lookups<'static> =
+        Lookups { listens: &|_| true, was_outside: false, plugged: None };
 
     fn component(kind: &str, setting: &str, value: &str) -> Component {
         let text = format!(
@@ -233,9 +235,9 @@ mod tests {
             "state.cassandra" => "hosts",
             _ => "redisHost",
         };
-        let asked = Asked { listens: &|_| listens, was_outside: false, plugged: None };
+        let asked = Lookups { listens: &|_| listens, was_outside: false, plugged: None };
         let decided = decide(&component(kind, setting, host), mode, &asked);
-        decided.map(|(backend, told)| (backend, told.is_some())).ok()
+        decided.map(|(backend, message)| (backend, message.is_some())).ok()
     }
 
     #[test]
@@ -270,8 +272,8 @@ mod tests {
     fn what_to_write_instead_is_told() {
         let cassandra = component("state.cassandra", "hosts", "localhost:6379");
         let unserved = decide(&cassandra, Auto, &LISTENS).unwrap_err();
-        assert!(unserved.told().contains("localhost:6379"), "{unserved:?}");
-        assert!(unserved.told().contains("write `type: state.outrigger`"), "{unserved:?}");
+        assert!(unserved.explanation().contains("localhost:6379"), "{unserved:?}");
+        assert!(unserved.explanation().contains("write `type: state.outrigger`"), "{unserved:?}");
         assert!(unserved.is_fatal(&cassandra));
         assert_eq!(unserved.refusal(&cassandra).code(), "OUTR-0012");
         let mut wasm = component("bindings.wasm", "url", "file://a.wasm");

@@ -2,7 +2,7 @@
 
 use super::{Builder, backend::Backend, cron::Cron, no_connector};
 use crate::{failure::Failure, node::sidecar::kept_as};
-use outrigger_api::{BindingComponent, InputBinding, ComponentPolicy};
+use outrigger_api::{BindingComponent, ComponentPolicy, InputBinding};
 use outrigger_bindings::{Binding, LocalFiles};
 use outrigger_connectors::bindings;
 use outrigger_jobs::Jobs;

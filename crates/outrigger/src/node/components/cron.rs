@@ -6,7 +6,7 @@
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use jiff::Timestamp;
 use outrigger_bindings::{Event, Handler, Input, Metadata};
-use outrigger_jobs::{FailurePolicy, Job, JobError, Jobs, Missed, NewJob, CallFailure};
+use outrigger_jobs::{CallFailure, FailurePolicy, Job, JobError, Jobs, Missed, NewJob};
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_resources::spellings::Schedule;
 use std::{future::ready, sync::Arc, time::Duration};

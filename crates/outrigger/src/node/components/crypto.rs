@@ -5,7 +5,7 @@ use crate::failure::{Exit, Failure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{Request, StatusCode};
-use outrigger_api::{CryptoComponent, ComponentPolicy};
+use outrigger_api::{ComponentPolicy, CryptoComponent};
 use outrigger_calls::{ServiceUrl, body};
 use outrigger_cryptography::{Fetch, KeyFolder, KeySet, Keys};
 use outrigger_resources::{Component, ComponentBlock, Direction, Issue, Settings, spellings};
@@ -36,12 +36,12 @@ impl Builder<'_> {
 
     fn key_set(&self, component: &Component, settings: &Settings<'_>) -> Result<KeySet, Failure> {
         let (text, world) = (settings.required("jwks")?.trim(), Arc::clone(&self.node.world));
-        let patience = time(settings, "requestTimeout", Duration::from_secs(30))?;
+        let timeout = time(settings, "requestTimeout", Duration::from_secs(30))?;
         let fresh_for = time(settings, "minRefreshInterval", Duration::from_mins(10))?;
         if text.starts_with("http://") || text.starts_with("https://") {
             let url = ServiceUrl::parse(text);
             let url = url.map_err(|error| settings.malformed("jwks", &error.to_string()))?;
-            let fetch = self.document_at(Arc::new(url), patience);
+            let fetch = self.document_at(Arc::new(url), timeout);
             return Ok(KeySet::new(fetch, fresh_for, world));
         }
         let document = STANDARD.decode(text).unwrap_or_else(|_| text.as_bytes().to_vec());
@@ -61,14 +61,14 @@ impl Builder<'_> {
         Ok(KeySet::new(fetch, Duration::ZERO, world))
     }
 
-    fn document_at(&self, url: Arc<ServiceUrl>, patience: Duration) -> Fetch {
+    fn document_at(&self, url: Arc<ServiceUrl>, timeout: Duration) -> Fetch {
         let (world, client) = (&self.node.world, self.node.invoker.outbound());
         let (world, client) = (Arc::clone(world), Arc::clone(client));
         Arc::new(move || {
             let (url, world, client) = (Arc::clone(&url), Arc::clone(&world), Arc::clone(&client));
             Box::pin(async move {
                 let request = Request::new(body::empty());
-                let answer = url.ask(&client, &*world, request, patience).await;
+                let answer = url.ask(&client, &*world, request, timeout).await;
                 let answer = answer.map_err(|error| error.to_string())?;
                 match answer.status() {
                     StatusCode::OK => Ok(answer.into_body()),

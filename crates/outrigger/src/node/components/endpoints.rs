@@ -4,7 +4,7 @@ use super::Builder;
 use crate::failure::{Exit, Failure};
 use http::{HeaderName, HeaderValue};
 use outrigger_calls::{
-    Base, ClientTls, ConnectionLimits, HttpEndpoint, Whereabouts, discovery::FixedList,
+    Base, ClientTls, ConnectionLimits, HttpEndpoint, ServiceLocation, discovery::FixedList,
 };
 use outrigger_resources::EndpointRecords;
 use std::net::IpAddr;
@@ -52,15 +52,15 @@ impl Builder<'_> {
             idle_for: limits.idle_for,
         });
         let service = service(&endpoint.records, &base).map_err(|reason| wrong(&reason))?;
-        let whereabouts = match &service {
-            Some(name) => Whereabouts::Records(name),
-            None if places.places().is_empty() => Whereabouts::Url,
-            None => Whereabouts::Places(places.places()),
+        let location = match &service {
+            Some(name) => ServiceLocation::Records(name),
+            None if places.endpoints().is_empty() => ServiceLocation::Url,
+            None => ServiceLocation::Endpoints(places.endpoints()),
         };
         // Connections with bounds of their own are not shared.
-        let own = limits.is_some() || !matches!(whereabouts, Whereabouts::Url);
+        let own = limits.is_some() || !matches!(location, ServiceLocation::Url);
         let limits = limits.unwrap_or_default();
-        let outside = || outbound.outside(name, &base, tls.as_ref(), whereabouts, limits);
+        let outside = || outbound.outside(name, &base, tls.as_ref(), location, limits);
         let own = own.then(outside);
         self.endpoints.push(HttpEndpoint { name: name.clone(), base, headers, tls, own });
         self.built.endpoints.push(name.clone());

@@ -7,7 +7,7 @@ use outrigger_resources::{
 use std::path::PathBuf;
 
 /// What to tell the user of `app`, to whom `bodies` apply. `all` are the resources of every app.
-pub(crate) fn told(bodies: &[&Body], all: &[Resource], app: &AppSettings) -> Vec<String> {
+pub(crate) fn warnings(bodies: &[&Body], all: &[Resource], app: &AppSettings) -> Vec<String> {
     let mut lines = policies(bodies, all);
     lines.extend(configurations(all, &app.configuration));
     lines.extend(scopes(all, &app.id));
@@ -61,7 +61,7 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
     lines
 }
 
-/// Configurations that lie among the resources, where the reference does not look for them either.
+/// Configurations that lie among the resources, where Dapr does not look for them either.
 fn configurations(all: &[Resource], used: &[PathBuf]) -> Vec<String> {
     let stray = all.iter().filter(|resource| {
         let is_used = || used.iter().any(|path| same(path, &resource.origin.file));
@@ -144,7 +144,7 @@ spec:
 ";
 
     #[test]
-    fn a_policy_that_nobody_heeds_is_told() {
+    fn a_policy_without_effect_is_reported() {
         let (found, issues) = outrigger_resources::parse(Path::new("r.yaml"), FILE.as_bytes());
         assert!(issues.is_empty(), "{issues:?}");
         let bodies: Vec<&Body> = found.iter().map(|document| &document.body).collect();

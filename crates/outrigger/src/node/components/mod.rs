@@ -25,10 +25,10 @@ use crate::{
     failure::{Exit, Failure},
     settings::app::AppSettings,
 };
-use backend::{Asked, Backend};
+use backend::{Backend, Lookups};
 use outrigger_api::{
-    CONFIGURATION_CAPABILITIES, Components, ConfigurationComponent, LOCK_CAPABILITIES,
-    LockComponent, Outbox, PUBSUB_CAPABILITIES, ComponentPolicy, PubsubComponent, Registered,
+    CONFIGURATION_CAPABILITIES, ComponentPolicy, Components, ConfigurationComponent,
+    LOCK_CAPABILITIES, LockComponent, Outbox, PUBSUB_CAPABILITIES, PubsubComponent, Registered,
     STATE_CAPABILITIES, SecretComponent, StateComponent, middleware,
 };
 use outrigger_calls::{CallOptions, CallPolicy, CallerLimits, HttpEndpoint, Inbound};
@@ -76,7 +76,7 @@ pub(super) struct Built {
     pub(super) inbound: Option<Inbound>,
     /// Declared subscriptions that apply to the app.
     pub(super) subscriptions: Vec<Subscription>,
-    /// What the user should be told, one line each.
+    /// Notices for the user, one line each.
     pub(super) notices: Vec<String>,
     /// What in the files has no effect, or another one than its author may expect.
     pub(super) issues: Vec<Issue>,
@@ -124,7 +124,7 @@ pub(super) async fn build(
         ));
     }
     builder.add_pipelines(&components)?;
-    builder.notices.extend(ineffective::told(&bodies, &loaded.resources, app));
+    builder.notices.extend(ineffective::warnings(&bodies, &loaded.resources, app));
     // They were made in another order than they stand in.
     builder.built.registered.sort_by_key(|one| order.iter().position(|name| *name == one.name));
     let mut subscriptions = Vec::new();
@@ -142,7 +142,7 @@ pub(super) async fn build(
     let Builder { built: components, endpoints, notices, issues, .. } = builder;
     let inbound = policies.inbound(&app.id)?.map(|effective| {
         let seed = node.world.random();
-        let limits = CallerLimits::new(effective.limit, effective.seats, seed);
+        let limits = CallerLimits::new(effective.limit, effective.caller_bulkhead, seed);
         let options = CallOptions { limits, ..CallOptions::default() };
         Inbound::new(&app.id, CallPolicy::seeded(effective.policy, 1, seed).with(options))
     });
@@ -176,7 +176,7 @@ impl Builder<'_> {
         let why = if self.configuration.component_allowed(kind, &component.version) {
             let outside = self.node.engines.outside();
             let decided = {
-                let asked = Asked {
+                let asked = Lookups {
                     listens: &listens,
                     was_outside: outside.knows(name),
                     plugged: self.offers.get(kind).map(Result::as_ref),
@@ -204,7 +204,7 @@ impl Builder<'_> {
                 Err(unserved) if unserved.is_fatal(component) => {
                     return Err(unserved.refusal(component));
                 }
-                Err(unserved) => unserved.told(),
+                Err(unserved) => unserved.explanation(),
             }
         } else {
             "the configuration denies that type".to_owned()
@@ -251,7 +251,7 @@ impl Builder<'_> {
         let known = type_catalog::find(&component.type_name);
         let ours = known
             .is_some_and(|known| !known.is_outside() && known.provision != Provision::SingleFile);
-        let strangers = settings.strangers(ours);
+        let strangers = settings.unknown_keys(ours);
         if let Some(error) = strangers.iter().find(|issue| issue.severity == Severity::Error) {
             return Err(error.into());
         }
@@ -318,7 +318,7 @@ impl Builder<'_> {
         own.or_else(|| self.node.environment.get(name)).map(ToOwned::to_owned)
     }
 
-    /// The file that a component names: from where the app runs, as in the reference, else from beside the component.
+    /// The file that a component names: from where the app runs, as in Dapr, else from beside the component.
     fn file(&self, component: &Component, path: &str) -> PathBuf {
         let beside = component.origin.file.parent().unwrap_or(Path::new("")).join(path);
         let from_app = self.app.folder.join(path);
@@ -447,7 +447,7 @@ impl Builder<'_> {
             }
             _ => {
                 let broker = self.node.engines.broker(backend, name)?;
-                broker.keep_handled(retention::kept_handled(settings)?);
+                broker.keep_handled(retention::handled_retention(settings)?);
                 let base = component.origin.file.parent().unwrap_or(Path::new(""));
                 broker.set_claim_check(claim_check::open(settings, base, &self.means(component))?);
                 (broker.into(), None)
@@ -458,7 +458,10 @@ impl Builder<'_> {
             scopes: settings.topic_scopes()?,
             broker,
             consumer_group: settings.text("consumerID").unwrap_or(&self.app.id).to_owned(),
-            outbound: ComponentPolicy::seeded(policy(Direction::Outbound)?, self.node.world.random()),
+            outbound: ComponentPolicy::seeded(
+                policy(Direction::Outbound)?,
+                self.node.world.random(),
+            ),
             inbound: policy(Direction::Inbound)?,
             policies: self.policies.names(),
             max_in_flight: in_flight.or(usual).unwrap_or(IN_FLIGHT_DEFAULT),

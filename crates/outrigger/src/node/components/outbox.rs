@@ -4,11 +4,11 @@
 //! |---|---|---|
 //! | embedded | in the same store | the commit itself |
 //! | embedded | in another one, or in another system | a [`Relay`] in the state's store |
-//! | in another system | anywhere | a [`OutboxPublisher`], by a key in that system |
+//! | in another system | anywhere | an [`OutboxPublisher`], by a key in that system |
 
 use super::{Builder, backend::Backend};
 use crate::failure::Failure;
-use outrigger_api::{OutboxPublisher, Outbox};
+use outrigger_api::{Outbox, OutboxPublisher};
 use outrigger_events::{AnyBroker, Relay};
 use outrigger_resources::{Component, Settings};
 use outrigger_state::OutsideStore;
@@ -23,7 +23,7 @@ impl Builder<'_> {
     ) -> Result<Option<(String, String)>, Failure> {
         const SETTINGS: [&str; 2] = ["outboxPublishPubsub", "outboxPublishTopic"];
         let name = &component.head.name;
-        // By these the reference brings two systems together, for which one commit has no use.
+        // By these Dapr brings two systems together, for which one commit has no use.
         let _of_the_reference = settings.text("outboxPubsub");
         settings.switch("outboxDiscardWhenMissingState")?;
         let (pubsub, topic) = match SETTINGS.map(|setting| settings.text(setting)) {

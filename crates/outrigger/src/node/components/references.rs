@@ -117,7 +117,7 @@ impl Builder<'_> {
         let Some(Ok(offer)) = self.offers.get(&component.type_name) else { return Ok(None) };
         let mut settings = settings.clone();
         if Block::of(&component.type_name) == Some(Block::Pubsub) {
-            // The reference names the group of the app in this way.
+            // Dapr names the group of the app in this way.
             let group = settings.entry("consumerID".to_owned()).or_default();
             if group.trim().is_empty() {
                 group.clone_from(&self.app.id);

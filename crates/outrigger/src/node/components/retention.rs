@@ -4,7 +4,7 @@ use outrigger_events::KeepHandled;
 use outrigger_resources::{Issue, Settings, spellings};
 use std::time::Duration;
 
-pub(super) fn kept_handled(settings: &Settings<'_>) -> Result<KeepHandled, Issue> {
+pub(super) fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, Issue> {
     let time = settings.text("keepHandled").map(spellings::duration).transpose();
     let time = time.map_err(|_| settings.malformed("keepHandled", "a duration such as 24h"))?;
     let messages = settings.integer("keepHandledCount", 1..=i64::MAX)?;

@@ -23,7 +23,7 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// What the files of one app say.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Texts([Vec<u8>; 3]);
+pub(crate) struct PemFiles([Vec<u8>; 3]);
 
 /// Where the files of the app `app_id` are.
 pub(super) fn place(folder: &Path, app_id: &str) -> PathBuf {
@@ -31,17 +31,17 @@ pub(super) fn place(folder: &Path, app_id: &str) -> PathBuf {
     if own.is_dir() { own } else { folder.to_owned() }
 }
 
-pub(crate) fn read(folder: &Path) -> Result<Texts, String> {
+pub(crate) fn read(folder: &Path) -> Result<PemFiles, String> {
     let read = |name: &str| {
         let path = folder.join(name);
-        let told = |error: io::Error| format!("{}: {error}", path.display());
-        let length = fs::metadata(&path).map_err(told)?.len();
+        let with_path = |error: io::Error| format!("{}: {error}", path.display());
+        let length = fs::metadata(&path).map_err(with_path)?.len();
         if length > FILE_BYTES_MAX {
             return Err(format!("{} is larger than 1 MiB", path.display()));
         }
-        fs::read(&path).map_err(told)
+        fs::read(&path).map_err(with_path)
     };
-    Ok(Texts([read("tls.key")?, read("tls.crt")?, read("ca.crt")?]))
+    Ok(PemFiles([read("tls.key")?, read("tls.crt")?, read("ca.crt")?]))
 }
 
 /// Writes the files that [`read`] reads, for their user only.
@@ -58,7 +58,7 @@ pub(crate) fn write(folder: &Path, credentials: &Credentials) -> io::Result<()> 
     Ok(())
 }
 
-impl Texts {
+impl PemFiles {
     pub(crate) fn credentials(&self, skew: Duration) -> Result<Credentials, String> {
         let [key, chain, bundle] = &self.0;
         let read = Credentials::from_pem(key, chain, bundle, skew);

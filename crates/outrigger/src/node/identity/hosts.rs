@@ -37,7 +37,7 @@ pub(super) struct Hosts(Mutex<BTreeMap<String, Host>>);
 
 #[derive(Debug)]
 struct Host {
-    /// The channels to its apps, each with who asks there.
+    /// The channels to its apps, each with its caller.
     channels: Vec<(Weak<AppChannel>, Caller)>,
     exchanges: Exchanges,
     heard: Mono,
@@ -47,10 +47,10 @@ struct Host {
 
 impl Hosts {
     /// What is known of each.
-    pub(super) fn standings(&self, now: Mono) -> Vec<HostStatus> {
+    pub(super) fn statuses(&self, now: Mono) -> Vec<HostStatus> {
         let standing = |(place, host): (&String, &Host)| HostStatus {
-            place: place.clone(),
-            silence: now.since(host.heard),
+            address: place.clone(),
+            silent_for: now.since(host.heard),
             skew: host.exchanges.skew(),
         };
         self.known().iter().map(standing).collect()
@@ -190,7 +190,7 @@ mod tests {
         drop(one);
         assert!(Arc::ptr_eq(&hosts.channels()[0].1, &other));
         drop(other);
-        assert!(hosts.channels().is_empty() && hosts.standings(Mono(0)).is_empty());
+        assert!(hosts.channels().is_empty() && hosts.statuses(Mono(0)).is_empty());
         let one = channel();
         for port in 0..=HOSTS_MAX {
             assert_eq!(hosts.add(format!("far:{port}"), &one, asks(), Mono(0)), port == 0);
@@ -208,9 +208,9 @@ mod tests {
             let exchange = Exchange { sent, came: there, left: there, back };
             hosts.heard("far:1", Some(exchange), Mono(1)).map(|(astray, _)| astray)
         };
-        let told = [400, 505, 900, 950, 20].map(answer);
-        assert_eq!(told, [None, None, Some(true), None, Some(false)]);
-        let skew = hosts.standings(Mono(1))[0].skew.unwrap();
+        let reported = [400, 505, 900, 950, 20].map(answer);
+        assert_eq!(reported, [None, None, Some(true), None, Some(false)]);
+        let skew = hosts.statuses(Mono(1))[0].skew.unwrap();
         assert_eq!((skew.ahead_ms, skew.within.as_millis()), (20, 11));
         assert!(hosts.heard("unknown:1", None, Mono(1)).is_none());
     }

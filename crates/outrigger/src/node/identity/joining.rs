@@ -39,17 +39,17 @@ impl From<Refused> for NotJoined {
 }
 
 /// Where the authority is.
-pub(crate) type At = (String, u16);
+pub(crate) type AuthorityAddress = (String, u16);
 
 /// An authority's place in the store.
-pub(crate) fn address((host, port): &At) -> String {
+pub(crate) fn address((host, port): &AuthorityAddress) -> String {
     format!("{host}:{port}")
 }
 
 /// Joins with a token. Asked again with the same `key` while the token's time lasts, an authority answers again: an
 /// answer that was lost costs nothing.
 pub(crate) async fn join(
-    at: &At,
+    at: &AuthorityAddress,
     token: &str,
     key: KeyRequest,
     app: (&str, &str),
@@ -62,7 +62,7 @@ pub(crate) async fn join(
 
 /// The same with a key of its own, which is not asked for again.
 pub(crate) async fn join_once(
-    at: &At,
+    at: &AuthorityAddress,
     token: &str,
     app: (&str, &str),
     world: &Arc<dyn World>,
@@ -72,7 +72,7 @@ pub(crate) async fn join_once(
 
 /// Renews what `workload` has.
 pub(crate) async fn renew(
-    at: &At,
+    at: &AuthorityAddress,
     workload: &Arc<Workload>,
     world: &Arc<dyn World>,
 ) -> Result<Credentials, NotJoined> {
@@ -82,7 +82,7 @@ pub(crate) async fn renew(
 }
 
 async fn ask(
-    (host, port): &At,
+    (host, port): &AuthorityAddress,
     tls: ClientConfig,
     (secret, key): (Vec<u8>, KeyRequest),
     (namespace, app_id): (&str, &str),
@@ -103,9 +103,9 @@ async fn ask(
     *request.uri_mut() = Uri::from_static(ENROL_PATH);
     let deadline = Deadline::after(&**world, ANSWER_WITHIN);
     let answer = channel.send(request, deadline).await.map_err(|error| {
-        let told = error.to_string();
+        let text = error.to_string();
         // The answer came from a host that is not the authority.
-        if told.contains("ERR_IDENTITY_") { NotJoined::Refused(told) } else { away(&error) }
+        if text.contains("ERR_IDENTITY_") { NotJoined::Refused(text) } else { away(&error) }
     })?;
     let read = body::collect(answer.into_body(), MESSAGE_BYTES_MAX);
     let read = within(&**world, deadline, read).await;

@@ -10,9 +10,9 @@
 //! | `source.rs` | where certificates come from |
 //! | `joining.rs` | asking an authority on another host |
 //! | `files.rs` | certificates of another authority |
-//! | `renewal.rs` | certificates are followed by others in time |
+//! | `renewal.rs` | certificate renewal |
 //! | `peers.rs` | TLS with other hosts: server names, and channels to their apps |
-//! | `hosts.rs` | heartbeats with the hosts whose apps are called: are they there, and what time is it? |
+//! | `hosts.rs` | heartbeats with the hosts whose apps are called: reachability and clock skew |
 //! | `seal_file.rs` | the key beside the store |
 
 pub(crate) mod files;
@@ -68,8 +68,8 @@ impl Identities {
     }
 
     /// The hosts whose apps are called from here.
-    pub(super) fn standings(&self) -> Vec<HostStatus> {
-        self.hosts.standings(self.world.mono())
+    pub(super) fn statuses(&self) -> Vec<HostStatus> {
+        self.hosts.statuses(self.world.mono())
     }
 
     /// Does `work` until it is done or everything stops.
@@ -104,7 +104,7 @@ impl Node {
     ///
     /// # Errors
     /// When an app gets no certificate, or the port is taken.
-    pub(crate) async fn prove_identities(
+    pub(crate) async fn start_identities(
         self: &Arc<Self>,
         when_taken: WhenTaken,
     ) -> Result<(), Failure> {
@@ -112,11 +112,11 @@ impl Node {
         let settings = &self.settings.identity;
         let bound = bind(&[settings.address], &settings.port, when_taken, &self.ports)?;
         if let Some((from, _)) = &bound.moved_from {
-            let told = format!(
+            let message = format!(
                 "port {from} is taken; other hosts reach this runtime at {} instead (--dapr-internal-grpc-port chooses)",
                 bound.port
             );
-            self.notice([Notice::plain(told)]);
+            self.notice([Notice::plain(message)]);
         }
         let port = bound.port;
         let identities = Arc::new(Identities {
@@ -164,7 +164,7 @@ impl Node {
             );
             identities.spawn_server("host server", serve);
         }
-        identities.keep_fresh();
+        identities.keep_renewed();
         self.directory
             .set_peer_connector(Some(Box::new(peers::PeerChannels(Arc::clone(&identities)))));
         drop(self.identities.set(identities));

@@ -5,7 +5,7 @@ use outrigger_api::{SniResolver, SniTarget};
 use outrigger_calls::{
     AppChannel, AppProtocol, CallError, Caller, ClientTls, PeerAddress, PeerConnector,
     PeerCredentials,
-    discovery::{At, Place},
+    discovery::{Endpoint, EndpointAddress},
 };
 use outrigger_identity::{AUTHORITY_NAME, Identity, Workload};
 use outrigger_kernel::{BoxFuture, Wall};
@@ -114,17 +114,17 @@ impl PeerChannels {
         &self,
         app_id: &str,
         namespace: &str,
-        place: PeerAddress,
+        endpoint: PeerAddress,
     ) -> Result<Arc<AppChannel>, CallError> {
-        let at = format!("{}:{}", place.host, place.port);
+        let at = format!("{}:{}", endpoint.host, endpoint.port);
         let world = Arc::clone(&self.0.world);
         let proof = Arc::clone(&self.0) as Arc<dyn PeerCredentials>;
         let app = (namespace, app_id);
-        let channel = AppChannel::to_remote_peer(AppProtocol::H2c, place, app, proof, world);
+        let channel = AppChannel::to_remote_peer(AppProtocol::H2c, endpoint, app, proof, world);
         let asks = self.0.hosted.load().first().map(|hosted| hosted.workload.identity());
-        let asks = asks.ok_or_else(|| CallError::NoPeerWay {
+        let asks = asks.ok_or_else(|| CallError::NoRouteToPeer {
             app: app_id.to_owned(),
-            place: at.clone(),
+            endpoint: at.clone(),
             reason: "no app of this process has an identity".to_owned(),
         })?;
         let caller = Caller {
@@ -142,19 +142,19 @@ impl PeerConnector for PeerChannels {
         &'a self,
         app_id: &'a str,
         namespace: &'a str,
-        place: &'a Place,
+        endpoint: &'a Endpoint,
     ) -> BoxFuture<'a, Result<Arc<AppChannel>, CallError>> {
-        let place = match &place.at {
-            At::Address(address) => {
+        let endpoint = match &endpoint.at {
+            EndpointAddress::Address(address) => {
                 PeerAddress { host: address.ip().to_string(), port: address.port() }
             }
-            At::Host(host, port) => PeerAddress { host: host.clone(), port: *port },
-            At::Channel(channel) => {
+            EndpointAddress::Host(host, port) => PeerAddress { host: host.clone(), port: *port },
+            EndpointAddress::Channel(channel) => {
                 let channel = Arc::clone(channel);
                 return Box::pin(std::future::ready(Ok(channel)));
             }
         };
-        Box::pin(self.channel(app_id, namespace, place))
+        Box::pin(self.channel(app_id, namespace, endpoint))
     }
 }
 

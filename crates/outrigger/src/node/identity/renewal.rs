@@ -4,7 +4,7 @@
 
 use super::{
     Identities, files,
-    joining::{self, At, address},
+    joining::{self, AuthorityAddress, address},
     source::{Source, named},
 };
 use outrigger_identity::{Authority, AuthorityError, Enrolled, Enrolments, Workload};
@@ -21,7 +21,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 
 impl Identities {
     /// Keeps every certificate fresh until the end.
-    pub(super) fn keep_fresh(self: &Arc<Self>) {
+    pub(super) fn keep_renewed(self: &Arc<Self>) {
         if let Source::Local(authority) = &self.source {
             let (identities, authority) = (Arc::clone(self), authority.clone());
             self.spawn("authority", async move { identities.maintain(&authority).await });
@@ -90,7 +90,7 @@ impl Identities {
                 let replaced = issued.and_then(|new| Ok(workload.replace(new)?));
                 let Err(error) = replaced else {
                     pause = PAUSES.0;
-                    told_of(workload);
+                    log_certificate(workload);
                     break;
                 };
                 self.complain(workload, &error, &mut pause).await;
@@ -101,7 +101,7 @@ impl Identities {
     /// Renews with the authority of another host.
     async fn renew_elsewhere(
         &self,
-        at: &At,
+        at: &AuthorityAddress,
         token: Option<&str>,
         kept: &Enrolments,
         workload: &Arc<Workload>,
@@ -133,7 +133,7 @@ impl Identities {
                                 "a new certificate was not kept for the next start"
                             );
                         }
-                        told_of(workload);
+                        log_certificate(workload);
                         due = self.until_due(workload);
                         break;
                     }
@@ -161,13 +161,13 @@ impl Identities {
     async fn reread(&self, folder: &Path, skew: Duration, workload: &Workload) {
         let identity = workload.identity();
         let place = files::place(folder, identity.app_id());
-        let (mut used, mut told) = (files::read(&place).ok(), None);
+        let (mut used, mut reported) = (files::read(&place).ok(), None);
         loop {
             self.world.sleep(FILES_EVERY).await;
             let Ok(read) = files::read(&place) else { continue };
             if used.as_ref() == Some(&read) {
-                if workload.renew_at() < self.world.wall() && told.as_ref() != Some(&read) {
-                    told = Some(read);
+                if workload.renew_at() < self.world.wall() && reported.as_ref() != Some(&read) {
+                    reported = Some(read);
                     let left = workload.expires().since(self.world.wall()).as_secs();
                     tracing::warn!(
                         "the certificate of {identity} ends in {left} s, and its files are still the same"
@@ -180,11 +180,11 @@ impl Identities {
             match new.and_then(|new| workload.replace(new).map_err(|refused| refused.to_string())) {
                 Ok(()) => {
                     used = Some(read);
-                    told_of(workload);
+                    log_certificate(workload);
                 }
-                Err(error) if told.as_ref() != Some(&read) => {
+                Err(error) if reported.as_ref() != Some(&read) => {
                     tracing::warn!(error, "new files of {identity} are not used");
-                    told = Some(read);
+                    reported = Some(read);
                 }
                 Err(_) => {}
             }
@@ -197,6 +197,6 @@ pub(super) async fn roots_of(authority: &Authority) -> Result<Vec<String>, Autho
     Ok(authority.status().await?.roots.iter().map(|root| root.hex()).collect())
 }
 
-fn told_of(workload: &Workload) {
+fn log_certificate(workload: &Workload) {
     tracing::info!("{} has a new certificate", workload.identity());
 }

@@ -3,7 +3,7 @@
 use super::{
     Identities,
     files::{self, Texts},
-    joining::{self, At, NotJoined, address},
+    joining::{self, AuthorityAddress, NotJoined, address},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -27,7 +27,7 @@ pub(super) enum Source {
     /// The authority in the data folder.
     Local(Authority),
     /// One on another host.
-    Joined { at: At, token: Option<String>, kept: Enrolments },
+    Joined { at: AuthorityAddress, token: Option<String>, kept: Enrolments },
     /// Files.
     Files { folder: PathBuf, skew: Duration },
 }
@@ -104,7 +104,7 @@ impl Identities {
     /// What was got before and still holds, or what a token leads to.
     async fn joined(
         &self,
-        at: &At,
+        at: &AuthorityAddress,
         token: Option<&str>,
         kept: &Enrolments,
         app: (&str, &str),

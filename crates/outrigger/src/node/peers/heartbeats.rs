@@ -17,7 +17,7 @@ use super::{
 };
 use outrigger_api::{RegisteredNode, metrics::NodesReport};
 use outrigger_coordination::{
-    Resident,
+    RegisteredProcess,
     nodes::{HEARTBEAT_BYTES_MAX, Heartbeat, HeartbeatSettings, Membership, SuspicionChange},
 };
 use outrigger_events::Peers;
@@ -42,12 +42,12 @@ pub(crate) struct Heartbeats {
     own: Instance,
     membership: Mutex<Membership>,
     /// The others, as they said last.
-    others: Mutex<Vec<Resident>>,
+    others: Mutex<Vec<RegisteredProcess>>,
     /// By process: whether calls are to pass it over.
     suspicions: Mutex<HashMap<String, Arc<AtomicBool>>>,
     /// Those whose sockets refuse.
     unanswered: Arc<Unanswered>,
-    /// Rung when there are others from now on.
+    /// Notified when there are others from now on.
     company: Notify,
     /// Told when a process falls silent or is heard again, and when this one begins to doubt itself.
     node: OnceLock<Weak<Node>>,
@@ -56,10 +56,10 @@ pub(crate) struct Heartbeats {
 impl Heartbeats {
     pub(super) fn new(
         sockets: Arc<PeerSockets>,
-        hearing: HeartbeatSettings,
+        heartbeat_settings: HeartbeatSettings,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let membership = Membership::new(sockets.own(), hearing);
+        let membership = Membership::new(sockets.own(), heartbeat_settings);
         Arc::new(Self {
             own: own_instance(sockets.own(), &*world),
             sockets,
@@ -79,7 +79,7 @@ impl Heartbeats {
     }
 
     /// Tells `node` from now on.
-    pub(super) fn tell_node(&self, node: &Arc<Node>) {
+    pub(super) fn set_node(&self, node: &Arc<Node>) {
         drop(self.node.set(Arc::downgrade(node)));
     }
 
@@ -90,17 +90,16 @@ impl Heartbeats {
     /// All: this process, which hosts `apps`, and the others.
     pub(crate) fn registered(&self, apps: Vec<App>) -> Vec<RegisteredNode> {
         let membership = self.membership();
-        let mut standings = membership.nodes(self.world.mono());
+        let mut statuses = membership.nodes(self.world.mono());
         let incarnation = membership.incarnation();
         drop(membership);
         let instance = self.own.clone();
-        let mut all =
-            vec![RegisteredNode { instance, incarnation, apps, standing: None, own: true }];
+        let mut all = vec![RegisteredNode { instance, incarnation, apps, status: None, own: true }];
         let others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
-        for Resident { instance, incarnation, apps, .. } in others.iter().cloned() {
-            let found = standings.iter().position(|standing| standing.id == instance.id);
-            let standing = found.map(|found| standings.swap_remove(found));
-            all.push(RegisteredNode { instance, incarnation, apps, standing, own: false });
+        for RegisteredProcess { instance, incarnation, apps, .. } in others.iter().cloned() {
+            let found = statuses.iter().position(|status| status.id == instance.id);
+            let status = found.map(|found| statuses.swap_remove(found));
+            all.push(RegisteredNode { instance, incarnation, apps, status, own: false });
         }
         all
     }
@@ -108,11 +107,11 @@ impl Heartbeats {
     /// What metrics say of it.
     pub(crate) fn report(&self) -> NodesReport {
         let membership = self.membership();
-        let standings = membership.nodes(self.world.mono());
+        let statuses = membership.nodes(self.world.mono());
         NodesReport {
             incarnation: membership.incarnation(),
-            others: standings.len(),
-            suspected: standings.iter().filter(|one| one.suspected).count(),
+            others: statuses.len(),
+            suspected: statuses.iter().filter(|one| one.suspected).count(),
             suspicions: membership.suspicions(),
             doubts: membership.faults(),
             stamps_refused: self.world.hybrid().map_or(0, SharedClock::refused),
@@ -132,19 +131,19 @@ impl Heartbeats {
     }
 
     /// Which are there: this process in its life `own`, and the others.
-    pub(super) fn follow(&self, own: u64, others: &[Resident]) {
+    pub(super) fn follow(&self, own: u64, others: &[RegisteredProcess]) {
         *self.others.lock().unwrap_or_else(PoisonError::into_inner) = others.to_vec();
         let others = others.iter().map(|other| (&*other.instance.id, other.incarnation));
         let mut membership = self.membership();
         membership.follow(others.chain([(self.sockets.own(), own)]), self.world.mono());
-        let standings = membership.nodes(self.world.mono());
+        let statuses = membership.nodes(self.world.mono());
         let company = !membership.is_alone();
         drop(membership);
         let mut suspicions = self.suspicions();
-        suspicions.retain(|process, _| standings.iter().any(|standing| standing.id == *process));
-        for standing in standings {
-            let suspicion = suspicions.entry(standing.id).or_default();
-            suspicion.store(standing.suspected, Ordering::Relaxed);
+        suspicions.retain(|process, _| statuses.iter().any(|status| status.id == *process));
+        for status in statuses {
+            let suspicion = suspicions.entry(status.id).or_default();
+            suspicion.store(status.suspected, Ordering::Relaxed);
         }
         drop(suspicions);
         if company {
@@ -192,9 +191,9 @@ impl Heartbeats {
     }
 
     fn hear(&self, bytes: &[u8]) {
-        let Some(beat) = Heartbeat::read(bytes) else { return };
-        let turn = self.membership().hear(&beat, self.world.wall(), self.world.mono());
-        turn.iter().for_each(|turn| self.tell(turn));
+        let Some(heartbeat) = Heartbeat::read(bytes) else { return };
+        let change = self.membership().hear(&heartbeat, self.world.wall(), self.world.mono());
+        change.iter().for_each(|change| self.log_change(change));
     }
 
     /// Judges the others, and is heard by them.
@@ -202,7 +201,7 @@ impl Heartbeats {
         let (wall, now) = (self.world.wall(), self.world.mono());
         let mut membership = self.membership();
         let before = membership.faults();
-        let turns = membership.judge(wall, now);
+        let changes = membership.judge(wall, now);
         let doubt = membership.fault().filter(|_| membership.faults() > before);
         let heartbeats = membership.heartbeats(wall);
         drop(membership);
@@ -215,18 +214,18 @@ impl Heartbeats {
                 node.doubt();
             }
         }
-        turns.iter().for_each(|turn| self.tell(turn));
-        for (process, beat) in heartbeats {
+        changes.iter().for_each(|change| self.log_change(change));
+        for (process, heartbeat) in heartbeats {
             let Ok(path) = self.sockets.heartbeats_of(&process) else { continue };
             // One that does not read misses it, which is what there is to learn. A socket that refuses has no process.
-            let sent = sender.send_to(&beat.write(), path);
+            let sent = sender.send_to(&heartbeat.write(), path);
             if sent.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
                 self.unanswered.add(&process);
             }
         }
     }
 
-    fn tell(&self, SuspicionChange { id, suspected, silence }: &SuspicionChange) {
+    fn log_change(&self, SuspicionChange { id, suspected, silence }: &SuspicionChange) {
         self.suspicion_of(id).store(*suspected, Ordering::Relaxed);
         if let Some(node) = self.node() {
             node.registry_changed();

@@ -2,10 +2,10 @@
 //! may have changed.
 
 use super::{App, Heartbeats, Instance, Node, PeerProcesses, PeerSockets, Registry};
-use crate::node::Hold;
+use crate::node::FolderRole;
 use futures_util::{StreamExt, stream};
 use outrigger_calls::{AppChannel, Directory, PeerApp, PeerInstance};
-use outrigger_coordination::{RegistryError, Resident};
+use outrigger_coordination::{RegisteredProcess, RegistryError};
 use outrigger_engine_remote::{Change, Changes};
 use outrigger_kernel::{BoxFuture, World};
 use std::{
@@ -27,13 +27,13 @@ const TRIED_AT_ONCE: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct Unanswered {
     processes: Mutex<BTreeSet<String>>,
-    bell: Notify,
+    notify: Notify,
 }
 
 impl Unanswered {
     pub(super) fn add(&self, process: &str) {
         self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(process.to_owned());
-        self.bell.notify_one();
+        self.notify.notify_one();
     }
 
     fn take(&self) -> BTreeSet<String> {
@@ -42,7 +42,7 @@ impl Unanswered {
 }
 
 /// Process, namespace, app, protocol.
-type Known = (String, String, String, String);
+type ChannelKey = (String, String, String, String);
 
 /// What this process knows of the others.
 pub(super) struct Members {
@@ -55,7 +55,7 @@ pub(super) struct Members {
     unanswered: Arc<Unanswered>,
     heartbeats: Arc<Heartbeats>,
     own: Instance,
-    channels: HashMap<Known, Arc<AppChannel>>,
+    channels: HashMap<ChannelKey, Arc<AppChannel>>,
     /// Whether the sockets of all are to be tried: at the start, when nothing is known, and when a process is gone.
     try_all: bool,
 }
@@ -72,7 +72,7 @@ impl Members {
             node,
             directory,
             world: Arc::clone(&peers.world),
-            changed: peers.bell(),
+            changed: peers.apps_changed(),
             unanswered: Arc::clone(peers.heartbeats.unanswered()),
             heartbeats: Arc::clone(&peers.heartbeats),
             own: peers.heartbeats.own().clone(),
@@ -101,7 +101,7 @@ impl Members {
                 () = stop.cancelled() => return,
                 _ = watch.changed() => {}
                 () = changed.notified() => {}
-                () = unanswered.bell.notified() => {}
+                () = unanswered.notify.notified() => {}
                 change = next(&mut changes) => {
                     if !self.is_for_us(change) {
                         continue;
@@ -125,7 +125,8 @@ impl Members {
 
     /// Whether it is for this process to find out which are gone: the one that holds the folder does, for all.
     fn is_for_us(&self, change: Change) -> bool {
-        let holds = || self.node.upgrade().is_some_and(|node| node.hold() == Some(Hold::Holds));
+        let holds =
+            || self.node.upgrade().is_some_and(|node| node.hold() == Some(FolderRole::Holds));
         match change {
             Change::Departure => true,
             // The one before is gone, and could not tell.
@@ -137,19 +138,19 @@ impl Members {
     pub(super) async fn look(&mut self) -> Result<(), RegistryError> {
         let Some(apps) = self.node.upgrade().map(|node| node.hosted_apps()) else { return Ok(()) };
         self.registry.announce(&self.own, &apps).await?;
-        let mut residents = self.registry.residents().await?;
+        let mut processes = self.registry.processes().await?;
         self.node
             .upgrade()
             .iter()
             .filter_map(|node| node.engines.peers())
             .for_each(|peers| peers.reach_cluster());
-        let own = residents.extract_if(.., |resident| resident.instance.id == self.own.id);
-        let own = own.map(|resident| resident.incarnation).max().unwrap_or_default();
+        let own = processes.extract_if(.., |process| process.instance.id == self.own.id);
+        let own = own.map(|process| process.incarnation).max().unwrap_or_default();
         let mut unanswered = self.unanswered.take();
         // A way that was found closed and is open again is a new way.
         self.channels.retain(|(process, ..), _| !unanswered.contains(process));
         if self.try_all {
-            unanswered.extend(residents.iter().map(|resident| resident.instance.id.clone()));
+            unanswered.extend(processes.iter().map(|process| process.instance.id.clone()));
             unanswered.extend(self.sockets.all());
             unanswered.remove(&self.own.id);
         }
@@ -159,9 +160,9 @@ impl Members {
             .map(|process| async move { sockets.is_gone(&process).await.then_some(process) });
         let gone: BTreeSet<String> =
             tried.buffer_unordered(TRIED_AT_ONCE).filter_map(ready).collect().await;
-        residents.retain(|resident| !gone.contains(&resident.instance.id));
-        self.heartbeats.follow(own, &residents);
-        self.publish(&residents);
+        processes.retain(|process| !gone.contains(&process.instance.id));
+        self.heartbeats.follow(own, &processes);
+        self.publish(&processes);
         if let Some(node) = self.node.upgrade() {
             node.registry_changed();
         }
@@ -175,9 +176,9 @@ impl Members {
         if gone.is_empty() {
             return Ok(());
         }
-        for resident in self.registry.residents().await? {
-            let Instance { id, pid, .. } = &resident.instance;
-            if gone.contains(id) && self.registry.bury(&resident).await? {
+        for process in self.registry.processes().await? {
+            let Instance { id, pid, .. } = &process.instance;
+            if gone.contains(id) && self.registry.remove_dead(&process).await? {
                 tracing::info!(pid, "a runtime that shared the data folder is gone");
             }
         }
@@ -186,10 +187,10 @@ impl Members {
     }
 
     /// Makes the apps of the others callable here.
-    fn publish(&mut self, residents: &[Resident]) {
+    fn publish(&mut self, processes: &[RegisteredProcess]) {
         let mut channels = HashMap::new();
         let mut apps = Vec::new();
-        for Resident { instance, apps: hosted, .. } in residents {
+        for RegisteredProcess { instance, apps: hosted, .. } in processes {
             for App { id, namespace, protocol, profile } in hosted {
                 let channel = protocol.as_ref().and_then(|protocol| {
                     let known =
@@ -199,7 +200,7 @@ impl Members {
                         None => self.lead_to(&known)?,
                     };
                     // What it takes and how it is, it says itself.
-                    channel.set_willing(profile.ready);
+                    channel.set_ready(profile.ready);
                     channel.set_unready(&profile.unready);
                     channels.insert(known, Arc::clone(&channel));
                     Some(channel)
@@ -217,7 +218,7 @@ impl Members {
         self.directory.set_peer_instances(apps);
     }
 
-    fn lead_to(&self, (process, namespace, app, protocol): &Known) -> Option<Arc<AppChannel>> {
+    fn lead_to(&self, (process, namespace, app, protocol): &ChannelKey) -> Option<Arc<AppChannel>> {
         let protocol = protocol.parse().ok()?;
         let socket = self.sockets.http_of(process).ok()?;
         let (unanswered, name) = (Arc::clone(&self.unanswered), process.clone());

@@ -60,7 +60,7 @@ pub(crate) struct PeerProcesses {
     sockets: Arc<PeerSockets>,
     /// Listening since the engine was opened; served once the node is there.
     open: Mutex<Option<Open>>,
-    /// Rung when this process hosts something else than before.
+    /// Notified when this process hosts something else than before.
     changed: Arc<Notify>,
     heartbeats: Arc<Heartbeats>,
     stop: CancellationToken,
@@ -70,11 +70,19 @@ pub(crate) struct PeerProcesses {
 }
 
 impl PeerProcesses {
-    pub(super) fn new(data: &Path, hearing: HeartbeatSettings, world: Arc<dyn World>) -> Arc<Self> {
+    pub(super) fn new(
+        data: &Path,
+        heartbeat_settings: HeartbeatSettings,
+        world: Arc<dyn World>,
+    ) -> Arc<Self> {
         let own = format!("{:016x}", world.random());
         let sockets = Arc::new(PeerSockets::new(data, own));
         Arc::new(Self {
-            heartbeats: Heartbeats::new(Arc::clone(&sockets), hearing, Arc::clone(&world)),
+            heartbeats: Heartbeats::new(
+                Arc::clone(&sockets),
+                heartbeat_settings,
+                Arc::clone(&world),
+            ),
             data: data.to_owned(),
             sockets,
             open: Mutex::default(),
@@ -158,8 +166,8 @@ impl PeerProcesses {
         &self.heartbeats
     }
 
-    /// Rung when an app comes, goes, or becomes callable.
-    pub(super) fn bell(&self) -> Arc<Notify> {
+    /// Notified when an app comes, goes, or becomes callable.
+    pub(super) fn apps_changed(&self) -> Arc<Notify> {
         Arc::clone(&self.changed)
     }
 
@@ -167,7 +175,7 @@ impl PeerProcesses {
     pub(super) async fn begin(self: &Arc<Self>, node: &Arc<Node>, space: Space) {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(open) = open else { return };
-        self.heartbeats.tell_node(node);
+        self.heartbeats.set_node(node);
         let first = self.serve(node, open);
         self.spawn("peer sockets", Arc::clone(self).keep_open(Arc::downgrade(node), first));
         let registry = Registry::new(space);
@@ -190,7 +198,7 @@ impl PeerProcesses {
 
     /// Puts sockets back that are gone. The old ones are not found any more; what came through them goes on.
     async fn keep_open(self: Arc<Self>, node: Weak<Node>, mut open: CancellationToken) {
-        let mut told = false;
+        let mut reported = false;
         loop {
             tokio::select! {
                 // First: what stops this closes the sockets next, and they are to stay closed.
@@ -205,7 +213,7 @@ impl PeerProcesses {
                     std::mem::replace(&mut open, self.serve(&node, again)).cancel();
                 }
                 Err(error) => {
-                    if !std::mem::replace(&mut told, true) {
+                    if !std::mem::replace(&mut reported, true) {
                         tracing::warn!(%error, "other runtimes cannot reach this one any more");
                     }
                     tokio::select! {
@@ -276,7 +284,7 @@ pub(crate) fn serve_http(
 ) -> impl Future<Output = ()> + Send + 'static + use<> {
     let relay = Arc::new(Relay::new(Arc::clone(&node.directory), Arc::clone(&node.invoker)));
     let (world, drain) = (Arc::clone(&node.world), node.settings.grace);
-    let (node, places) = (Arc::downgrade(node), Arc::new(Semaphore::new(UPGRADED_MAX)));
+    let (node, permits) = (Arc::downgrade(node), Arc::new(Semaphore::new(UPGRADED_MAX)));
     let own = nix::unistd::geteuid().as_raw();
     let upgrades: Upgrades = Arc::new(move |protocol| {
         let serve = match protocol {
@@ -285,12 +293,12 @@ pub(crate) fn serve_http(
             stop_request::PROTOCOL => stop_request::serve,
             _ => return Err(StatusCode::NOT_FOUND),
         };
-        let place = Arc::clone(&places).try_acquire_owned();
-        let place = place.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
+        let permit = Arc::clone(&permits).try_acquire_owned();
+        let permit = permit.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
         let (node, stop) = (node.clone(), stop.clone());
         Ok(Box::new(move |stream: UnixStream| {
             Box::pin(async move {
-                let _place = place;
+                let _permit = permit;
                 if !stream.peer_cred().is_ok_and(|peer| peer.uid() == own) {
                     return tracing::warn!("a process of another user was turned away");
                 }

@@ -83,7 +83,7 @@ impl PeerSockets {
         // The data folder too, where it is new: its user's alone from the first moment on.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         fs::set_permissions(&self.folder, Permissions::from_mode(0o700))?;
-        let [http, heartbeats] = self.places();
+        let [http, heartbeats] = self.paths();
         let open = Open { http: http.listen()?, heartbeats: heartbeats.receive()? };
         self.opened.store(true, Ordering::Release);
         Ok(open)
@@ -116,11 +116,11 @@ impl PeerSockets {
 
     /// Waits until a socket is gone that this process has opened.
     pub(super) async fn lost(&self, world: &dyn World) {
-        let places = self.places();
-        SocketPath::removed(&places.each_ref(), world).await;
+        let paths = self.paths();
+        SocketPath::removed(&paths.each_ref(), world).await;
     }
 
-    fn places(&self) -> [SocketPath; 2] {
+    fn paths(&self) -> [SocketPath; 2] {
         [HTTP, HEARTBEATS]
             .map(|ending| SocketPath::new(&self.folder.join(format!("{}{ending}", self.own))))
     }

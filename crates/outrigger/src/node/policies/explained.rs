@@ -1,6 +1,6 @@
 //! The output of `policy explain`: each policy of a target in the order in which a call meets it, with its origin.
 
-use super::{Effective, Policies, RECONNECT, words};
+use super::{Effective, Policies, RECONNECT, describe};
 use crate::failure::Failure;
 use outrigger_calls::StickyBy;
 use outrigger_kernel::Mono;
@@ -44,12 +44,12 @@ impl Effective<'_> {
     pub(crate) fn explained(&self) -> Vec<Explained> {
         let balance = self.balance.as_ref();
         let more = [
-            ("fallback", self.fallback.as_ref().map(|(_, settings)| words::fallback(settings))),
-            ("cache", self.cache.as_ref().map(|(_, settings)| words::cache(settings))),
-            ("rate", self.limit.as_ref().map(words::limit)),
-            ("bulkhead", self.seats.as_ref().map(words::seats)),
+            ("fallback", self.fallback.as_ref().map(|(_, settings)| describe::fallback(settings))),
+            ("cache", self.cache.as_ref().map(|(_, settings)| describe::cache(settings))),
+            ("rate", self.limit.as_ref().map(describe::limit)),
+            ("bulkhead", self.caller_bulkhead.as_ref().map(describe::caller_bulkhead)),
             ("balance", balance.map(|balance| in_words(balance, self.sticky.as_ref()))),
-            ("fault", self.faults.as_ref().map(words::faults)),
+            ("fault", self.faults.as_ref().map(describe::faults)),
         ];
         let mut parts = self.policy.explain();
         parts.extend(more.into_iter().filter_map(|(part, says)| Some((part, says?))));
@@ -159,7 +159,7 @@ spec:
         assert!(issues.is_empty(), "{issues:?}");
         let Body::Resiliency(resource) = &found[0].body else { panic!("{found:?}") };
         let policies = Policies::new(vec![&**resource]);
-        let told: Vec<String> = policies
+        let lines: Vec<String> = policies
             .app(Some("cart"))
             .unwrap()
             .explained()
@@ -167,7 +167,7 @@ spec:
             .map(|part| format!("{}: {} [{}]", part.part, part.says, part.from))
             .collect();
         assert_eq!(
-            told,
+            lines,
             [
                 "overall: 10s for the call, queues and waits included [timeouts.patient at r.yaml:7:7]",
                 "rate: 100 calls in 1s, 10 at once, by all who share it [rateLimits.hundred at r.yaml:14:7]",

@@ -31,26 +31,26 @@ pub(super) struct Nodes {
     pub(super) addresses: Vec<String>,
 }
 
-pub(super) struct Hosts {
+pub(super) struct StoreHosts {
     pub(super) is_cluster: bool,
     tls: Arc<ClientTls>,
     /// The addresses that were given. They are asked also when the cluster does not list them: one may be a load balancer's.
     given: Vec<String>,
-    known: Mutex<Known>,
+    known: Mutex<HostCache>,
     world: Arc<dyn World>,
 }
 
 #[derive(Default)]
-struct Known {
+struct HostCache {
     /// The cluster that answered first. Another one at the same address has other data.
     cluster: Option<u64>,
     members: Vec<String>,
     channels: HashMap<String, Arc<AppChannel>>,
     /// By process: the address of its node.
-    places: HashMap<String, String>,
+    process_hosts: HashMap<String, String>,
 }
 
-impl Hosts {
+impl StoreHosts {
     pub(super) fn one(given: Vec<String>, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Self {
         Self { is_cluster: false, tls, given, known: Mutex::default(), world }
     }
@@ -66,7 +66,7 @@ impl Hosts {
         Ok(Self { is_cluster: true, ..Self::one(given, tls, world) })
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, HostCache> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -169,7 +169,7 @@ impl Hosts {
         while let Some((host, answer)) = answers.next().await {
             match answer {
                 Ok(_) => {
-                    self.known().places.insert(process.to_owned(), host.clone());
+                    self.known().process_hosts.insert(process.to_owned(), host.clone());
                     return Ok(host);
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => answering.push(host),
@@ -200,7 +200,7 @@ impl Hosts {
         process: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        let place = self.known().places.get(process).cloned();
+        let place = self.known().process_hosts.get(process).cloned();
         let host = match place {
             Some(host) => host,
             None => self.locate(process).await?,
@@ -211,6 +211,6 @@ impl Hosts {
     }
 
     pub(super) fn forget(&self, process: &str) {
-        self.known().places.remove(process);
+        self.known().process_hosts.remove(process);
     }
 }

@@ -10,7 +10,7 @@
 //! each leads to the one of the same name on the other host; there, sockets in the name of this process lead here. So everything
 //! that works between processes works between hosts: the store, events, workflows, calls and heartbeats.
 //!
-//! Who may do this is an identity of its own ([`outrigger_identity::STORE`]), for which `outrigger ca token --store` makes a
+//! This needs an identity of its own ([`outrigger_identity::STORE`]), for which `outrigger ca token --store` makes a
 //! token. It counts for as much as being a process of the same user on that host.
 //!
 //! In a cluster every node is such a host, and its secret stands for the identity. A runtime without data attaches to one node,
@@ -32,7 +32,7 @@ use crate::{node::cluster::ClusterFile, settings::node::StoreHost};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
-use hosts::Hosts;
+use hosts::StoreHosts;
 use http::Method;
 use outrigger_calls::{Body, ClientTls, Timeouts, body};
 use outrigger_coordination::nodes::HEARTBEAT_BYTES_MAX;
@@ -68,7 +68,7 @@ const QUEUE: usize = 256;
 
 /// The way to the store of another host, and to the processes of other hosts.
 pub(crate) struct RemoteStore {
-    hosts: Hosts,
+    hosts: StoreHosts,
     /// The folder that has the sockets that lead there.
     folder: PathBuf,
     attachment: ArcSwapOption<Attachment>,
@@ -89,7 +89,7 @@ struct Attachment {
 
 impl RemoteStore {
     fn new(
-        hosts: Hosts,
+        hosts: StoreHosts,
         folder: PathBuf,
         unanswered: Arc<Unanswered>,
         world: Arc<dyn World>,
@@ -106,7 +106,8 @@ impl RemoteStore {
         unanswered: Arc<Unanswered>,
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
-        let hosts = Hosts::cluster(vec![file.address.clone()], &file.secret, Arc::clone(&world))?;
+        let hosts =
+            StoreHosts::cluster(vec![file.address.clone()], &file.secret, Arc::clone(&world))?;
         Ok(Self::new(hosts, folder, unanswered, world))
     }
 
@@ -123,20 +124,20 @@ impl RemoteStore {
     ) -> io::Result<Arc<Self>> {
         let (given, mut renewing) = (host.addresses.clone(), None);
         let hosts = if let Some(secret) = &host.secret {
-            Hosts::cluster(given, secret, Arc::clone(&world))?
+            StoreHosts::cluster(given, secret, Arc::clone(&world))?
         } else {
             let workload = certificate::of(host, &world).await.map_err(io::Error::other)?;
             let tls = workload.calling(STORE.0, STORE.1).map_err(io::Error::other)?;
             let tls = ClientTls::mutual(tls, &Identity::server_name(STORE.0, STORE.1));
             renewing = Some(certificate::renew(host.clone(), workload, Arc::clone(&world)));
-            Hosts::one(given, tls.map_err(io::Error::other)?, Arc::clone(&world))
+            StoreHosts::one(given, tls.map_err(io::Error::other)?, Arc::clone(&world))
         };
         let store = Self::new(hosts, own.proxies(), unanswered, world);
-        let (deadline, mut told) = (Deadline::after(&*store.world, FOUND_WITHIN), false);
+        let (deadline, mut reported) = (Deadline::after(&*store.world, FOUND_WITHIN), false);
         let attached = loop {
             match store.attach(own).await {
                 Err(error) if !deadline.expired(store.world.mono()) => {
-                    if !std::mem::replace(&mut told, true) {
+                    if !std::mem::replace(&mut reported, true) {
                         tracing::warn!("waiting for the store {host}: {error}");
                     }
                     store.world.sleep(PAUSE).await;

@@ -1,7 +1,7 @@
 //! Streams between two hosts that share a store: tunnelled connections, and heartbeats as small records.
 //!
 //! ```text
-//!   record = process (16 letters) ++ length (2 bytes, little endian) ++ heartbeat
+//!   record = process (16 characters) ++ length (2 bytes, little endian) ++ heartbeat
 //! ```
 //!
 //! A record without a heartbeat says that the host is still there.
@@ -23,13 +23,13 @@ use tokio_util::{io::ReaderStream, sync::CancellationToken};
 
 /// Read from a socket at once.
 const READ_BYTES: usize = 64 * 1024;
-/// Letters in the name of a process.
+/// Characters in the name of a process.
 const NAME_BYTES: usize = 16;
 const HEAD_BYTES: usize = NAME_BYTES + 2;
 /// How often each side says that it is there.
 const SAID_EVERY: Duration = Duration::from_secs(2);
 /// After how much silence the other host counts as gone.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether `name` is that of a process, and so part of the name of a socket and nothing else.
 pub(crate) fn is_process(name: &str) -> bool {
@@ -119,7 +119,7 @@ impl Records {
 
 /// Hands what comes from the other host to `hear`, and tells it through `say` that this one is there, until either is gone or
 /// `stop`.
-pub(super) async fn attend(
+pub(super) async fn exchange_heartbeats(
     mut from: Body,
     say: &mpsc::Sender<Bytes>,
     mut hear: impl FnMut(&str, &[u8]) + Send,
@@ -127,7 +127,7 @@ pub(super) async fn attend(
     stop: &CancellationToken,
 ) {
     let (mut records, nothing) = (Records::default(), record(&"0".repeat(NAME_BYTES), b""));
-    let (mut silent, mut due) = (world.sleep(SILENCE_MAX), world.sleep(Duration::ZERO));
+    let (mut silent, mut due) = (world.sleep(IDLE_TIMEOUT), world.sleep(Duration::ZERO));
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -140,7 +140,7 @@ pub(super) async fn attend(
             }
             piece = from.frame() => {
                 let Some(Ok(piece)) = piece else { return };
-                silent = world.sleep(SILENCE_MAX);
+                silent = world.sleep(IDLE_TIMEOUT);
                 let Ok(heard) = records.take(piece.data_ref().map_or(&[], |data| data)) else { return };
                 heard.iter().for_each(|(process, heartbeat)| hear(process, heartbeat));
             }

@@ -1,0 +1,39 @@
+//! The conformance tests, on fresh folders.
+
+use crate::{Local, Options};
+use outrigger_keyspace::{KeySpace, conformance::Suite};
+use outrigger_sim::SimWorld;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+use tempfile::TempDir;
+
+/// The engines are in the folder.
+fn suite(seed: u64) -> (TempDir, Suite) {
+    let folder = tempfile::tempdir().unwrap();
+    let (parent, opened) = (folder.path().to_owned(), AtomicU64::new(0));
+    let suite = Suite::new(SimWorld::new(seed), move |world| {
+        let dir = parent.join(opened.fetch_add(1, Ordering::SeqCst).to_string());
+        async move { Local::open(&dir, world, Options::default()).unwrap() as Arc<dyn KeySpace> }
+    });
+    (folder, suite)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_exercise() {
+    let (_folder, suite) = suite(1);
+    suite.run_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn behaves_as_the_model() {
+    let (_folder, suite) = suite(2);
+    suite.property(48).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn is_strictly_serializable() {
+    let (_folder, suite) = suite(3);
+    suite.histories(4).await;
+}

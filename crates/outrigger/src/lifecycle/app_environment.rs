@@ -1,0 +1,85 @@
+//! The environment variables that an app is started with, and where its output goes.
+
+use super::Options;
+use crate::{
+    failure::{Exit, Failure},
+    launch::{AppLaunch, Launch},
+    logging::{Sink, coloured},
+    node::Sidecar,
+    supervise::{Command, LogForwarder, Prefix},
+};
+use outrigger_kernel::World;
+use outrigger_resources::run_file::LogDestination;
+use std::{fs::File, sync::Arc};
+
+/// Colours of app names, as terminals number them.
+const COLOURS: [u8; 6] = [36, 33, 32, 35, 34, 31];
+
+/// What stands before the lines of the app at `index`, when the longest name is `width` wide.
+pub(super) fn prefix(index: usize, width: usize, launch: &Launch, options: &Options) -> Prefix {
+    match (options.as_dapr, &launch.run_file) {
+        (true, None) => Prefix::Banner,
+        (true, Some(_)) => Prefix::NamedBanner,
+        (false, _) => {
+            let colour = coloured(Sink::Stdout).then(|| COLOURS[index % COLOURS.len()]);
+            Prefix::Column { width, colour }
+        }
+    }
+}
+
+/// Where the app's output goes.
+pub(super) fn log(
+    app: &AppLaunch,
+    prefix: Prefix,
+    world: &dyn World,
+) -> Result<Arc<LogForwarder>, Failure> {
+    let file = (app.output != LogDestination::Console).then(|| {
+        let name = format!("{}_app_{}.log", app.settings.id, world.wall().0 / 1000);
+        let path = app.logs_dir.join(name);
+        std::fs::create_dir_all(&app.logs_dir)
+            .and_then(|()| File::options().create(true).append(true).open(&path))
+            .map_err(|error| {
+                Failure::new("OUTR-0017", Exit::Failed, "the app's log file cannot be written")
+                    .at(path.display())
+                    .why(error)
+            })
+    });
+    let console = app.output != LogDestination::File;
+    Ok(LogForwarder::new(&app.settings.id, prefix, console, file.transpose()?))
+}
+
+/// What apps expect to find in their environment.
+pub(super) fn with_environment(command: &Command, app: &AppLaunch, sidecar: &Sidecar) -> Command {
+    let settings = &app.settings;
+    let ports = sidecar.ports();
+    let mut ours = vec![
+        ("APP_ID", settings.id.clone()),
+        ("DAPR_HTTP_PORT", ports.http.to_string()),
+        ("DAPR_GRPC_PORT", ports.grpc.to_string()),
+        // Some languages buffer output that is piped; a person is waiting for it.
+        ("PYTHONUNBUFFERED", "1".to_owned()),
+    ];
+    if let Some(port) = ports.metrics {
+        ours.push(("DAPR_METRICS_PORT", port.to_string()));
+    }
+    if let Some(channel) = &settings.channel {
+        ours.push(("APP_PROTOCOL", channel.protocol.clone()));
+        ours.push(("APP_CHANNEL_ADDRESS", channel.address.clone()));
+        ours.extend(channel.port.map(|port| ("APP_PORT", port.to_string())));
+        ours.extend(settings.app_token.clone().map(|token| ("APP_API_TOKEN", token)));
+    }
+    ours.extend(settings.api.api_token.clone().map(|token| ("DAPR_API_TOKEN", token)));
+    if !settings.namespace.is_empty() {
+        ours.push(("NAMESPACE", settings.namespace.clone()));
+    }
+    let mut command = command.clone();
+    for (name, value) in ours {
+        // The user's own word is the last one, but ports are facts.
+        if name.ends_with("_PORT") && name.starts_with("DAPR_") {
+            command.env.insert(name.to_owned(), value);
+        } else {
+            command.env.entry(name.to_owned()).or_insert(value);
+        }
+    }
+    command
+}

@@ -1,0 +1,134 @@
+//! Under the name of Dapr's CLI: the lines that tutorials compare, on standard output, and its ways with flags.
+
+use crate::harness::{Sandbox, eventually, free_port, set, stderr, stdout, try_http};
+use std::{
+    io::Write,
+    os::unix::process::CommandExt,
+    process::{Command, Output, Stdio},
+};
+
+fn command(sandbox: &Sandbox, arguments: &[&str]) -> Command {
+    let mut command = sandbox.command(arguments);
+    command.arg0("dapr");
+    command
+}
+
+fn output(sandbox: &Sandbox, arguments: &[&str]) -> Output {
+    command(sandbox, arguments).output().unwrap()
+}
+
+/// The lines of `expected` follow one another in `said`, each within a line.
+fn follow(said: &str, expected: &[&str]) {
+    let mut lines = said.lines();
+    for wanted in expected {
+        assert!(lines.any(|line| line.contains(wanted)), "{wanted:?} does not follow in:\n{said}");
+    }
+}
+
+#[test]
+fn one_app_says_what_tutorials_look_for() {
+    let sandbox = Sandbox::new();
+    sandbox.file("app.sh", "echo hello; echo oops >&2; echo http $DAPR_HTTP_PORT");
+    // Flags are read after the command, too, and a default port gives way to one that was named.
+    let line = ["run", "--app-id", "one", "--dapr-grpc-port", "3500", "sh", "app.sh"];
+    let ended = output(&sandbox, &[&line[..], &["--ephemeral", "--metrics-port", "0"]].concat());
+    assert_eq!(ended.status.code(), Some(0), "{}", stderr(&ended));
+    let said = stdout(&ended);
+    follow(
+        &said,
+        &["Starting Dapr with id one. HTTP Port: ", "You're up and running! Both Dapr and"],
+    );
+    follow(&said, &["== APP == hello", "Exited App successfully", "Exited Dapr successfully"]);
+    follow(&said, &["== APP == oops"]);
+    assert!(!said.contains("http 3500"), "{said}");
+}
+
+#[test]
+fn one_app_of_a_run_file_can_be_stopped() {
+    let sandbox = Sandbox::new();
+    let app = |id: &str, port: u16| {
+        format!(
+            "- {{appID: {id}, appDirPath: ., daprHTTPPort: {port}, command: [sleep, \"600\"]}}\n"
+        )
+    };
+    let (one, other) = (free_port(), free_port());
+    let file = format!("version: 1\napps:\n{}{}", app("one", one), app("other", other));
+    let mut run = command(&sandbox, &["run", "-f", "-", "--ephemeral", "--app-id", "ignored"]);
+    // The user who started it may stop it, also without the token that the API asks for.
+    run.env("DAPR_API_TOKEN", "secret");
+    let mut run =
+        run.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    run.stdin.take().unwrap().write_all(file.as_bytes()).unwrap();
+    eventually("both serve", || {
+        stdout(&output(&sandbox, &["list", "-o", "name"])) == "one\nother\n"
+    });
+    let stopped = output(&sandbox, &["stop", "--app-id", "one"]);
+    assert_eq!(
+        stdout(&stopped),
+        "\u{2705}  app stopped successfully: one\n",
+        "{}",
+        stderr(&stopped)
+    );
+    assert!(try_http(one, "GET", "/v1.0/healthz", "").is_none());
+    assert_eq!(stdout(&output(&sandbox, &["list", "-o", "name"])), "other\n");
+    assert_eq!(set(other, "k", "1"), 401);
+    assert_eq!(output(&sandbox, &["stop", "--app-id", "other"]).status.code(), Some(0));
+    let ended = run.wait_with_output().unwrap();
+    assert_eq!(ended.status.code(), Some(0));
+    let said = stdout(&ended);
+    follow(&said, &["should be configured in the run file instead: app-id"]);
+    for id in ["one", "other"] {
+        let started = format!("Started Dapr with app id \"{id}\". HTTP Port: ");
+        let started = [format!("Validating config and starting app \"{id}\""), started];
+        follow(&said, &[&*started[0], &*started[1], "Writing log files to directory"]);
+    }
+    follow(&said, &["Exited Dapr successfully", "Exited App successfully"].repeat(2));
+}
+
+#[test]
+fn a_run_file_is_stopped_by_its_folder() {
+    let sandbox = Sandbox::new();
+    let script = "echo variable $TOLD; exec sleep 600";
+    sandbox.file(
+        "dapr.yaml",
+        &format!(
+            "version: 1\ncommon: {{env: {{TOLD: both}}}}\napps:\n- {{appID: same, appDirPath: ., command: [sh, -c, \"{script}\"]}}\n\
+             - {{appID: same, appDirPath: ., command: [sh, -c, \"{script}\"]}}\n"
+        ),
+    );
+    let mut running = crate::harness::start(command(&sandbox, &["run", "-f", ".", "--ephemeral"]));
+    running.until("== APP - same == variable both");
+    running.until("== APP - same == variable both");
+    let port = stdout(&output(&sandbox, &["list", "-o", "jsonl"]));
+    let port: serde_json::Value = serde_json::from_str(port.lines().next().unwrap()).unwrap();
+    let port = u16::try_from(port["httpPort"].as_u64().unwrap()).unwrap();
+    let secret = try_http(port, "GET", "/v1.0/secrets/secretstore/TOLD", "").unwrap();
+    assert_eq!(secret.body, r#"{"TOLD":"both"}"#);
+    let stopped = output(&sandbox, &["stop", "-f", "."]);
+    assert!(stdout(&stopped).contains("Dapr and app processes stopped successfully"));
+    assert_eq!(running.end().0, 0);
+}
+
+#[test]
+fn events_calls_and_words_without_a_meaning_here() {
+    let sandbox = Sandbox::new();
+    let (_running, _) = sandbox.sidecar(&["--ephemeral"]);
+    let file = sandbox.file("event.json", r#"{"n":1}"#);
+    let metadata = r#"{"rawPayload":"true"}"#;
+    let line = ["publish", "--publish-app-id", "app", "--pubsub", "pubsub", "--topic", "t"];
+    let more = ["--data-file", file.to_str().unwrap(), "--metadata", metadata];
+    let published = output(&sandbox, &[&line[..], &more].concat());
+    assert_eq!(
+        stdout(&published),
+        "\u{2705}  Event published successfully\n",
+        "{}",
+        stderr(&published)
+    );
+    for (word, code) in
+        [("init", 0), ("uninstall", 0), ("upgrade", 0), ("dashboard", 1), ("logs", 1)]
+    {
+        let answered = output(&sandbox, &[word, "--all", "-k"]);
+        assert_eq!(answered.status.code(), Some(code), "{word}");
+        assert!(!answered.stderr.is_empty(), "{word}");
+    }
+}
