@@ -1,4 +1,4 @@
-//! How the tests are compiled: everything once.
+//! Compiles the tests and doc tests so that every crate is built only once.
 //!
 //! Crates of others are compiled exactly as for the release, so that tests and release share them. Ours are compiled
 //! unoptimised, with assertions and overflow checks, by clippy's driver, which compiles as `rustc` does and lints on the way.
@@ -64,8 +64,8 @@ fn linted(arguments: &[&str]) -> Result<Command> {
 
 fn packages() -> Result<Vec<String>> {
     let asked = ["metadata", "--no-deps", "--format-version", "1", "--locked"];
-    let told: Value = serde_json::from_str(&shell::output(&mut shell::cargo(&asked))?)?;
-    let packages = told["packages"].as_array().context("cargo tells no packages")?;
+    let reply: Value = serde_json::from_str(&shell::output(&mut shell::cargo(&asked))?)?;
+    let packages = reply["packages"].as_array().context("cargo tells no packages")?;
     Ok(packages.iter().filter_map(|package| Some(package["name"].as_str()?.to_owned())).collect())
 }
 

@@ -1,6 +1,6 @@
-//! The foreign words of the wire, each in one place: headers, metadata keys, event types.
+//! Constants of the wire protocol: header names, metadata keys, media types, event types.
 //!
-//! The blocks below this crate never say these words; they get them as values from here.
+//! The crates below this one never spell these names; they get them as values from here.
 
 /// Header (and gRPC metadata) that carries the token a caller must know.
 pub const API_TOKEN: &str = "dapr-api-token";
@@ -66,7 +66,7 @@ pub const ALREADY_DONE: &str = "outrigger-already-done";
 /// Request metadata of a state item over gRPC: what the bytes are.
 pub const CONTENT_TYPE: &str = "contentType";
 
-/// Header and gRPC metadata of a change of state: the lock or slot that must still be held; see `operations::fence`.
+/// Header and gRPC metadata of a change of state: the lock or slot that must still be held; see `locks/store.rs`.
 pub const IF_FENCE: &str = "if-fence";
 /// Header and gRPC metadata of state. In an answer: the revision of the store that was read or written. In a read: the oldest
 /// revision that will do.

@@ -1,5 +1,4 @@
-//! A fast hash for tables whose keys are keys of the map: xxh3, seeded anew for each table, so that users cannot
-//! aim for a crowded place.
+//! A fast hasher for hash tables of keys: xxh3, seeded anew for each table, so that clients cannot force collisions.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -22,18 +21,18 @@ impl Hashing {
 }
 
 impl BuildHasher for Hashing {
-    type Hasher = Hashed;
+    type Hasher = SeededHasher;
 
-    fn build_hasher(&self) -> Hashed {
-        Hashed(self.0)
+    fn build_hasher(&self) -> SeededHasher {
+        SeededHasher(self.0)
     }
 }
 
 /// What was hashed so far is the seed of what comes next.
 #[derive(Debug)]
-pub(crate) struct Hashed(u64);
+pub(crate) struct SeededHasher(u64);
 
-impl Hasher for Hashed {
+impl Hasher for SeededHasher {
     fn finish(&self) -> u64 {
         self.0
     }

@@ -1,11 +1,11 @@
-//! Planted bugs: mistakes that an engine's author could make, behind a switch that only tests can throw, to prove that
-//! the exam and the history checkers find them.
+//! Planted bugs (mutation testing): deliberate mistakes that only tests can switch on, to show that the conformance tests
+//! and the history checkers find them.
 //!
 //! Where a bug would be, the code asks [`is`]. Without the feature `planted` (and outside this crate's own tests) the
 //! answer is a constant `false` and nothing of it is left. With it, a bug is planted for one thread and for as long as
 //! `with` runs: an engine with threads of its own must be driven by hand.
 
-/// What goes wrong. Each is found; by what, the tests of the exam (feature `exam`) say.
+/// A planted bug. `docs/reference/planted-bugs.md` says which test finds each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A key that was read and has changed is no conflict.

@@ -1,5 +1,4 @@
-//! What a follower knows of its engine without asking: the newest revision and time it has heard of, the last status, and the
-//! standing watches.
+//! A follower's cached state: the newest revision and time it has received, the last status, and its registered watches.
 //!
 //! Every number here is a lower bound that only grows, across holders too, since revisions and times do.
 
@@ -110,7 +109,7 @@ impl FollowerState {
         }
     }
 
-    /// Registers all watches with `connection`. What they missed meanwhile they are told at once.
+    /// Registers all watches with `connection`. They are notified at once of what they missed meanwhile.
     pub(super) fn attach(&self, connection: &Arc<Connection>) {
         let mut watches = lock(&self.watches);
         for (at, (number, watch)) in watches.by_number.iter_mut().enumerate() {

@@ -1,11 +1,11 @@
-//! What changes among the processes of a folder.
+//! Notifications of changes among the processes that share a data folder.
 
 use super::Shared;
 use crate::client::Engine;
 use std::fmt;
 use tokio::sync::watch::Receiver;
 
-/// News of the processes of a folder. What happened more than once since the last time is told once.
+/// News of the processes of a folder. What happened more than once since the last call is reported once.
 pub struct Changes {
     engine: Receiver<Engine>,
     departures: Receiver<u64>,

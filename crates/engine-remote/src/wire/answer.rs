@@ -1,4 +1,4 @@
-//! What a server says: answers, each with the id of its request, and news that were not asked for.
+//! Server messages: responses, each with the id of its request, and unsolicited notifications.
 
 use outrigger_kernel::Wall;
 use outrigger_keyspace::wire::{Malformed, Reader, Wire, layout};
@@ -45,7 +45,7 @@ layout! { Answer, "there is no such answer":
 /// The last tag of those that answer a request; their id comes first.
 const LAST_WITH_ID: u8 = 9;
 
-/// How the engine fares.
+/// The engine's current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     pub(crate) now: Wall,

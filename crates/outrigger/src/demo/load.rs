@@ -1,5 +1,5 @@
-//! Orders at a steady rate, each repeated until it is accepted, each followed until it is shipped or
-//! cancelled.
+//! The demo's load generator: sends orders at a constant rate, retries each until it is accepted, and tracks it until it is
+//! shipped or cancelled.
 //!
 //! The rate is open-loop: an order is sent when its time has come, whether or not earlier ones were answered. At most
 //! [`UNDER_WAY_MAX`] are under way at once; what would go beyond is counted as skipped, never queued.
@@ -71,7 +71,7 @@ pub(super) struct Figures {
 }
 
 #[derive(Default)]
-struct Book {
+struct OrderBook {
     orders: BTreeMap<String, Order>,
     figures: Figures,
 }
@@ -79,7 +79,7 @@ struct Book {
 /// The generator and its book of orders. Clones share both.
 #[derive(Clone)]
 pub(super) struct Load {
-    book: Arc<Mutex<Book>>,
+    book: Arc<Mutex<OrderBook>>,
     stopped: Arc<AtomicBool>,
     dapr: Dapr,
     world: Arc<dyn World>,
@@ -119,7 +119,7 @@ impl Load {
         self.book().figures.clone()
     }
 
-    fn book(&self) -> MutexGuard<'_, Book> {
+    fn book(&self) -> MutexGuard<'_, OrderBook> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

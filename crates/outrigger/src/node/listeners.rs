@@ -1,8 +1,8 @@
-//! Everything that is served for one app, bound before anything is: so a taken port stops the start cleanly.
+//! The listeners of one app, all bound before any is served, so that a port in use stops the start cleanly.
 
 use crate::{
     failure::{Exit, Failure},
-    ports::{Bound, Ours, WhenTaken, bind},
+    ports::{Bound, ReservedPorts, WhenTaken, bind},
     settings::app::{AppSettings, Port},
 };
 use outrigger_api::Listener;
@@ -34,7 +34,7 @@ impl Listeners {
     pub(super) fn open(
         settings: &AppSettings,
         when_taken: WhenTaken,
-        ours: &Ours,
+        ours: &ReservedPorts,
     ) -> Result<Self, Failure> {
         let wanted = &settings.ports;
         let mut moved = Vec::new();

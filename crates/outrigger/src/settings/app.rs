@@ -1,4 +1,4 @@
-//! What one app wants of the runtime beside it.
+//! The settings of one app's sidecar.
 
 use super::{Environment, Layers};
 use crate::failure::{Exit, Failure};
@@ -70,7 +70,7 @@ impl AppSettings {
     /// still to be found.
     ///
     /// # Errors
-    /// When a value is out of range; the failure names who set it.
+    /// When a value is out of range; the failure names where it was set.
     pub(crate) fn read(layers: &Layers, id: &str, called: bool) -> Result<Self, Failure> {
         let paths = |key| layers.list(key).into_iter().map(PathBuf::from).collect();
         let channel = called || layers.port("app.port").is_some();
@@ -149,10 +149,10 @@ fn api(layers: &Layers) -> Settings {
     Settings {
         api_token: layers.owned("api.token"),
         max_body_bytes: size(layers, "limits.body-size", "limits.body-size-mb", 1 << 20),
-        // The reference's bound of 4 KiB is one line of its buffer; ours is the whole head, so it is never below this.
+        // Dapr's bound of 4 KiB is one line of its buffer; ours is the whole head, so it is never below this.
         max_header_bytes: header.max(64 * 1024),
         call_timeout: layers.duration("calls.timeout").unwrap_or(Duration::MAX),
-        stream_silence: layers.duration("calls.stream-silence").unwrap_or(Duration::MAX),
+        stream_idle_timeout: layers.duration("calls.stream-silence").unwrap_or(Duration::MAX),
         allowed_origins: origins.map(ToOwned::to_owned).collect(),
         log_requests: layers.switch("api.logging"),
         ask_for_subscriptions: !layers
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn calls_have_no_limit_unless_one_is_set() {
         let app = AppSettings::read(&Layers::default(), "a", false).unwrap();
-        let times = (app.api.call_timeout, app.api.stream_silence);
+        let times = (app.api.call_timeout, app.api.stream_idle_timeout);
         assert_eq!(times, (std::time::Duration::MAX, std::time::Duration::MAX));
         let app = AppSettings::read(&with(&[("calls.timeout", "1500ms")]), "a", false).unwrap();
         assert_eq!(app.api.call_timeout.as_millis(), 1500);

@@ -1,5 +1,5 @@
-//! What settings refer to and components are served by, asked for before any of them is made: secrets, which may be in a
-//! store elsewhere, and pluggable components.
+//! Resolves what components depend on before any is built: secret references, which may name an external store, and
+//! connections to pluggable components.
 
 use super::Builder;
 use crate::failure::Failure;
@@ -117,7 +117,7 @@ impl Builder<'_> {
         let Some(Ok(offer)) = self.offers.get(&component.type_name) else { return Ok(None) };
         let mut settings = settings.clone();
         if Block::of(&component.type_name) == Some(Block::Pubsub) {
-            // The reference names the group of the app in this way.
+            // Dapr names the group of the app in this way.
             let group = settings.entry("consumerID".to_owned()).or_default();
             if group.trim().is_empty() {
                 group.clone_from(&self.app.id);

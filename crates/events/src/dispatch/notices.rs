@@ -1,0 +1,60 @@
+//! Reads and applies a dispatcher's notices: changes to its group that others have committed. See [`crate::notice`].
+
+use super::{Dispatcher, READ_PAUSE};
+use crate::{
+    error::StoreError,
+    notice::{self, Notices},
+    tables::Attempts,
+};
+use outrigger_kernel::Wall;
+use std::time::Duration;
+
+impl Dispatcher {
+    pub(super) fn start_reading_notices(&mut self) {
+        let now = self.now();
+        // Notices are there until the commit that deletes them: read before it, they would be heard twice.
+        let wanted = !self.notices_read
+            && self.reading_notices.is_none()
+            && self.saved >= self.notices_applied_to;
+        if !wanted || self.read_again.is_some_and(|at| at > now) {
+            return;
+        }
+        self.notices_read = true;
+        let (space, group) = (self.start.shared.space.clone(), self.group_keys.clone());
+        let reading_notices = notice::read(space, group, self.claimed.clone(), self.seen);
+        self.reading_notices = Some(Box::pin(reading_notices));
+    }
+
+    pub(super) fn on_notices(&mut self, notices: Result<Notices, StoreError>) {
+        let Notices { superseded, paused, told, more } = match notices {
+            Ok(notices) => notices,
+            Err(error) => {
+                tracing::warn!(topic = %self.start.topic, %error, "notices could not be read");
+                self.notices_read = false;
+                self.read_again = Some(self.now().plus(READ_PAUSE));
+                return;
+            }
+        };
+        self.superseded |= superseded;
+        self.paused = paused.unwrap_or(self.paused);
+        let world = self.start.shared.space.world();
+        let (mono, wall) = (world.mono(), world.wall());
+        let any = !told.is_empty();
+        for (key, message) in told.into_iter().filter(|_| !superseded) {
+            let due = |attempts: &Attempts| mono.plus(pause(attempts, wall));
+            let message =
+                message.map(|(stamp, attempts)| (stamp, attempts.clone(), due(&attempts)));
+            self.ledger.noticed(key, message);
+        }
+        if any {
+            self.notices_applied_to = self.ledger.judged();
+        }
+        self.notices_read &= !more;
+    }
+}
+
+/// How long a failed message still has to wait: never longer than it was to, however far the clock jumped.
+pub(super) fn pause(attempts: &Attempts, now: Wall) -> Duration {
+    let left = Wall(attempts.not_before_ms).since(now);
+    left.min(Duration::from_millis(attempts.pause_ms))
+}
