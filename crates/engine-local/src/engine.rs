@@ -117,6 +117,9 @@ impl Engine {
     /// Carries a commit on the caller's thread, if it is alone; else gives it back. The caller is kept for as long as the disk
     /// takes, but never two of them.
     pub(crate) fn carry_alone(&self, bytes: usize, queued: Queued) -> Result<(), Queued> {
+        if outrigger_kernel::is_multiplexed() {
+            return Err(queued);
+        }
         let (mut batch, mut input) = (Batch::default(), CommitterInput::default());
         let committer = self.pipeline.begin_alone(bytes, queued, &mut batch.load, &mut input)?;
         let _guard = StopGuard(self);

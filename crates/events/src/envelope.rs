@@ -19,11 +19,11 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use outrigger_kernel::{Wall, World};
 use serde::{
-    Serialize,
-    de::{Deserialize, Deserializer, MapAccess, Visitor},
+    Deserialize, Serialize,
+    de::{Deserializer, MapAccess, Visitor},
 };
 use serde_json::value::{RawValue, to_raw_value};
-use std::{collections::BTreeMap, fmt};
+use std::{borrow::Cow, collections::BTreeMap, fmt, ops::Range};
 
 /// The content type of an envelope.
 pub const CONTENT_TYPE: &str = "application/cloudevents+json";
@@ -241,7 +241,10 @@ impl Names {
 /// whole, whatever the others are.
 #[derive(Clone, Debug)]
 pub struct Envelope {
-    members: Vec<(String, Box<RawValue>)>,
+    /// All names and values, one after the other: every delivery parses an envelope, and this takes two allocations.
+    text: String,
+    /// Where in `text` each member's name and value are.
+    members: Vec<(Range<usize>, Range<usize>)>,
 }
 
 /// Why something is not an envelope.
@@ -267,13 +270,33 @@ impl Envelope {
     /// # Errors
     /// When it is not a JSON object.
     pub fn parse(json: &[u8]) -> Result<Self, EnvelopeError> {
-        serde_json::from_slice(json).map_err(|error| EnvelopeError::NotAnObject(error.to_string()))
+        let mut envelope =
+            Self { text: String::with_capacity(json.len()), members: Vec::with_capacity(16) };
+        let mut reader = serde_json::Deserializer::from_slice(json);
+        let read = reader.deserialize_map(&mut envelope).and_then(|()| reader.end());
+        read.map(|()| envelope).map_err(|error| EnvelopeError::NotAnObject(error.to_string()))
+    }
+
+    /// Each member's name and JSON text.
+    fn members(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> {
+        self.members.iter().map(|(name, json)| (&self.text[name.clone()], &self.text[json.clone()]))
+    }
+
+    fn push(&mut self, name: &str, json: &RawValue) {
+        let start = self.text.len();
+        self.text.extend([name, json.get()]);
+        let middle = start + name.len();
+        self.members.push((start..middle, middle..self.text.len()));
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.members.retain(|(member, _)| self.text[member.clone()] != *name);
     }
 
     /// The JSON text of the member `name`; the last one, should there be several.
     #[must_use]
     pub fn raw(&self, name: &str) -> Option<&str> {
-        self.members.iter().rfind(|(member, _)| member == name).map(|(_, value)| value.get())
+        self.members().rfind(|(member, _)| *member == name).map(|(_, json)| json)
     }
 
     /// The member `name`, if it is a string.
@@ -338,18 +361,15 @@ impl Envelope {
             return Ok(Bytes::new());
         };
         let is_json = Form::of(&self.content_type()) == Form::Json;
-        match self.text("data") {
-            Some(text) if !is_json => Ok(text.into()),
-            _ => Ok(Bytes::copy_from_slice(json.as_bytes())),
-        }
+        let text = if is_json { None } else { self.text("data") };
+        Ok(text.map_or_else(|| Bytes::copy_from_slice(json.as_bytes()), Bytes::from))
     }
 
     /// Members that are neither required attributes nor the payload, with their JSON text.
     pub fn extensions(&self) -> impl Iterator<Item = (&str, &str)> {
         const KNOWN: [&str; 7] =
             ["id", "source", "type", "specversion", "datacontenttype", "data", "data_base64"];
-        let unknown = self.members.iter().filter(|(name, _)| !KNOWN.contains(&&**name));
-        unknown.map(|(name, value)| (&**name, value.get()))
+        self.members().filter(|(name, _)| !KNOWN.contains(name))
     }
 
     /// Whether its `expiration` lies before `now`. One that is no instant does not count.
@@ -362,7 +382,7 @@ impl Envelope {
 
     /// Takes its `expiration` away.
     pub(crate) fn keep_for_ever(&mut self) {
-        self.members.retain(|(member, _)| member != "expiration");
+        self.remove("expiration");
     }
 
     /// Whether there is a member `name` that is not null.
@@ -373,8 +393,8 @@ impl Envelope {
 
     /// Sets the member `name` to a string.
     pub fn set_text(&mut self, name: &str, text: &str) {
-        self.members.retain(|(member, _)| member != name);
-        self.members.push((name.to_owned(), to_raw_value(text).expect("a string is JSON")));
+        self.remove(name);
+        self.push(name, &to_raw_value(text).expect("a string is JSON"));
     }
 
     /// Replaces the payload. What is no string makes an envelope one of JSON, if it was none.
@@ -386,8 +406,9 @@ impl Envelope {
         if is_text && Form::of(&self.content_type()) == Form::Base64 {
             self.set_text("datacontenttype", "text/plain");
         }
-        self.members.retain(|(member, _)| member != "data" && member != "data_base64");
-        self.members.push(("data".to_owned(), data.to_owned()));
+        self.remove("data");
+        self.remove("data_base64");
+        self.push("data", data);
     }
 
     /// Replaces the payload by `json` in the form that it had: Base64, a string, or embedded JSON.
@@ -404,49 +425,42 @@ impl Envelope {
     /// The envelope as JSON.
     #[must_use]
     pub fn to_json(&self) -> Bytes {
-        json_of(
-            self,
-            self.members.iter().map(|(name, json)| name.len() + json.get().len() + 4).sum(),
-        )
+        let mut out = Vec::with_capacity(self.text.len() + self.members.len() * 4 + 2);
+        out.push(b'{');
+        for (index, (name, json)) in self.members().enumerate() {
+            out.extend((index > 0).then_some(b','));
+            serde_json::to_writer(&mut out, name).expect("a name can be written to memory");
+            out.push(b':');
+            out.extend(json.as_bytes());
+        }
+        out.push(b'}');
+        out.into()
     }
 
     /// The envelope as a tree, for [`crate::routes`]. Members that are nested too deeply for one are left out.
     #[must_use]
     pub fn to_value(&self) -> serde_json::Value {
-        let tree = |(name, json): &(String, Box<RawValue>)| {
-            Some((name.clone(), serde_json::from_str(json.get()).ok()?))
-        };
-        serde_json::Value::Object(self.members.iter().filter_map(tree).collect())
+        let tree = |(name, json): (&str, &str)| Some((name.to_owned(), serde_json::from_str(json).ok()?));
+        serde_json::Value::Object(self.members().filter_map(tree).collect())
     }
 }
 
-impl Serialize for Envelope {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_map(self.members.iter().map(|(name, value)| (name, value)))
+impl<'de> Visitor<'de> for &mut Envelope {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
     }
-}
 
-impl<'de> Deserialize<'de> for Envelope {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Members;
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        /// Borrowed, unless it has escapes.
+        #[derive(Deserialize)]
+        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-        impl<'de> Visitor<'de> for Members {
-            type Value = Envelope;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a JSON object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Envelope, A::Error> {
-                let mut members = Vec::new();
-                while let Some(member) = map.next_entry()? {
-                    members.push(member);
-                }
-                Ok(Envelope { members })
-            }
+        while let Some((Name(name), json)) = map.next_entry()? {
+            self.push(&name, json);
         }
-
-        deserializer.deserialize_map(Members)
+        Ok(())
     }
 }
 

@@ -15,6 +15,7 @@
 mod deadline;
 pub mod disk;
 pub mod logical;
+mod multiplexing;
 mod problem;
 mod time;
 #[cfg(feature = "tokio")]
@@ -23,6 +24,7 @@ mod trace;
 mod world;
 
 pub use deadline::{Deadline, Elapsed, within};
+pub use multiplexing::{is_multiplexed, multiplexed};
 pub use problem::{Kind, Problem};
 pub use time::{Mono, Wall};
 #[cfg(feature = "tokio")]

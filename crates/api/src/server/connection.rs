@@ -2,8 +2,9 @@
 
 use super::{
     Shutdown,
+    streams::{StreamExecutor, Streams},
     timeouts::{RequestCount, TimeoutStream, UnderWay},
-    unread_response::{ReadProgress, unless_unread},
+    unread_response::ReadProgress,
 };
 use crate::host::Host;
 use bytes::Bytes;
@@ -140,14 +141,14 @@ where
 }
 
 /// Serves a connection until its end, in order where it is told to.
-pub(super) async fn serve_until_end<C>(connection: C, shutdown: &Shutdown)
+pub(super) async fn serve_until_end<C>(connection: C, world: &dyn World, shutdown: &Shutdown)
 where
     C: GracefulConnection<Error: fmt::Display>,
 {
     let mut connection = pin!(connection);
     let (mut drain, mut cut) = (pin!(shutdown.drain.cancelled()), pin!(shutdown.cut.cancelled()));
     let (mut listens, mut drains) = (false, false);
-    let waker = DeferredWaker::default();
+    let (waker, mut streams) = (DeferredWaker::default(), Streams::new(world));
     let ended = poll_fn(|cx| {
         // Once they know this task they need not be polled again: its waker stays the same.
         if !listens || shutdown.begun.load(Ordering::Acquire) {
@@ -160,7 +161,7 @@ where
                 return Poll::Ready(Ok(()));
             }
         }
-        waker.poll(cx, |cx| connection.as_mut().poll(cx))
+        waker.poll(cx, |cx| streams.poll(cx, |cx| connection.as_mut().poll(cx)))
     });
     if let Err(error) = ended.await {
         tracing::debug!(%error, "a connection ended early");
@@ -202,23 +203,5 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-/// Runs hyper's tasks, one per HTTP/2 stream, in the world, where they have an owner.
-#[derive(Clone)]
-pub(super) struct StreamExecutor {
-    world: Arc<dyn World>,
-    /// How long a response may be there and not be taken.
-    unread: Duration,
-}
-
-impl<F> hyper::rt::Executor<F> for StreamExecutor
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    fn execute(&self, task: F) {
-        let task = unless_unread(Arc::clone(&self.world), self.unread, Box::pin(task));
-        drop(self.world.spawn("http2 stream", Box::pin(task)));
     }
 }

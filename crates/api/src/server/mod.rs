@@ -17,6 +17,7 @@ mod peers;
 mod quota;
 mod refused_head;
 mod scrape;
+mod streams;
 mod timeouts;
 mod unread_response;
 
@@ -171,9 +172,10 @@ impl Server {
         let permits = Arc::clone(&self.permits);
         let serve = |socket, permit| {
             let (made, shutdown) = (connect(socket), Arc::clone(&self.shutdown));
+            let world = Arc::clone(&self.world);
             async move {
                 let _permit = permit;
-                serve_until_end(made, &shutdown).await;
+                serve_until_end(made, &*world, &shutdown).await;
             }
         };
         self.accept(listener, stop, permits, name, serve).await;

@@ -84,6 +84,9 @@ impl fmt::Debug for DeliveryTarget {
 
 /// How events travel to an app.
 pub(super) trait Transport: Send + Sync + 'static {
+    /// Whether it sends headers; they are not built otherwise.
+    const HAS_HEADERS: bool = true;
+
     /// Sends `events`, all of one path; there is one, unless the subscription is in bulk. Answers a verdict for each, or
     /// why the app has certainly seen nothing and is worth another call.
     fn send(
@@ -200,7 +203,7 @@ impl Context {
     }
 
     /// Has the app judge `events`, waiting while it is away or left alone.
-    async fn request(&self, transport: &impl Transport, events: &[Event]) -> Vec<Verdict> {
+    async fn request<T: Transport>(&self, transport: &T, events: &[Event]) -> Vec<Verdict> {
         let Some(deadline) = events.iter().map(|event| event.delivery.deadline).min() else {
             return Vec::new();
         };
@@ -209,7 +212,7 @@ impl Context {
         let mut pause = AWAY_PAUSES.0;
         let (span, verdicts) = loop {
             let span = self.begin(events);
-            let headers = &self.headers(&span, events);
+            let headers = &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
             let attempt = |_| async move {
                 let sent = transport.send(self, events, headers, due).await;
                 // What is left must be enough for the pause and an attempt: else the reason would be lost in a timeout.

@@ -104,7 +104,8 @@ pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<
 
 /// Asks by `ListTopicSubscriptions`.
 async fn ask_grpc(channel: &Arc<AppChannel>, deadline: Deadline, world: &dyn World) -> Discovery {
-    let mut client = AppCallbackClient::new(AppService::new(channel, deadline));
+    let mut client = AppCallbackClient::new(AppService::new(channel, deadline))
+        .max_decoding_message_size(ANSWER_BYTES_MAX);
     let status = match within(world, deadline, client.list_topic_subscriptions(())).await {
         Ok(Ok(answer)) => return read_grpc(answer.into_inner().subscriptions),
         Ok(Err(status)) => status,

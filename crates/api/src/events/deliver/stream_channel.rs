@@ -87,6 +87,8 @@ pub(super) struct Queue {
 }
 
 impl Transport for Queue {
+    const HAS_HEADERS: bool = false;
+
     async fn send(
         &self,
         context: &Context,

@@ -1,0 +1,127 @@
+//! Where the streams of an HTTP/2 connection run: in tasks of their own, or in the connection's task.
+//!
+//! All streams of a connection share one lock and one socket. In tasks of their own they contend for that lock, and every response
+//! is a write of its own. So streams that arrive together are polled by the connection's task, which then sends their responses in
+//! one write. A stream that arrives alone gets a task, in which its commit may block the thread.
+
+use super::unread_response::unless_unread;
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use outrigger_kernel::{BoxFuture, World, multiplexed};
+use std::{
+    cell::RefCell,
+    panic::AssertUnwindSafe,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+type Stream = BoxFuture<'static, ()>;
+
+const TASK: &str = "http2 stream";
+
+tokio::task_local! {
+    /// Streams that the connection which is being polled has accepted.
+    static ACCEPTED: RefCell<Vec<Stream>>;
+}
+
+/// Takes the future that hyper makes for each stream.
+#[derive(Clone)]
+pub(super) struct StreamExecutor {
+    pub(super) world: Arc<dyn World>,
+    /// How long a response may be ready and not be read.
+    pub(super) unread: Duration,
+}
+
+impl<F> hyper::rt::Executor<F> for StreamExecutor
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    fn execute(&self, stream: F) {
+        let stream = unless_unread(Arc::clone(&self.world), self.unread, Box::pin(stream));
+        let mut stream: Option<Stream> = Some(Box::pin(stream));
+        let _is_inside = ACCEPTED.try_with(|accepted| accepted.borrow_mut().extend(stream.take()));
+        drop(stream.map(|stream| self.world.spawn(TASK, stream)));
+    }
+}
+
+/// The streams that run in the task of their connection.
+pub(super) struct Streams<'a> {
+    world: &'a dyn World,
+    running: FuturesUnordered<Isolated>,
+}
+
+/// A panic ends its stream, and not the connection.
+type Isolated = futures_util::future::CatchUnwind<AssertUnwindSafe<Stream>>;
+
+impl<'a> Streams<'a> {
+    pub(super) fn new(world: &'a dyn World) -> Self {
+        Self { world, running: FuturesUnordered::new() }
+    }
+
+    /// Polls the streams, then the `connection` that sends what they have written, and starts the streams that it accepts.
+    pub(super) fn poll<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        connection: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        if !self.running.is_empty() {
+            multiplexed(|| while let Poll::Ready(Some(_)) = self.running.poll_next_unpin(cx) {});
+        }
+        let (polled, mut accepted) =
+            ACCEPTED.sync_scope(RefCell::default(), || (connection(cx), ACCEPTED.with(RefCell::take)));
+        if accepted.len() > 1 {
+            self.running.extend(accepted.into_iter().map(|one| AssertUnwindSafe(one).catch_unwind()));
+            cx.waker().wake_by_ref();
+        } else if let Some(stream) = accepted.pop() {
+            drop(self.world.spawn(TASK, stream));
+        }
+        polled
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{StreamExecutor, Streams};
+    use hyper::rt::Executor;
+    use outrigger_kernel::is_multiplexed;
+    use outrigger_sim::SimWorld;
+    use std::{future::poll_fn, task::Poll, time::Duration};
+    use tokio::sync::mpsc;
+
+    /// Accepts so many streams at once, of which the first `panics` panic. For each of the others: whether it was multiplexed.
+    async fn accept(count: usize, panics: usize) -> Vec<bool> {
+        let world = SimWorld::new(1);
+        let executor = StreamExecutor { world: world.clone(), unread: Duration::from_secs(1) };
+        let (sender, mut seen) = mpsc::channel(count);
+        let (mut streams, mut new, mut all) = (Streams::new(&*world), 0..count, Vec::new());
+        poll_fn(|cx| {
+            streams.poll(cx, |cx| {
+                for number in &mut new {
+                    let sender = sender.clone();
+                    executor.execute(async move {
+                        assert!(number >= panics, "a handler with a bug");
+                        sender.send(is_multiplexed()).await.unwrap();
+                    });
+                }
+                while let Poll::Ready(Some(one)) = seen.poll_recv(cx) {
+                    all.push(one);
+                }
+                if all.len() == count - panics { Poll::Ready(()) } else { Poll::Pending }
+            })
+        })
+        .await;
+        all
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_streams_that_arrive_together_share_the_task() {
+        assert_eq!(accept(1, 0).await, [false]);
+        assert_eq!(accept(300, 0).await, [true; 300]);
+        assert!(!is_multiplexed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_panic_ends_only_its_stream() {
+        assert_eq!(accept(3, 1).await, [true; 2]);
+    }
+}
