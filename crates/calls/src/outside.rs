@@ -170,7 +170,7 @@ impl Outside {
         known.into_iter().for_each(Discovery::refresh);
     }
 
-    fn known<'a>(&self, records: &'a Records) -> &'a Discovery {
+    fn known<'a>(&self, records: &'a SrvDiscovery) -> &'a Discovery {
         records.known.get_or_init(|| {
             let (world, source) = (Arc::clone(&self.world), Arc::clone(&records.source));
             Discovery::start(world, source, DiscoverySettings::default(), |_| {})

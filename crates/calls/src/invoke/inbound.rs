@@ -178,7 +178,7 @@ pub(crate) fn heed_level(
     };
     let announced = answer.headers().get(LEVEL).and_then(|value| value.to_str().ok()?.parse().ok());
     if let Some(level) = announced.filter(|_| instances.channels().len() == 1) {
-        throttle.announced(level, world.mono());
+        throttle.told(level, world.mono());
     }
 }
 

@@ -35,7 +35,7 @@ async fn echo(world: &Arc<SimWorld>, name: &'static str, up: &Arc<AtomicBool>) -
             if !is_up {
                 return grpc::refusal(Code::Unavailable, "down");
             }
-            let (headers, trailers) = grpc::good_answer();
+            let (headers, trailers) = grpc::ok_response();
             let message = grpc::framed(&[name.as_bytes(), &sent[5..]].concat());
             let mut answer =
                 Response::new(pieces([Frame::data(message), Frame::trailers(trailers)]));

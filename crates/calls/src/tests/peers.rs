@@ -56,7 +56,7 @@ impl Owner {
                 let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {
                     let relay = relay.clone();
                     async move {
-                        assert!(Relay::is_meant(request.headers()));
+                        assert!(Relay::is_peer_request(request.headers()));
                         Ok::<_, Infallible>(relay.answer(request.map(body::streamed)).await)
                     }
                 });

@@ -1,6 +1,6 @@
 //! A deadline around a service.
 
-use super::{With, timeout::InTime};
+use super::{With, timeout::Timed};
 use crate::CallContext;
 use outrigger_kernel::{Elapsed, World};
 use pin_project_lite::pin_project;
@@ -52,7 +52,7 @@ where
         let deadline = context(&request, now).deadline;
         let in_time = !deadline.expired(now);
         let call = in_time.then(|| self.inner.call(request));
-        let call = call.map(|call| InTime::new(call, deadline.0, Arc::clone(world)));
+        let call = call.map(|call| Timed::new(call, deadline.0, Arc::clone(world)));
         DeadlineFuture { call }
     }
 }
@@ -61,7 +61,7 @@ pin_project! {
     /// A call with a deadline; none if that had passed.
     pub struct DeadlineFuture<F> {
         #[pin]
-        call: Option<InTime<F>>,
+        call: Option<Timed<F>>,
     }
 }
 

@@ -86,7 +86,7 @@ where
         let way = match key(&request) {
             None => Way::Alone { call: self.inner.call(request) },
             Some(key) => {
-                Way::Shared { joined: flights.board(key, None, || self.inner.call(request)) }
+                Way::Shared { joined: flights.join_at(key, None, || self.inner.call(request)) }
             }
         };
         FlightFuture { way }
