@@ -56,7 +56,7 @@ pub(crate) struct Connector {
     security: Security,
     tls: OnceLock<Option<Arc<ClientConfig>>>,
     timeout: Duration,
-    /// Which of the addresses of a external host its connections should lead to.
+    /// Which of the addresses of an external host its connections should lead to.
     home: OnceLock<SocketAddr>,
 }
 
