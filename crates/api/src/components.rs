@@ -155,14 +155,14 @@ mod tests {
     fn a_caller_is_told_why_a_component_is_not_there() {
         let mut components = Components::default();
         let entries = [&catalogue::STATE_STORE_NOT_CONFIGURED, &catalogue::STATE_STORE_NOT_FOUND];
-        let told = |components: &Components| {
+        let error_of = |components: &Components| {
             let found = find(components, |all| &all.state, "state", "shop", entries);
             found.err().map(|fault| (fault.code(), fault.message().to_owned())).unwrap()
         };
-        assert_eq!(told(&components).0, "ERR_STATE_STORE_NOT_CONFIGURED");
+        assert_eq!(error_of(&components).0, "ERR_STATE_STORE_NOT_CONFIGURED");
         let key = ("state.redis".to_owned(), "shop".to_owned());
         components.left_out.insert(key, "a Redis listens".to_owned());
-        let (code, message) = told(&components);
+        let (code, message) = error_of(&components);
         assert_eq!(code, "ERR_STATE_STORE_NOT_FOUND");
         assert!(message.contains("the type state.redis, and a Redis listens"), "{message}");
     }

@@ -418,7 +418,7 @@ impl Broker {
         }
     }
 
-    /// How all topics fare.
+    /// The statistics of all topics.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -426,7 +426,7 @@ impl Broker {
         stats::topics(&self.shared, TOPICS.range(&(self.name().to_owned(),))).await
     }
 
-    /// How one topic fares; `None` if it does not exist.
+    /// The statistics of one topic; `None` if it does not exist.
     ///
     /// # Errors
     /// When the store cannot be read.

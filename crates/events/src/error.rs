@@ -93,7 +93,7 @@ pub enum SubscribeError {
     /// Another system keeps the topic, and refused.
     #[error("{0}")]
     Outside(String),
-    /// The group could not be registered or its place not be read; trying again may help.
+    /// The group could not be registered or its cursor not be read; trying again may help.
     #[error("the group could not be registered: {0}")]
     Store(#[from] StoreError),
 }

@@ -124,7 +124,7 @@ pub trait Reader: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
-    /// How often the system wants to hear of messages that are being worked on; `None` for never.
+    /// How often the system wants a heartbeat for messages in flight; `None` for never.
     fn lease(&self) -> Option<Duration> {
         None
     }

@@ -1,7 +1,7 @@
 //! Replay (moving a consumer group's cursor) and pausing of a group, while its consumers run.
 //!
-//! For another place, one commit sets the cursor and takes the claim away. A dispatcher that runs finds its claim gone and ends, whatever it
-//! had in hand is void, and its consumers subscribe again, from the new place on.
+//! For a replay, one commit sets the cursor and takes the claim away. A dispatcher that runs finds its claim gone and ends, whatever it
+//! had in hand is void, and its consumers subscribe again, from the new position on.
 //!
 //! The consumers of a paused group finish what they have in hand, and get nothing new.
 
@@ -41,7 +41,7 @@ pub struct Replayed {
     pub messages: u64,
 }
 
-/// What came of setting a group to another place.
+/// What came of setting a group to another position.
 enum Set {
     /// It goes on at this message.
     At(u64),
@@ -51,7 +51,7 @@ enum Set {
     Outdated,
 }
 
-/// Why a group was not set to another place, paused or resumed.
+/// Why a group was not set to another position, paused or resumed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// No such topic or group can be.

@@ -13,7 +13,7 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, TransactError, Tx, Write};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// How a topic fares.
+/// The statistics of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicStats {
     /// The topic.
@@ -26,7 +26,7 @@ pub struct TopicStats {
     pub groups: Vec<GroupStats>,
 }
 
-/// How a group fares.
+/// The statistics of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStats {
     /// The group.

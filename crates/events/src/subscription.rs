@@ -51,7 +51,7 @@ impl SubscribeOptions {
 pub struct Batch {
     /// Most messages in a batch; at least 1.
     pub max_messages: u32,
-    /// Longest wait of the oldest message for company.
+    /// Longest wait of the oldest message for the batch to fill.
     pub max_wait: Duration,
 }
 

@@ -144,7 +144,7 @@ async fn watch(hub: Arc<Hub>, slot: u32) {
         tracing::warn!(app = hub.app, %fault, "workflows wait for their store");
         hub.world().sleep(PAUSE).await;
     }
-    let mut told = Told { before_us: 0, all: hub.world().mono() };
+    let mut told = Notified { before_us: 0, all: hub.world().mono() };
     let mut has_notices = true;
     loop {
         let looked = async {
@@ -210,7 +210,7 @@ async fn attend(hub: &Arc<Hub>, notices: &KeyRange) -> Result<(), StoreFault> {
 }
 
 /// Which timers of a slot were due already when their instances were told.
-struct Told {
+struct Notified {
     /// Those that are due before.
     before_us: u64,
     /// When all were looked at.
@@ -224,13 +224,13 @@ struct Told {
 async fn fire(
     hub: &Arc<Hub>,
     place: &(String, u32),
-    told: &mut Told,
+    told: &mut Notified,
 ) -> Result<Option<Duration>, StoreFault> {
     let (now_us, now) = (hub.now_us(), hub.world().mono());
     let after_us = now_us.saturating_add(1);
     // Also when the clock was set back.
     if after_us < told.before_us || now.since(told.all) >= ALL_EVERY {
-        *told = Told { before_us: 0, all: now };
+        *told = Notified { before_us: 0, all: now };
     }
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     let from = |us: u64| TIMERS.start_with(&(place.0.clone(), place.1, us));

@@ -87,7 +87,7 @@ impl Asked {
 }
 
 impl State {
-    /// The worker with a place that has the least to do; the one that was there last, if it has a place.
+    /// The least loaded worker with free capacity; the previous one, if it has any.
     fn choose(&mut self, kind: Kind, last: Option<u64>) -> Option<&mut Worker> {
         let limit = self.limits[kind as usize];
         let all: usize = self.workers.iter().map(|worker| worker.under_way[kind as usize]).sum();
@@ -149,7 +149,7 @@ impl Workers {
         self.room.iter().for_each(Notify::notify_waiters);
     }
 
-    /// Has a worker run a turn, the one that ran the last one if it has a place; answers which one did.
+    /// Has a worker run a turn, the one that ran the last one if it has capacity; answers which one did.
     ///
     /// # Errors
     /// The size of the turn when the worker went before it had answered.
@@ -190,7 +190,7 @@ impl Workers {
         }
     }
 
-    /// Gives work to a worker, once one has a place.
+    /// Gives work to a worker, once one has capacity.
     async fn place(
         &self,
         kind: Kind,
@@ -317,7 +317,7 @@ impl Workers {
         state.workers.retain(|worker| worker.number != number);
         let had = state.asked.iter().filter(|(_, asked)| asked.worker == number);
         let had: Vec<u64> = had.map(|(token, _)| *token).collect();
-        // Who waits for an answer hears that there will be none.
+        // A task that waits for an answer learns that there will be none.
         let lost: Vec<Asked> = had.into_iter().filter_map(|token| state.forget(token)).collect();
         drop((state, lost));
         // Work may have been kept for it that others can have now.

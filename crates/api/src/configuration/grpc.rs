@@ -38,8 +38,8 @@ async fn follow(x: Call, request: Request<pb::SubscribeConfigurationRequest>) ->
     let opened = pb::SubscribeConfigurationResponse { id, items: BTreeMap::new() };
     let changes = stream::unfold((follower, feed), |(mut follower, feed)| async move {
         let items = items(follower.changed().await);
-        let told = pb::SubscribeConfigurationResponse { id: feed.id.clone(), items };
-        Some((told, (follower, feed)))
+        let update = pb::SubscribeConfigurationResponse { id: feed.id.clone(), items };
+        Some((update, (follower, feed)))
     });
     let all = stream::once(std::future::ready(opened)).chain(changes).map(Ok);
     Ok(Response::new(Box::pin(all.take_until(ended.cancelled_owned()))))

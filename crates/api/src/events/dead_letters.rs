@@ -161,7 +161,7 @@ async fn edited(
     };
     let found = kept.broker.dead_letters(topic, filter, 1).await.map_err(|error| fault(&error))?;
     let letter = found.letters.first().ok_or_else(|| none(id))?;
-    // Who makes up an event publishes it.
+    // Editing an event counts as publishing one.
     kept.may_publish(x.host, &letter.notes.topic)?;
     let published = kept.broker.payload(letter).await.map_err(|error| fault(&error))?;
     if is_content_type(&letter.content_type, envelope::CONTENT_TYPE)

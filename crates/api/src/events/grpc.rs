@@ -72,7 +72,7 @@ async fn publish_all(
 
 type Message = pb::SubscribeTopicEventsResponseAlpha1;
 
-/// What the app hears.
+/// The response stream.
 type Events = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>>;
 
 /// How long an app may take to say what it wants.

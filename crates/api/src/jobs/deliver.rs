@@ -30,15 +30,15 @@ pub(super) const VALUE: &str = "type.googleapis.com/google.protobuf.Value";
 /// Runs the job scheduler for the app of `host` until `stop`.
 pub async fn run_jobs(host: Arc<Host>, stop: CancellationToken) {
     let (Some(jobs), Some(channel)) = (host.jobs.get().cloned(), host.app.clone()) else { return };
-    jobs.run(Arc::new(App { host, channel }), stop).await;
+    jobs.run(Arc::new(AppJobHandler { host, channel }), stop).await;
 }
 
-struct App {
+struct AppJobHandler {
     host: Arc<Host>,
     channel: Arc<AppChannel>,
 }
 
-impl Handler for App {
+impl Handler for AppJobHandler {
     fn call<'a>(&'a self, name: &'a str, job: &'a Job) -> BoxFuture<'a, Result<(), CallFailure>> {
         Box::pin(async move {
             let started = self.host.world.mono();
@@ -55,7 +55,7 @@ impl Handler for App {
     }
 }
 
-impl App {
+impl AppJobHandler {
     async fn http(&self, name: &str, job: &Job, due: Deadline) -> Result<(), CallFailure> {
         let refusal = |why: String| CallFailure { is_final: false, why };
         let path = format!("/job/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));

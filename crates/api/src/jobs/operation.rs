@@ -20,19 +20,19 @@ pub(super) fn find(host: &Host) -> Result<&Jobs, Fault> {
 }
 
 pub(super) fn fault(error: &JobError) -> Fault {
-    let told = |entry| Fault::new(entry, error.to_string());
+    let fault_of = |entry| Fault::new(entry, error.to_string());
     match error {
-        JobError::Name(_) => told(&catalogue::JOB_NAME),
-        JobError::Never | JobError::Schedule { .. } => told(&catalogue::JOB_TIME),
+        JobError::Name(_) => fault_of(&catalogue::JOB_NAME),
+        JobError::Never | JobError::Schedule { .. } => fault_of(&catalogue::JOB_TIME),
         JobError::Exists(_) => {
-            told(&catalogue::JOB_SCHEDULE).status(StatusCode::CONFLICT, Code::AlreadyExists)
+            fault_of(&catalogue::JOB_SCHEDULE).status(StatusCode::CONFLICT, Code::AlreadyExists)
         }
-        JobError::NotFound(_) => told(&catalogue::JOB_NOT_FOUND),
+        JobError::NotFound(_) => fault_of(&catalogue::JOB_NOT_FOUND),
         JobError::Store(failure @ StoreFault::Unavailable(_)) if !failure.lacks_majority() => {
-            told(&catalogue::JOB_SCHEDULE)
+            fault_of(&catalogue::JOB_SCHEDULE)
                 .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
         }
-        JobError::Store(failure) => told(&catalogue::JOB_SCHEDULE).of_store(failure),
+        JobError::Store(failure) => fault_of(&catalogue::JOB_SCHEDULE).of_store(failure),
     }
 }
 

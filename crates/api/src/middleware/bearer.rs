@@ -33,9 +33,9 @@ impl Bearer {
     ) -> Result<(), Fault> {
         let token = head.headers.get(header::AUTHORIZATION).and_then(token);
         let token = token.ok_or_else(|| refused("the request carries no bearer token"))?;
-        let told = decode_header(token).map_err(|_| refused("the bearer token is no JWT"))?;
-        let known = self.keys.present(context, &told).await?;
-        let mut validation = Validation::new(told.alg);
+        let jwt_header = decode_header(token).map_err(|_| refused("the bearer token is no JWT"))?;
+        let known = self.keys.present(context, &jwt_header).await?;
+        let mut validation = Validation::new(jwt_header.alg);
         validation.leeway = CLOCK_SKEW_SECONDS;
         validation.validate_nbf = true;
         validation.set_issuer(&[&self.issuer]);
@@ -43,7 +43,7 @@ impl Bearer {
         // As in the reference, a token without an end is the issuer's business.
         validation.set_required_spec_claims(&["iss", "aud"]);
         let mut reason = "none of its issuer's keys fits it".to_owned();
-        for key in known.of(&told) {
+        for key in known.of(&jwt_header) {
             match decode::<Value>(token, key, &validation) {
                 Ok(proved) => {
                     head.extensions.insert(Claims(proved.claims));

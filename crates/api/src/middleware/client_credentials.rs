@@ -131,8 +131,9 @@ impl ClientCredentials {
                 self.token.store(Some(Arc::clone(&token)));
                 return Ok(token);
             }
-            let told: String = String::from_utf8_lossy(answer.body()).chars().take(200).collect();
-            refusal = format!("the provider answered {}: {told}", answer.status());
+            let received: String =
+                String::from_utf8_lossy(answer.body()).chars().take(200).collect();
+            refusal = format!("the provider answered {}: {received}", answer.status());
         }
         Err(refusal)
     }
@@ -163,7 +164,7 @@ impl TokenResponse {
         let value = HeaderValue::try_from(format!("{kind} {}", self.access_token));
         let mut value = value.map_err(|_| "the token cannot stand in a header".to_owned())?;
         value.set_sensitive(true);
-        let seconds = self.expires_in.and_then(|told| match told {
+        let seconds = self.expires_in.and_then(|received| match received {
             Value::String(text) => text.parse().ok(),
             number => number.as_u64(),
         });

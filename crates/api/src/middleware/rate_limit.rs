@@ -15,10 +15,13 @@ pub(super) struct RateLimit(KeyedRateLimiter);
 
 impl RateLimit {
     pub(super) fn new(settings: HandlerSettings<'_>, seed: u64) -> Result<Self, String> {
-        let told = settings.text("maxRequestsPerSecond");
-        let rate = told.map_or(Ok(PER_SECOND_DEFAULT), str::parse).ok();
+        let configured = settings.text("maxRequestsPerSecond");
+        let rate = configured.map_or(Ok(PER_SECOND_DEFAULT), str::parse).ok();
         let rate = rate.filter(|rate| (0.001..=1e6).contains(rate)).ok_or_else(|| {
-            format!("maxRequestsPerSecond must be a number above 0, not {}", told.unwrap_or(""))
+            format!(
+                "maxRequestsPerSecond must be a number above 0, not {}",
+                configured.unwrap_or("")
+            )
         })?;
         #[expect(
             clippy::cast_possible_truncation,

@@ -37,11 +37,12 @@ impl RouterAlias {
     /// What the path names in braces becomes part of the query.
     pub(super) fn pass(&self, head: &mut Parts) -> Result<(), Fault> {
         let Ok(found) = self.0.at(head.uri.path()) else { return Ok(()) };
-        let told = found.params.iter().map(|(name, value)| {
+        let parameters = found.params.iter().map(|(name, value)| {
             let value = percent_decode_str(value).decode_utf8_lossy();
             format!("{name}={}", utf8_percent_encode(&value, NON_ALPHANUMERIC))
         });
-        let query: Vec<String> = told.chain(head.uri.query().map(ToOwned::to_owned)).collect();
+        let query: Vec<String> =
+            parameters.chain(head.uri.query().map(ToOwned::to_owned)).collect();
         let (to, separator) = (found.value, if found.value.contains('?') { "&" } else { "?" });
         let separator = if query.is_empty() { "" } else { separator };
         let target = PathAndQuery::try_from(format!("{to}{separator}{}", query.join("&")));

@@ -51,8 +51,8 @@ async fn what_cannot_be_made_is_named() {
         ("oauth2clientcredentials", &[("headerName", "a b")], "scopes"),
     ] {
         let specs = vec![spec("ratelimit", &[]), spec(kind, settings)];
-        let (index, told) = pipeline(specs, &context()).unwrap_err();
-        assert!(index == 1 && told.contains(reason), "{kind}: {told}");
+        let (index, message) = pipeline(specs, &context()).unwrap_err();
+        assert!(index == 1 && message.contains(reason), "{kind}: {message}");
     }
 }
 

@@ -59,7 +59,7 @@ impl ComponentPolicy {
     pub(crate) async fn run<T, E, F>(
         &self,
         host: &Host,
-        place: (&'static str, &str),
+        target: (&'static str, &str),
         deadline: Deadline,
         class: fn(&Result<T, E>) -> Class,
         attempt: impl FnMut(Deadline) -> F,
@@ -67,7 +67,7 @@ impl ComponentPolicy {
     where
         F: Future<Output = Result<T, E>>,
     {
-        self.run_in(Direction::Outbound, host, place, deadline, class, attempt).await
+        self.run_in(Direction::Outbound, host, target, deadline, class, attempt).await
     }
 
     /// The same for either direction.

@@ -24,7 +24,7 @@ const RUNTIME_HEADERS: [&str; 6] = [
     names::FORCE_SHUTDOWN,
 ];
 
-/// Says who calls whom.
+/// Replaces the caller and callee headers with the authenticated identity.
 pub(super) fn set_identity_headers(headers: &mut HeaderMap, identity: &PeerIdentity) {
     for name in RUNTIME_HEADERS {
         headers.remove(name);

@@ -1,7 +1,7 @@
 //! Serves one HTTP connection with hyper, under our limits and timeouts.
 
 use super::{
-    Shutdown,
+    ShutdownSignal,
     timeouts::{RequestCount, TimeoutStream, UnderWay},
     unread_response::{ReadProgress, unless_unread},
 };
@@ -140,7 +140,7 @@ where
 }
 
 /// Serves a connection until its end, in order where it is told to.
-pub(super) async fn serve_until_end<C>(connection: C, shutdown: &Shutdown)
+pub(super) async fn serve_until_end<C>(connection: C, shutdown: &ShutdownSignal)
 where
     C: GracefulConnection<Error: fmt::Display>,
 {

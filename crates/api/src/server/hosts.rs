@@ -12,7 +12,7 @@
 //! that never finish one take nothing from those that have.
 
 use super::{
-    Listener, Server, Shutdown, Socket, authenticated,
+    Listener, Server, ShutdownSignal, Socket, authenticated,
     connection::{Limits, builder, connection},
     quota::Quota,
 };
@@ -182,7 +182,7 @@ struct HostServer {
     requests: Semaphore,
     addresses: Arc<Quota<IpAddr>>,
     apps: Arc<Quota<Identity>>,
-    shutdown: Arc<Shutdown>,
+    shutdown: Arc<ShutdownSignal>,
     /// When a refusal was last logged as a warning, in milliseconds of the monotonic clock.
     logged: AtomicU64,
     world: Arc<dyn World>,

@@ -74,7 +74,7 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Small answers must not wait for company.
+                // No Nagle's algorithm: small responses are sent at once.
                 stream.set_nodelay(true)?;
                 // A client whose machine or network went without a word is noticed.
                 let keepalive = TcpKeepalive::new()
@@ -139,12 +139,12 @@ struct Server {
     drain: Duration,
     permits: Arc<Semaphore>,
     open: TaskTracker,
-    shutdown: Arc<Shutdown>,
+    shutdown: Arc<ShutdownSignal>,
 }
 
 /// How connections are told to end.
 #[derive(Default)]
-struct Shutdown {
+struct ShutdownSignal {
     /// Whether it has begun. Read at every poll of every connection, for which the tokens, with a lock in each, are too slow.
     begun: AtomicBool,
     /// Finish what is under way.

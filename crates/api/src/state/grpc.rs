@@ -98,8 +98,8 @@ async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()>
     let fences = fences(&x.host, request.metadata().as_ref())?;
     let asked = request.into_inner();
     let store = find(&x.host, &asked.store_name)?;
-    let terms = terms(asked.etag, asked.options, asked.metadata, &BTreeMap::new());
-    let change = store.delete(&asked.key, terms)?;
+    let write_options = write_options(asked.etag, asked.options, asked.metadata, &BTreeMap::new());
+    let change = store.delete(&asked.key, write_options)?;
     store.apply(DELETE, vec![change], fences, x.deadline).await?;
     Ok(respond(&store, ()))
 }
@@ -172,14 +172,14 @@ fn set(store: &StateStore<'_>, item: StateItem, metadata: &Metadata) -> Result<C
         )));
     }
     let StateItem { key, value, etag, options, metadata: own } = item;
-    store.set(&key, value, content_type, terms(etag, options, own, metadata))
+    store.set(&key, value, content_type, write_options(etag, options, own, metadata))
 }
 
 fn remove(store: &StateStore<'_>, item: StateItem, metadata: &Metadata) -> Result<Change, Fault> {
-    store.delete(&item.key, terms(item.etag, item.options, item.metadata, metadata))
+    store.delete(&item.key, write_options(item.etag, item.options, item.metadata, metadata))
 }
 
-fn terms(
+fn write_options(
     etag: Option<Etag>,
     options: Option<StateOptions>,
     own: Metadata,

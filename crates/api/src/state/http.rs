@@ -4,7 +4,7 @@ use super::{
     operation::{
         self, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, check_consistency, find,
     },
-    outbox::TransactionBody as Changes,
+    outbox::Transaction as Changes,
 };
 use crate::{
     errors::{Fault, malformed},
@@ -120,9 +120,10 @@ async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
     }
     check_consistency(x.query.get("consistency").as_deref())?;
     let concurrency = concurrency(x.query.get("concurrency").as_deref())?;
-    let terms = WriteOptions { etag: etag.transpose()?, concurrency, metadata: x.metadata() };
+    let write_options =
+        WriteOptions { etag: etag.transpose()?, concurrency, metadata: x.metadata() };
     let fences = fences(x.host, &x.parts.headers)?;
-    store.apply(DELETE, vec![store.delete(&key, terms)?], fences, x.deadline).await?;
+    store.apply(DELETE, vec![store.delete(&key, write_options)?], fences, x.deadline).await?;
     Ok(with_revision(empty(), &store))
 }
 
@@ -249,11 +250,11 @@ fn change(
     let Metadata(mut own) = item.metadata.unwrap_or_default();
     own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
     let concurrency = concurrency(options.concurrency.as_deref())?;
-    let terms = WriteOptions { etag: item.etag, concurrency, metadata: own };
-    let Some(body) = body else { return store.delete(&key, terms) };
+    let write_options = WriteOptions { etag: item.etag, concurrency, metadata: own };
+    let Some(body) = body else { return store.delete(&key, write_options) };
     let value = item.value.map(|value| body.slice_ref(value.get().as_bytes()));
     let value = value.unwrap_or(Bytes::from_static(b"null"));
-    store.set(&key, value, Some(names::JSON.to_owned()), terms)
+    store.set(&key, value, Some(names::JSON.to_owned()), write_options)
 }
 
 fn concurrency(word: Option<&str>) -> Result<Option<Concurrency>, Fault> {

@@ -33,13 +33,13 @@ impl Transaction<'_> {
         };
         let (store, key) = (self.store, format!("inbox:{id}"));
         let lasts = entry(names::INBOX_TTL).unwrap_or(REMEMBERED).to_owned();
-        let terms = WriteOptions {
+        let write_options = WriteOptions {
             etag: None,
             concurrency: Some(Concurrency::FirstWrite),
             metadata: BTreeMap::from([(names::TTL_IN_SECONDS.to_owned(), lasts)]),
         };
         let json = Some(names::JSON.to_owned());
-        self.changes.push(store.set(&key, Bytes::from_static(b"true"), json, terms)?);
+        self.changes.push(store.set(&key, Bytes::from_static(b"true"), json, write_options)?);
         let Err(fault) = self.commit(fences, trace, deadline).await else { return Ok(false) };
         match store.get(&key, deadline).await {
             Ok(Some(_)) => Ok(true),

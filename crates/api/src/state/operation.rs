@@ -193,41 +193,41 @@ impl StateStore<'_> {
         key: &str,
         data: Bytes,
         content_type: Option<String>,
-        terms: WriteOptions,
+        write_options: WriteOptions,
     ) -> Result<Change, Fault> {
         let is_ttl =
             |(name, _): &(&String, &String)| name.eq_ignore_ascii_case(names::TTL_IN_SECONDS);
-        let ttl = match terms.metadata.iter().find(is_ttl).map(|(_, text)| text) {
+        let ttl = match write_options.metadata.iter().find(is_ttl).map(|(_, text)| text) {
             None => self.component.ttl_default_seconds.map_or(Ttl::Never, Ttl::from_seconds),
             Some(text) => lifetime(text)
                 .map_err(|error| malformed(&format!("the lifetime of key {key}: {error}")))?
                 .map_or(Ttl::Never, Ttl::After),
         };
-        let (key, (etag, concurrency)) = (self.physical(key)?, terms.condition());
+        let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
         Ok(Change::Set(Set { key, data, content_type, etag, concurrency, ttl }))
     }
 
     /// The change that removes a key.
-    pub(super) fn delete(&self, key: &str, terms: WriteOptions) -> Result<Change, Fault> {
-        let (key, (etag, concurrency)) = (self.physical(key)?, terms.condition());
+    pub(super) fn delete(&self, key: &str, write_options: WriteOptions) -> Result<Change, Fault> {
+        let (key, (etag, concurrency)) = (self.physical(key)?, write_options.condition());
         Ok(Change::Delete(Delete { key, etag, concurrency }))
     }
 
     /// Makes all changes, or none; none unless all of `fences` hold.
     pub(super) async fn apply(
         &self,
-        verb: WriteKind,
+        kind: WriteKind,
         changes: Vec<Change>,
         fences: Vec<Fence>,
         deadline: Deadline,
     ) -> Result<(), Fault> {
-        self.apply_with(verb, changes, fences, Vec::new(), deadline).await
+        self.apply_with(kind, changes, fences, Vec::new(), deadline).await
     }
 
     /// The same, with `also` in the same commit.
     pub(super) async fn apply_with(
         &self,
-        verb: WriteKind,
+        kind: WriteKind,
         mut changes: Vec<Change>,
         fences: Vec<Fence>,
         mut also: Vec<Write>,
@@ -237,7 +237,7 @@ impl StateStore<'_> {
             return Ok(());
         }
         let store = &self.component.store;
-        if verb.0 == TRANSACT.0 && !store.is_transactional() {
+        if kind.0 == TRANSACT.0 && !store.is_transactional() {
             let name = &self.component.name;
             let message = format!("state store {name} doesn't support transactions");
             let fault = Fault::new(&catalogue::STATE_NO_TRANSACTIONS, message);
@@ -252,7 +252,7 @@ impl StateStore<'_> {
             };
             store.apply_with(changes, fences.clone(), also, due)
         };
-        let WriteKind(operation, entry, what) = verb;
+        let WriteKind(operation, entry, what) = kind;
         let what = format!("could not {what} {}", self.component.name);
         let answer = self.run(operation, deadline, apply_class, applying).await;
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{what}: {gave_up}"));
@@ -274,9 +274,9 @@ impl StateStore<'_> {
         F: Future<Output = Result<T, E>>,
     {
         let Self { host, component, .. } = self;
-        let place = ("Statestore", &*component.name);
+        let target = ("Statestore", &*component.name);
         let started = host.world.mono();
-        let answer = component.outbound.run(host, place, deadline, class, attempt).await;
+        let answer = component.outbound.run(host, target, deadline, class, attempt).await;
         let ok = matches!(answer, Ok(Ok(_)));
         let took = host.world.mono().since(started);
         host.metrics.component_operation(

@@ -15,7 +15,7 @@ use hyper::{Request, body::Incoming};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, jwk::Jwk};
 use outrigger_api::{
     Components,
-    middleware::{Means, Pipeline, Spec, pipeline},
+    middleware::{MiddlewareContext, Pipeline, Spec, pipeline},
 };
 use outrigger_kernel::TaskHandle;
 use serde_json::{Value, json};
@@ -95,7 +95,7 @@ fn made(node: &Node, kind: &str, settings: &[(&str, &str)]) -> Option<Arc<Pipeli
     let settings = settings.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
     let type_name = format!("middleware.http.{kind}");
     let spec = Spec { name: "it".to_owned(), type_name, settings: settings.collect() };
-    pipeline(vec![spec], &Means { world: Arc::clone(&node.world), outbound }).unwrap()
+    pipeline(vec![spec], &MiddlewareContext { world: Arc::clone(&node.world), outbound }).unwrap()
 }
 
 fn put(node: &Node, http: Option<Arc<Pipeline>>, app: Option<Arc<Pipeline>>) {

@@ -142,7 +142,7 @@ struct Dispatcher {
     /// Whether all notices were read, as far as we were told.
     notices_read: bool,
     reading_notices: Running<Result<Notices, StoreError>>,
-    /// The last change that follows from what was heard.
+    /// The last change that follows from a notice.
     notices_applied_to: u64,
     /// Tells of urgent messages.
     urgent: Watch,

@@ -75,22 +75,22 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Strin
     }
     let mut moved: HashMap<String, u32> = HashMap::new();
     for was in old.fields() {
-        let told = format!("the field {} of {name}", was.name());
+        let field_name = format!("the field {} of {name}", was.name());
         let real_oneof = |field: &FieldDescriptor| {
             field.containing_oneof().filter(|oneof| !oneof.is_synthetic())
         };
         let Some(is) = new.get_field(was.number()) else {
             if is_required(&was) || real_oneof(&was).is_some() {
-                return Err(format!("{told} is missing"));
+                return Err(format!("{field_name} is missing"));
             }
             continue;
         };
         if kind(&was) != kind(&is) {
-            return Err(format!("{told} has another type"));
+            return Err(format!("{field_name} has another type"));
         }
         let is_number = !matches!(was.kind(), Kind::String | Kind::Bytes | Kind::Message(_));
         if was.is_list() != is.is_list() && is_number || was.is_map() != is.is_map() {
-            return Err(format!("{told} is repeated in one of them only"));
+            return Err(format!("{field_name} is repeated in one of them only"));
         }
         if let (None, Some(oneof)) = (real_oneof(&was), real_oneof(&is)) {
             let count = moved.entry(oneof.name().to_owned()).or_default();

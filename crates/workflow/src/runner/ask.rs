@@ -152,7 +152,7 @@ impl Runner {
         self.save(turn, done).await
     }
 
-    /// Meanwhile hears what happens, and creates the instance if that takes its time.
+    /// Meanwhile collects new events, and creates the instance if that takes its time.
     async fn ask(&mut self, happened: &[Bytes], ends: bool) -> Result<Answer, StoreFault> {
         let Some(Some(loaded)) = &self.loaded else { return Ok(Answer::Lost) };
         let source_app_id = self.hub.app.clone();

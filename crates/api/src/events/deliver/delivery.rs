@@ -315,7 +315,7 @@ impl Context {
         Span { trace, started, links: Vec::new() }
     }
 
-    /// The headers that go to the app: its place in the trace, and what is attached to the message.
+    /// The headers that go to the app: the trace context, and what is attached to the message.
     fn headers(&self, span: &Span, events: &[Event]) -> HeaderMap {
         let mut headers = HeaderMap::new();
         if let Some(event) = events.first().filter(|_| !self.bulk) {
@@ -362,7 +362,7 @@ impl Context {
     }
 }
 
-/// Work on one request: its place in a trace and when it began.
+/// Work on one request: its trace context and when it began.
 struct Span {
     trace: Trace,
     started: Started,

@@ -53,7 +53,7 @@ impl Transport for GrpcApp {
         headers: &HeaderMap,
         due: Deadline,
     ) -> Result<Vec<Verdict>, String> {
-        let call = Call { app: self, context, headers, due };
+        let call = EventCall { app: self, context, headers, due };
         let answer = match events {
             [event] if !context.bulk => match topic_event(event, &context.pubsub) {
                 Ok(message) => call.one(message).await,
@@ -76,14 +76,14 @@ impl GrpcApp {
 }
 
 /// One request to the app.
-struct Call<'a> {
+struct EventCall<'a> {
     app: &'a GrpcApp,
     context: &'a Context,
     headers: &'a HeaderMap,
     due: Deadline,
 }
 
-impl Call<'_> {
+impl EventCall<'_> {
     async fn one(&self, message: pb::TopicEventRequest) -> Result<Vec<Verdict>, Status> {
         let mut client = AppCallbackClient::new(self.service());
         let answer = client.on_topic_event(self.request(message));

@@ -44,7 +44,7 @@ const ROUTE: u64 = u64::MAX;
 
 /// One stream among those of a topic.
 #[derive(Clone, Debug)]
-struct Listener {
+struct StreamListener {
     number: u64,
     subscription: Arc<Subscription>,
     consumer: Arc<AppConsumer<Queue>>,
@@ -61,7 +61,7 @@ struct ListenerVerdicts {
 
 type PendingVerdicts = BoxFuture<'static, ListenerVerdicts>;
 
-impl Listener {
+impl StreamListener {
     /// Has the app judge an event; says nothing if the stream ends first.
     fn deliver(&self, place: usize, delivery: Delivery) -> PendingVerdicts {
         let (number, consumer, gone) = (self.number, Arc::clone(&self.consumer), self.gone.clone());
@@ -78,13 +78,13 @@ impl Listener {
 }
 
 /// Events that streams have not judged yet, by the stream's number and their place in the batch.
-type Slow = BTreeMap<(u64, usize), (Listener, Delivery)>;
+type Slow = BTreeMap<(u64, usize), (StreamListener, Delivery)>;
 
 /// The streams of one topic.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     /// By their numbers.
-    present: watch::Sender<BTreeMap<u64, Listener>>,
+    present: watch::Sender<BTreeMap<u64, StreamListener>>,
     next: AtomicU64,
     /// By the ids of deliveries.
     done: Mutex<HashMap<String, Done>>,
@@ -124,7 +124,7 @@ impl Listeners {
         })
     }
 
-    /// Takes a place for a stream that is about to begin; it gets what comes from now on.
+    /// Registers a stream that is about to begin; it gets what comes from now on.
     pub(super) fn join(
         self: &Arc<Self>,
         subscription: Arc<Subscription>,
@@ -137,7 +137,7 @@ impl Listeners {
         let (channel, transport) = StreamChannel::new(place, self.in_flight);
         let consumer = Arc::new(AppConsumer { context, transport });
         let behind = Arc::new(Semaphore::new(BEHIND_MAX));
-        let listener = Listener { number, subscription, consumer, gone, behind };
+        let listener = StreamListener { number, subscription, consumer, gone, behind };
         self.present.send_modify(|present| drop(present.insert(number, listener)));
         channel
     }
@@ -365,8 +365,8 @@ impl Listeners {
     }
 }
 
-/// Who a broker hands the events of a topic to: the subscription of the route, or that of the streams. Either way they are for
-/// all.
+/// The consumer that the broker delivers a topic to, for the route's subscription or for the streams'. Either way it passes
+/// the events to all listeners.
 pub(super) struct FanOut {
     pub(super) key: Key,
     pub(super) streams: Arc<Streams>,

@@ -49,7 +49,7 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 pub(crate) struct Reconciler {
     shared: Arc<Shared>,
     app: App,
-    serving: BTreeMap<Key, Served>,
+    serving: BTreeMap<Key, ActiveSubscription>,
     leaving: FuturesUnordered<BoxFuture<'static, Left>>,
     /// Why something is not served; remembered so that it is said once.
     refusals: BTreeMap<Key, String>,
@@ -72,7 +72,7 @@ struct App {
 }
 
 /// One subscription that is served.
-struct Served {
+struct ActiveSubscription {
     subscription: Arc<Subscription>,
     component: Arc<PubsubComponent>,
     handle: SubscriptionHandle,
@@ -188,10 +188,10 @@ impl Reconciler {
     /// Ends what is not wanted any more, or what cannot be served any more.
     fn end_unwanted(&mut self, wanted: &[Arc<Subscription>], desired: &Desired) {
         let wanted: BTreeSet<Key> = wanted.iter().map(|one| one.key()).collect();
-        let gone = |key: &Key, _: &mut Served| {
+        let gone = |key: &Key, _: &mut ActiveSubscription| {
             !wanted.contains(key) || !desired.components.pubsub.contains_key(&*key.0)
         };
-        let gone: Vec<Served> =
+        let gone: Vec<ActiveSubscription> =
             self.serving.extract_if(.., gone).map(|(_, served)| served).collect();
         self.refusals.retain(|key, _| wanted.contains(key));
         for served in gone {
@@ -209,7 +209,7 @@ impl Reconciler {
         self.shared.target.world.sleep(LOST_PAUSE).await;
     }
 
-    fn leave(&self, served: Served, grace: Duration) {
+    fn leave(&self, served: ActiveSubscription, grace: Duration) {
         self.leaving.push(Box::pin(leave(served, grace)));
     }
 
@@ -272,7 +272,7 @@ impl Reconciler {
         component: Option<&Arc<PubsubComponent>>,
         channel: &Arc<AppChannel>,
         limit: Option<Arc<Semaphore>>,
-    ) -> BoxFuture<'static, (Key, Result<Served, Refusal>)> {
+    ) -> BoxFuture<'static, (Key, Result<ActiveSubscription, Refusal>)> {
         let (subscription, component) = (Arc::clone(subscription), component.cloned());
         let (channel, target) = (Arc::clone(channel), self.shared.target.clone());
         let streams = Arc::clone(&self.shared.streams);
@@ -305,7 +305,9 @@ impl Reconciler {
             let opened =
                 within(&*world, deadline, component.broker.subscribe(options, consumer)).await;
             let opened = match opened {
-                Ok(Ok(handle)) => Ok(Served { subscription, component, handle, route, leaving }),
+                Ok(Ok(handle)) => {
+                    Ok(ActiveSubscription { subscription, component, handle, route, leaving })
+                }
                 Ok(Err(error)) => Err(refused(&error)),
                 Err(elapsed) => Err(Refusal {
                     problem: Problem::new("SUBSCRIBE", Kind::Timeout, elapsed.to_string()),
@@ -367,7 +369,7 @@ impl Reconciler {
 }
 
 /// The key of the first subscription that is served no more though it was not stopped; waits for ever while there is none.
-async fn first_ended(serving: &BTreeMap<Key, Served>) -> Key {
+async fn first_ended(serving: &BTreeMap<Key, ActiveSubscription>) -> Key {
     let waits = serving.iter().map(|(key, served)| async move {
         served.handle.ended().await;
         key.clone()
@@ -397,7 +399,7 @@ fn report(left: Left) {
 
 /// Leaves in the right order: the group first, so that what is given back does not count as failed; then
 /// deliveries stop waiting for an app that is away.
-async fn leave(served: Served, grace: Duration) -> Left {
+async fn leave(served: ActiveSubscription, grace: Duration) -> Left {
     let waiting = served.leaving;
     futures_util::join!(served.handle.stop(grace), async move { waiting.cancel() }).0
 }

@@ -57,7 +57,7 @@ pub(crate) enum StreamRefused {
     /// It names many topics by a pattern.
     #[error("{0}")]
     Pattern(String),
-    /// The component's scopes do not let the app hear the topic.
+    /// The component's scopes do not let the app subscribe to the topic.
     #[error("the app {app} may not subscribe to the topic {topic:?} of {pubsub}")]
     Forbidden {
         /// The app.
@@ -93,12 +93,12 @@ pub(crate) struct Streams {
 struct Open {
     next: u64,
     closed: bool,
-    topics: BTreeMap<u64, Arc<Topic>>,
+    topics: BTreeMap<u64, Arc<StreamTopic>>,
 }
 
-/// One topic, and the streams that hear it.
+/// One topic, and the streams subscribed to it.
 #[derive(Debug)]
-struct Topic {
+struct StreamTopic {
     /// What the first of them asked for, which counts for retries and dead letters.
     subscription: Arc<Subscription>,
     component: Arc<PubsubComponent>,
@@ -140,13 +140,13 @@ impl Streams {
         Ok(channel.into_stream())
     }
 
-    /// Takes a place among the streams of the same topic, whose subscription begins with the first of them.
+    /// Joins the streams of the same topic, whose subscription begins with the first of them.
     fn enter(
         self: &Arc<Self>,
         target: &DeliveryTarget,
         subscription: Subscription,
         component: Arc<PubsubComponent>,
-    ) -> Result<(Arc<Topic>, StreamChannel), StreamRefused> {
+    ) -> Result<(Arc<StreamTopic>, StreamChannel), StreamRefused> {
         let mut open = self.open();
         if open.closed {
             return Err(StreamRefused::Stopping);
@@ -158,13 +158,13 @@ impl Streams {
         let context = Context::new(target.clone(), &component, &subscription, false)
             .map_err(|_| StreamRefused::NoTopic)?;
         let subscription = Arc::new(subscription);
-        let same = |topic: &&Arc<Topic>| {
-            topic.hears(&subscription.key()) && is_same(&topic.component, &component)
+        let same = |topic: &&Arc<StreamTopic>| {
+            topic.is_subscribed_to(&subscription.key()) && is_same(&topic.component, &component)
         };
         if let Some(topic) = open.topics.values().find(same) {
             return Ok((Arc::clone(topic), topic.listeners.join(subscription, context)));
         }
-        let topic = Arc::new(Topic {
+        let topic = Arc::new(StreamTopic {
             subscription: Arc::clone(&subscription),
             listeners: Listeners::new(in_flight(&component)),
             component,
@@ -196,10 +196,10 @@ impl Streams {
         self.routes.borrow().get(key).cloned()
     }
 
-    /// The streams that hear a topic.
+    /// The streams subscribed to a topic.
     pub(super) fn listeners(&self, key: &Key) -> Option<Arc<Listeners>> {
         let open = self.open();
-        let topic = open.topics.values().find(|topic| topic.hears(key))?;
+        let topic = open.topics.values().find(|topic| topic.is_subscribed_to(key))?;
         Some(Arc::clone(&topic.listeners))
     }
 
@@ -243,14 +243,14 @@ impl fmt::Debug for Streams {
     }
 }
 
-impl Topic {
-    /// Whether its streams hear the topic `key`, and go on doing so.
-    fn hears(&self, key: &Key) -> bool {
+impl StreamTopic {
+    /// Whether its streams are subscribed to the topic `key`, and stay so.
+    fn is_subscribed_to(&self, key: &Key) -> bool {
         self.subscription.key() == *key && self.stop.borrow().is_none()
     }
 }
 
-/// One topic's place among the open ones.
+/// A topic's entry among the open ones.
 struct TopicGuard {
     streams: Arc<Streams>,
     number: u64,
@@ -276,7 +276,7 @@ impl Drop for TopicGuard {
 }
 
 /// Sees to it that the streams of `topic` get its events, until they have ended.
-async fn serve(place: TopicGuard, topic: Arc<Topic>, target: DeliveryTarget) {
+async fn serve(place: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
     let (key, streams) = (topic.subscription.key(), Arc::clone(&place.streams));
     let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
     loop {
@@ -305,7 +305,7 @@ async fn serve(place: TopicGuard, topic: Arc<Topic>, target: DeliveryTarget) {
         let handle = match topic.component.broker.subscribe(options, consumer).await {
             Ok(handle) => handle,
             Err(error) => {
-                // Before the answer: who tries again begins anew.
+                // Before the answer: a client that retries begins anew.
                 drop(place);
                 topic.opened.send_replace(Some(Err(error)));
                 break;
@@ -335,7 +335,7 @@ async fn until_routed(routes: &mut watch::Receiver<Routes>, key: &Key, has_one: 
 }
 
 /// Waits until the streams are to end; answers how long they may go on.
-async fn until_ended(place: &TopicGuard, topic: &Topic) -> Duration {
+async fn until_ended(place: &TopicGuard, topic: &StreamTopic) -> Duration {
     let mut stop = topic.stop.subscribe();
     loop {
         tokio::select! {

@@ -113,13 +113,13 @@ impl Transport for Queue {
         match verdict {
             Some(verdict) => Ok(vec![verdict]),
             None if self.quiet.is_cancelled() => Ok(vec![Verdict::retry("the stream ended")]),
-            // `Listener::deliver` knows that it is gone.
+            // `StreamListener::deliver` knows that it is gone.
             None => pending().await,
         }
     }
 }
 
-/// A stream's place among the others, which each of its directions has: dropping one of them gives it up.
+/// A stream's membership among the listeners, which each of its directions has: dropping one of them gives it up.
 #[derive(Clone, Debug)]
 pub(super) struct Membership {
     pub(super) listeners: Arc<Listeners>,
@@ -138,14 +138,14 @@ impl Drop for Membership {
     }
 }
 
-/// A place that was taken, for a stream that is about to begin.
+/// The channel of a stream that is registered and about to begin.
 pub(super) struct StreamChannel {
     place: Membership,
     queued: mpsc::Receiver<Queued>,
 }
 
 impl StreamChannel {
-    /// A place for a stream with at most `in_flight` unsettled events, and the way there.
+    /// A channel for at most `in_flight` unsettled events, and its sending end.
     pub(super) fn new(place: Membership, in_flight: usize) -> (Self, Queue) {
         let (events, queued) = mpsc::channel(in_flight);
         let queue = Queue { events, places: Semaphore::new(in_flight), quiet: place.quiet.clone() };

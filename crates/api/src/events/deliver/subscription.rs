@@ -38,7 +38,7 @@ use std::{
 
 /// Messages of a bulk delivery where the subscription gives no number.
 pub(crate) const BULK_MESSAGES: u32 = 100;
-/// How long a bulk delivery waits for company where the subscription gives no time.
+/// How long a bulk delivery waits to fill where the subscription gives no time.
 pub(crate) const BULK_WAIT: Duration = Duration::from_secs(1);
 /// The longest bulk delivery that can be asked for.
 pub(crate) const BULK_MESSAGES_MAX: u32 = 10_000;
@@ -72,7 +72,7 @@ pub(crate) struct Rule {
     pub(crate) path: String,
 }
 
-/// One topic that an app wants to hear.
+/// One topic that an app subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
     /// The broker component's name.

@@ -224,7 +224,7 @@ fn permitted<'a>(host: &Host, surface: Surface, found: Option<Matched<'a>>) -> M
     let found = found.unwrap_or_else(|| Matched::without_path(&calls::BY_HEADER));
     if surface == Surface::Public {
         let public = found.is_public();
-        return if public { found } else { Matched::without_path(&calls::NOWHERE) };
+        return if public { found } else { Matched::without_path(&calls::NOT_FOUND) };
     }
     let lists = &host.configuration.load().api;
     let served = |api: &str, version: &str| lists.permits(api, version, ApiProtocol::Http);
@@ -233,11 +233,11 @@ fn permitted<'a>(host: &Host, surface: Surface, found: Option<Matched<'a>>) -> M
     } else if served("invoke", "v1") {
         Matched::without_path(&calls::BY_HEADER)
     } else {
-        Matched::without_path(&calls::NOWHERE)
+        Matched::without_path(&calls::NOT_FOUND)
     }
 }
 
-/// Whether the request is for one host, as RFC 9112 section 3.2 demands: who is before us might have taken it for another.
+/// Whether the request is for one host, as RFC 9112 section 3.2 demands: a proxy in front might have taken it for another.
 fn names_one_host(parts: &Parts) -> bool {
     let count = parts.headers.get_all(header::HOST).iter().count();
     parts.version != Version::HTTP_11 || count == 1

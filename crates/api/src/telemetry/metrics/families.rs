@@ -126,7 +126,7 @@ fn replace_with_other(value: &mut LabelValue, is_too_much: impl FnOnce(&Arc<str>
     if let LabelValue::Shared(text) = value
         && is_too_much(text)
     {
-        *value = LabelValue::StaticStrId("other");
+        *value = LabelValue::Static("other");
     }
 }
 

@@ -32,7 +32,7 @@ impl AppLabels {
 /// A label's value.
 #[derive(Clone, Debug)]
 pub(crate) enum LabelValue {
-    StaticStrId(&'static str),
+    Static(&'static str),
     Shared(Arc<str>),
     Number(u16),
 }
@@ -45,7 +45,7 @@ impl LabelValue {
     /// Text and number, of which one is empty; equal for equal texts, static or not.
     pub(super) fn parts(&self) -> (&str, u16) {
         match self {
-            Self::StaticStrId(text) => (text, 0),
+            Self::Static(text) => (text, 0),
             Self::Shared(text) => (text, 0),
             Self::Number(n) => ("", *n),
         }
@@ -68,7 +68,7 @@ impl Hash for LabelValue {
 
 impl From<&'static str> for LabelValue {
     fn from(text: &'static str) -> Self {
-        Self::StaticStrId(text)
+        Self::Static(text)
     }
 }
 
@@ -80,7 +80,7 @@ impl From<u16> for LabelValue {
 
 impl From<bool> for LabelValue {
     fn from(yes: bool) -> Self {
-        Self::StaticStrId(if yes { "true" } else { "false" })
+        Self::Static(if yes { "true" } else { "false" })
     }
 }
 

@@ -79,7 +79,7 @@ pub(super) struct Driver {
     reading: Running<Result<Vec<Received>, String>>,
     settling: Running<Settled>,
     keeping: Running<Result<(), String>>,
-    /// When the system wants to hear of what is worked on.
+    /// When the next heartbeat for messages in flight is due.
     keep_at: Option<Mono>,
     connecting: Running<Result<Arc<dyn Reader>, SubscribeError>>,
     connect_at: Mono,
@@ -360,7 +360,7 @@ impl Drop for Driver {
 
 async fn give_back(reader: Arc<dyn Reader>, receipts: Vec<Receipt>, world: Arc<dyn World>) {
     let deadline = Deadline::after(&*world, GIVEN_BACK_WITHIN);
-    // Those that the system does not hear of it gives to others later.
+    // The system redelivers those that are not reported to it.
     let _heard = within(&*world, deadline, reader.give_back(receipts)).await;
 }
 
