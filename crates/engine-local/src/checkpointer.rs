@@ -233,7 +233,7 @@ impl Checkpointer {
                 let after = index.view();
                 let mut tasks = self.tasks();
                 tasks.is_untidy |= more;
-                tasks.lingers = !more && index.has_doomed();
+                tasks.lingers = !more && index.has_obsolete();
                 drop(tasks);
                 if !more {
                     self.release(index, engine);

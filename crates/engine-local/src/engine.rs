@@ -39,7 +39,7 @@ pub(crate) struct Engine {
     pub(crate) checkpointer: Checkpointer,
     pub(crate) world: Arc<dyn World>,
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) place: PathBuf,
+    pub(crate) location: PathBuf,
     pub(crate) history: Arc<log::History>,
     pub(crate) log_counters: Arc<log::Counters>,
     pub(crate) index_bytes_written: Arc<AtomicU64>,

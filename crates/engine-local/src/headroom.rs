@@ -27,7 +27,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct Headroom {
     disk: Arc<dyn Disk>,
     /// How the folder is called in messages.
-    place: PathBuf,
+    location: PathBuf,
     reserve_bytes: Option<u64>,
     space_budget: Arc<SpaceBudget>,
     /// What may still be written before asking again.
@@ -44,11 +44,11 @@ fn usual_reserve(total_bytes: u64) -> u64 {
 impl Headroom {
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
-        place: PathBuf,
+        location: PathBuf,
         reserve_bytes: Option<u64>,
         space_budget: Arc<SpaceBudget>,
     ) -> Self {
-        Self { disk, place, reserve_bytes, space_budget, credit_bytes: 0, asked: None }
+        Self { disk, location, reserve_bytes, space_budget, credit_bytes: 0, asked: None }
     }
 
     /// Says why nothing of `bytes` should be decided on, beside what is on its way to the log, if that has no room for it.
@@ -56,7 +56,7 @@ impl Headroom {
         self.space_budget.are_short(bytes, makes_room).then(|| {
             format!(
                 "there is no room for more of the log on the file system of {}, {}; free some space",
-                self.place.display(),
+                self.location.display(),
                 if makes_room { "not even for deletes" } else { "but for deletes" }
             )
         })
@@ -68,7 +68,7 @@ impl Headroom {
             format!(
                 "keys that have expired cannot be removed: there is no room for more of the log on the file system of {}; \
                  free some space",
-                self.place.display()
+                self.location.display()
             )
         })
     }
@@ -105,7 +105,7 @@ impl Headroom {
             return Some(format!(
                 "the file system of {} has {free_bytes} bytes left, of which {reserve_bytes} are kept for \
                  deletes; free some space",
-                self.place.display()
+                self.location.display()
             ));
         }
         // What is written is written again into the index: a quarter of the room is spent before asking again.

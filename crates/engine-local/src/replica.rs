@@ -216,7 +216,7 @@ impl ReplicaMap for Map {
         match self.index.maintain(&mut |_bytes| ()) {
             Ok(more) => {
                 self.take_index(|_| ());
-                Ok(more || self.index.has_doomed())
+                Ok(more || self.index.has_obsolete())
             }
             // Deletes make room, and the next checkpoint leads here again.
             Err(IndexError::Full(_)) => Ok(false),

@@ -273,7 +273,7 @@ impl<'a> Overlay<'a> {
         self.below = self.stack.below(self.depth, &rest, self.direction);
     }
 
-    fn place(&self, start: &[u8], end: Option<&[u8]>, key: &[u8]) -> ExtentPosition {
+    fn locate(&self, start: &[u8], end: Option<&[u8]>, key: &[u8]) -> ExtentPosition {
         match (key < start, before_end(key, end)) {
             (false, true) => ExtentPosition::Covers,
             (true, _) if self.direction == Direction::Forward => ExtentPosition::Later,
@@ -316,7 +316,7 @@ impl Iterator for Overlay<'_> {
                     self.top.next();
                 }
                 (Cell::Gone { end }, Some(lower)) => {
-                    match self.place(start, end.as_deref(), &lower) {
+                    match self.locate(start, end.as_deref(), &lower) {
                         ExtentPosition::Later => return self.take_ahead(),
                         ExtentPosition::Passed => {
                             self.dead_cells.add(start, end.as_ref());

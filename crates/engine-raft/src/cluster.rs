@@ -197,7 +197,7 @@ impl Cluster {
         node.spawn("cluster proposals", node.clone().propose(to_propose).boxed());
         node.spawn("cluster forwarding", node.clone().forward(to_forward).boxed());
         node.spawn("cluster reads", node.clone().serve_reads(to_read).boxed());
-        node.spawn("cluster members", node.clone().tend_members().boxed());
+        node.spawn("cluster members", node.clone().maintain_members().boxed());
         node.spawn("cluster disk", node.clone().maintain_disk().boxed());
         node.spawn("cluster log", node.clone().maintain_log().boxed());
         node.spawn("cluster room", node.clone().watch_room().boxed());

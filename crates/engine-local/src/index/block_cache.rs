@@ -53,22 +53,22 @@ impl BlockCache {
 
     /// The block at `at` of `table`, if it was read lately.
     pub(super) fn block(&self, table: u64, at: u64) -> Option<Block> {
-        let kept = self.place(table, at)?.load();
+        let kept = self.slot(table, at)?.load();
         let kept = kept.as_ref().filter(|kept| (kept.table, kept.at) == (table, at))?;
         Some(kept.block.clone())
     }
 
     /// Keeps a block that was read, unless it is one of the few large ones.
     pub(super) fn keep(&self, table: u64, at: u64, block: &Block) {
-        if let Some(place) = self.place(table, at).filter(|_| block.bytes() < 2 * BLOCK_BYTES) {
-            place.store(Some(Arc::new(CachedBlock { table, at, block: block.clone() })));
+        if let Some(slot) = self.slot(table, at).filter(|_| block.bytes() < 2 * BLOCK_BYTES) {
+            slot.store(Some(Arc::new(CachedBlock { table, at, block: block.clone() })));
         }
     }
 
-    fn place(&self, table: u64, at: u64) -> Option<&ArcSwapOption<CachedBlock>> {
+    fn slot(&self, table: u64, at: u64) -> Option<&ArcSwapOption<CachedBlock>> {
         let name = (table.rotate_left(32) ^ at).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let place = (u128::from(name) * self.blocks.len() as u128) >> 64;
-        self.blocks.get(usize::try_from(place).ok()?)
+        let slot = (u128::from(name) * self.blocks.len() as u128) >> 64;
+        self.blocks.get(usize::try_from(slot).ok()?)
     }
 
     /// Notes that a scan looks at so many runs.

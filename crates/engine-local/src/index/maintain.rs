@@ -19,7 +19,7 @@
 
 use super::{
     BUSY, Index, IndexError, Pace, State,
-    apply::{Paced, Tables},
+    apply::{Paced, RunWriter},
     cell::{CellRef, Content, END, Family, after, decode_expiry, decode_row, expiry_of},
     merge::{MergedCells, MergedRows},
     refs,
@@ -163,7 +163,7 @@ impl Index {
         folded: &[Run],
         pace: &mut Paced<'_, '_>,
     ) -> Result<Vec<Arc<Table>>, IndexError> {
-        let mut tables = Tables::new(self, self.sizes.table_bytes);
+        let mut tables = RunWriter::new(self, self.sizes.table_bytes);
         let mut cells = MergedCells::new(folded, Bytes::new(), END)?;
         while let Some(entry) = cells.next_cell()? {
             tables.push(state, &entry.written(), pace)?;
@@ -193,7 +193,7 @@ impl Index {
         let done = base.tables_before(&from, false);
         let mut step = Step {
             index: self,
-            tables: Tables::new(self, self.table_bytes(&base)),
+            tables: RunWriter::new(self, self.table_bytes(&base)),
             drained: &drained,
             rest: &base.tables[done..],
             from,
@@ -237,7 +237,7 @@ impl Index {
     ) -> Result<bool, IndexError> {
         let Some(file) = state.most_unused() else { return Ok(false) };
         let mut runs = state.runs.clone();
-        let mut moved = Tables::new(self, self.sizes.table_bytes);
+        let mut moved = RunWriter::new(self, self.sizes.table_bytes);
         let mut written = 0;
         for table in runs.iter_mut().flat_map(|run| &mut run.tables) {
             let Some(its_bytes) = table.info.refs.get(&file) else { continue };
@@ -263,10 +263,10 @@ impl Index {
         state: &mut State,
         table: &Arc<Table>,
         file: u64,
-        moved: &mut Tables<'_>,
+        moved: &mut RunWriter<'_>,
         pace: &mut Paced<'_, '_>,
     ) -> Result<Arc<Table>, IndexError> {
-        let mut tables = Tables::new(self, u64::MAX);
+        let mut tables = RunWriter::new(self, u64::MAX);
         let alone = Run { tables: vec![table.clone()], from: Bytes::new() };
         let (mut cursor, mut row) = (Cursor::through(&alone), Vec::new());
         cursor.seek(&[])?;
@@ -386,7 +386,7 @@ fn cheapest_fold(sizes: &[u64], bytes_max: u64) -> Option<(u64, Range<usize>)> {
 /// One step of a drain.
 struct Step<'a> {
     index: &'a Index,
-    tables: Tables<'a>,
+    tables: RunWriter<'a>,
     /// What is drained, newest first.
     drained: &'a [Run],
     /// The files of the base that were not reached.

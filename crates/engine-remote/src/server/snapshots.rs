@@ -33,7 +33,7 @@ impl Snapshots {
             *used = now;
             return Ok(pinned.clone());
         }
-        if at == ReadAt::SnapshotCell {
+        if at == ReadAt::Pinned {
             return Err(Answer::Gone { id });
         }
         if self.0.len() >= SNAPSHOTS_MAX {
@@ -68,12 +68,12 @@ pub(super) async fn read(
     let level = match at {
         ReadAt::Fresh(level) => level,
         // Pinned by an answer that the client has seen, so this is not asked.
-        ReadAt::SnapshotCell => Level::Linearizable,
+        ReadAt::Pinned => Level::Linearizable,
     };
     let snapshot = pinned.get_or_try_init(|| engine.snapshot(level)).await?;
     // The revision comes last: an engine may know it only after reading.
     Ok(match read {
-        Read::Pin => Answer::SnapshotCell { id, revision: snapshot.revision() },
+        Read::Pin => Answer::Pinned { id, revision: snapshot.revision() },
         Read::Get(key) => {
             let value = snapshot.get(&key).await?;
             Answer::Value { id, revision: snapshot.revision(), value }

@@ -1,6 +1,6 @@
 //! Conformance tests of limits: exceeding one is an error that names it, and changes nothing.
 
-use super::fixture::{Fixture, key, put};
+use super::suite::{Fixture, key, put};
 use crate::{
     CommitError, Transaction, Write,
     limits::{

@@ -1,7 +1,7 @@
 //! Conformance tests of range deletes: one step whatever their size, a conflict for readers of gaps too, and no key comes
 //! back.
 
-use super::fixture::{Fixture, add, counter, delete, key, keys, put, put_until};
+use super::suite::{Fixture, add, counter, delete, key, keys, put, put_until};
 use crate::{CommitError, Direction, KeyRange, Snapshot, Transaction, Write};
 use std::sync::Arc;
 

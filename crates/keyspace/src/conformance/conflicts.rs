@@ -1,6 +1,6 @@
 //! Conformance tests of conflicts: a commit is accepted if and only if nothing it read has changed since it read it.
 
-use super::fixture::{Fixture, add, delete, key, put};
+use super::suite::{Fixture, add, delete, key, put};
 use crate::{
     CommitError, Committed, Direction, KeyRange, TransactError, Transaction, Write,
     limits::TRANSACTION_AGE_MAX,

@@ -1,7 +1,7 @@
 //! Conformance tests of expiry: time enters a commit as data, and a due key is absent for all readers from the same
 //! revision on.
 
-use super::fixture::{Fixture, add, counter, key, keys, put, put_until};
+use super::suite::{Fixture, add, counter, key, keys, put, put_until};
 use crate::{CommitError, Direction, KeyRange, Level, Transaction, Write};
 use outrigger_kernel::World;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Conformance tests of idempotent commits: resent under the same id, they get the same answer and change nothing.
 
-use super::fixture::{Fixture, add, counter, key, keys, put, stamped};
+use super::suite::{Fixture, add, counter, key, keys, put, stamped};
 use crate::{
     CommitError, CommitId, Committed, Durability, KeyRange, Transaction, Write,
     limits::COMMIT_ID_AGE_MAX,

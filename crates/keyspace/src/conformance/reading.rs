@@ -1,6 +1,6 @@
 //! Conformance tests of reads: what was put is found, in order, in bounded pages, and a snapshot never changes.
 
-use super::fixture::{Fixture, delete, key, keys, put};
+use super::suite::{Fixture, delete, key, keys, put};
 use crate::{
     Direction, KeyRange, Level, Snapshot, Write,
     limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX},

@@ -1,6 +1,6 @@
 //! Conformance tests of relaxed durability: it weakens the guarantee after a power cut, and no other.
 
-use super::fixture::{Fixture, add, counter, key, keys, put};
+use super::suite::{Fixture, add, counter, key, keys, put};
 use crate::{CommitError, Durability, KeyRange, Level, Space, Transaction, Write};
 use futures_util::future::join_all;
 

@@ -1,6 +1,6 @@
 //! Conformance tests of watches: no change is missed, whatever the timing, and a change is visible when its watch wakes.
 
-use super::fixture::{Fixture, add, delete, put, stamped};
+use super::suite::{Fixture, add, delete, put, stamped};
 use crate::{KeyRange, Level, Watch, Write};
 use futures_util::FutureExt;
 

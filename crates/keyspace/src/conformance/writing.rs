@@ -1,6 +1,6 @@
 //! Conformance tests of writes: the order inside a transaction, range deletes, stamps, counters, revisions and times.
 
-use super::fixture::{Fixture, add, counter, delete, key, keys, put, stamped};
+use super::suite::{Fixture, add, counter, delete, key, keys, put, stamped};
 use crate::{Direction, KeyRange, ReadError, Stamp, Write};
 use bytes::Bytes;
 

@@ -117,8 +117,8 @@ pub(super) struct RestoreArgs {
 fn parse_time(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
     let in_utc = || text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok();
-    let parse_time = text.parse().ok().or_else(|| Some(in_utc()?.timestamp()));
-    parse_time.ok_or_else(|| {
+    let time = text.parse().ok().or_else(|| Some(in_utc()?.timestamp()));
+    time.ok_or_else(|| {
         "write it as 2026-11-21, 2026-11-21T10:30 or 2026-11-21T10:30:00Z".to_owned()
     })
 }

@@ -27,7 +27,7 @@ use std::{collections::HashSet, fs, path::Path, process::ExitCode, sync::Arc, ti
 pub(super) struct DoctorArgs {
     #[command(flatten)]
     output: OutputArgs,
-    /// Look for this app (`id` or `id.namespace`) where the configuration says, and show its places.
+    /// Look for this app (`id` or `id.namespace`) where the configuration says, and show its addresses.
     #[arg(long, value_name = "APP")]
     resolve: Option<String>,
     #[command(flatten)]
@@ -359,12 +359,12 @@ async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut V
             checked(group, check, "name resolution knows no place of it".to_owned())
         }
         Ok(found) => {
-            let places: Vec<String> = found.endpoints.iter().map(in_words).collect();
+            let addresses: Vec<String> = found.endpoints.iter().map(in_words).collect();
             let time = found.valid_for.map_or_else(
                 || "until the configuration changes".to_owned(),
                 |time| format!("for {time:?}"),
             );
-            passed(group, format!("{app} is at {} ({time})", places.join(", ")))
+            passed(group, format!("{app} is at {} ({time})", addresses.join(", ")))
         }
     });
 }

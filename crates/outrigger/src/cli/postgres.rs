@@ -30,7 +30,7 @@ impl Database {
             .help("give postgres://USER@HOST/DATABASE")
         })?;
         Ok(Self {
-            destination: server.destination().to_owned(),
+            destination: server.place().to_owned(),
             connect: Arc::new(move || server.connect()),
         })
     }

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct RegistryReport {
     /// The instances of a process, by its id: what it says itself, or else what others say of it.
     pub(super) instances: HashMap<i64, Vec<Value>>,
-    /// The other hosts whose apps are called, by place.
+    /// The other hosts whose apps are called, by address.
     pub(super) hosts: BTreeMap<String, Value>,
 }
 

@@ -333,7 +333,7 @@ fn fallback(policy: &FallbackPolicy) -> Result<FallbackSettings, http::Error> {
             None => StaticAnswer::grpc_message(&answer.message),
             Some(number) => {
                 let code = u8::try_from(number).ok().and_then(Code::from_number);
-                StaticAnswer::grpc_status(code.unwrap_or(Code::Unknown), &answer.describe)
+                StaticAnswer::grpc_status(code.unwrap_or(Code::Unknown), &answer.words)
             }
         })
     }));

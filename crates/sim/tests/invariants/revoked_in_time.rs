@@ -56,7 +56,7 @@ async fn look_at_oneself(member: Member, locks: Locks) {
     let mut clock_check = ClockCheck::new(CHECK_INTERVAL);
     loop {
         member.rest(CHECK_INTERVAL, CHECK_INTERVAL).await;
-        if let Some(doubt) = clock_check.beat(member.process.wall(), member.process.mono()) {
+        if let Some(doubt) = clock_check.check(member.process.wall(), member.process.mono()) {
             member.note(&format!("doubts itself: {doubt:?}"));
             member.seen("a member that suspects itself");
             locks.sessions().suspect();

@@ -2,7 +2,7 @@
 
 use super::{
     Identities,
-    files::{self, Texts},
+    files::{self, PemFiles},
     joining::{self, AuthorityAddress, NotJoined, address},
 };
 use crate::{
@@ -141,7 +141,7 @@ impl Identities {
 
 /// What files say, if they are those of the app.
 pub(super) fn named(
-    texts: &Texts,
+    texts: &PemFiles,
     skew: Duration,
     namespace: &str,
     app_id: &str,

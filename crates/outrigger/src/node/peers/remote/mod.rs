@@ -202,7 +202,8 @@ impl RemoteStore {
         };
         loop {
             let (from, attachment) = attached;
-            streams::attend(from, &attachment.say, hear, &*self.world, &self.stop).await;
+            streams::exchange_heartbeats(from, &attachment.say, hear, &*self.world, &self.stop)
+                .await;
             self.attachment.store(None);
             attachment.over.cancel();
             tracing::warn!(

@@ -184,7 +184,7 @@ impl StoreServer {
             let pass = streams::collect(heartbeats, process.clone(), || Some(say.clone()));
             let hear = |other: &str, heartbeat: &[u8]| drop(server.pass_on(other, heartbeat));
             tokio::select! {
-                () = streams::attend(from, &say, hear, &*server.world, &over) => {}
+                () = streams::exchange_heartbeats(from, &say, hear, &*server.world, &over) => {}
                 () = pass => {}
             }
             let mut attached = server.attached();
