@@ -73,14 +73,16 @@ pub(crate) struct Topic<'a> {
 /// The broker called `name`.
 pub(super) fn find(host: &Host, name: &str) -> Result<Arc<PubsubComponent>, Fault> {
     let components = host.components.load();
+    if let Some(component) = components.pubsub.get(name) {
+        return Ok(Arc::clone(component));
+    }
     let (entry, message) = if name.is_empty() {
         (&catalogue::PUBSUB_EMPTY, "pubsub name is empty".to_owned())
     } else {
         let why = components.why_left_out(name);
         (&catalogue::PUBSUB_NOT_FOUND, format!("pubsub {name} is not found{why}"))
     };
-    let component = components.pubsub.get(name).cloned();
-    component.ok_or_else(|| Fault::new(entry, message).about("pubsub", name, true))
+    Err(Fault::new(entry, message).about("pubsub", name, true))
 }
 
 /// Publishes what a binding brings, as if the app had done it.
