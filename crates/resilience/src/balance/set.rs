@@ -112,7 +112,7 @@ pub struct EndpointStatus {
     /// For how much longer it is ejected, if it is.
     pub ejected_for: Option<Duration>,
     /// The share of its weight that it has come up to.
-    pub slow_start_share: f32,
+    pub risen: f32,
 }
 
 impl<T> Balancer<T> {
@@ -367,7 +367,7 @@ impl<T> Member<T> {
             latency: latency.and_then(|seconds| Duration::try_from_secs_f32(seconds).ok()),
             failing: state.failing(now, settings.decay),
             ejected_for: Some(until.since(now)).filter(|left| !left.is_zero()),
-            slow_start_share: state.slow_start_share(now, settings.slow_start),
+            risen: state.slow_start_share(now, settings.slow_start),
         }
     }
 }

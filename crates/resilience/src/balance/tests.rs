@@ -123,10 +123,7 @@ fn those_that_stay_keep_what_is_known_of_them() {
     assert_eq!(status.len(), 2);
     assert_eq!((status[0].weight, status[0].picks), (3, 1));
     assert!(status[0].latency.is_some_and(|latency| latency >= Duration::from_millis(39)));
-    assert_eq!(
-        (status[0].slow_start_share, status[1].slow_start_share, status[1].weight),
-        (1.0, 0.1, 1)
-    );
+    assert_eq!((status[0].risen, status[1].risen, status[1].weight), (1.0, 0.1, 1));
     let again = three.pick(Ask::default(), now, 1).unwrap();
     assert_eq!((again.id(), again.endpoint().weight), (id, 3));
     three.configure(by(Strategy::Random));
@@ -224,8 +221,8 @@ fn five_failures_in_a_row_eject_and_a_success_brings_back() {
     let later = back.plus(Duration::from_secs(23));
     let probe = (0..20).map(|n| fleet.pick(Ask::default(), later, n).unwrap()).find(usable);
     probe.unwrap().record(Verdict::Success, later);
-    assert_eq!(fleet.status(later)[3].slow_start_share, 0.1);
-    assert_eq!(fleet.status(later.plus(Duration::from_secs(15)))[3].slow_start_share, 1.0);
+    assert_eq!(fleet.status(later)[3].risen, 0.1);
+    assert_eq!(fleet.status(later.plus(Duration::from_secs(15)))[3].risen, 1.0);
 }
 
 #[test]
