@@ -1,5 +1,5 @@
-//! What every configuration store can do, tried on the embedded store and on each system. The table under "Configuration" in
-//! `docs/reference/connectors.md` says what came of it.
+//! Conformance tests of configuration stores: the embedded store and each system. They write the table under
+//! "Configuration" in `docs/reference/connectors.md`.
 
 use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
@@ -14,19 +14,19 @@ use outrigger_tests::{
 use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
 /// A store, and how its values are changed: with the tools of its system.
-struct Tried {
+struct Fixture {
     store: AnyStore,
     change: fn(&AnyStore, &str, Option<&str>) -> BoxFuture<'static, Result<()>>,
 }
 
-type Try = for<'a> fn(&'a Tried) -> BoxFuture<'a, Result<()>>;
+type Case = for<'a> fn(&'a Fixture) -> BoxFuture<'a, Result<()>>;
 
-const TRIES: &[(&str, Try)] = &[
-    ("reading keys, or all of them", |tried| Box::pin(reading(tried))),
-    ("following keys", |tried| Box::pin(following(tried, &["followed"]))),
-    ("following all keys", |tried| Box::pin(following(tried, &[]))),
-    ("changing values over the API", |tried| Box::pin(changing(tried))),
-    ("history", |tried| Box::pin(async { Ok(tried.store.history("read", 1).await.map(drop)?) })),
+const CASES: &[(&str, Case)] = &[
+    ("reading keys, or all of them", |fixture| Box::pin(reading(fixture))),
+    ("following keys", |fixture| Box::pin(following(fixture, &["followed"]))),
+    ("following all keys", |fixture| Box::pin(following(fixture, &[]))),
+    ("changing values over the API", |fixture| Box::pin(changing(fixture))),
+    ("history", |fixture| Box::pin(async { Ok(fixture.store.history("read", 1).await.map(drop)?) })),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,14 +47,14 @@ async fn the_table() {
     let postgres = AnyStore::Outside { store: opened.unwrap().unwrap(), world: world() };
     Postgres::shared().unwrap().sql(&DATABASE.0, TABLE).unwrap();
     let systems = [
-        ("embedded", Tried { store: embedded.into(), change: by_itself }),
-        ("Redis", Tried { store: redis, change: by_redis }),
-        ("PostgreSQL", Tried { store: postgres, change: by_postgres }),
+        ("embedded", Fixture { store: embedded.into(), change: by_itself }),
+        ("Redis", Fixture { store: redis, change: by_redis }),
+        ("PostgreSQL", Fixture { store: postgres, change: by_postgres }),
     ];
     let mut table = Table::of("Configuration");
-    for (system, tried) in &systems {
-        for (what, attempt) in TRIES {
-            table.note(system, what, attempt(tried).await);
+    for (system, fixture) in &systems {
+        for (what, attempt) in CASES {
+            table.note(system, what, attempt(fixture).await);
         }
     }
     table.check();
@@ -101,22 +101,22 @@ fn by_postgres(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'stati
     Box::pin(std::future::ready(Postgres::shared().unwrap().sql(&DATABASE.0, &sql).map(drop)))
 }
 
-async fn reading(tried: &Tried) -> Result<()> {
+async fn reading(fixture: &Fixture) -> Result<()> {
     for key in ["read", "read-too"] {
-        (tried.change)(&tried.store, key, Some("red")).await?;
+        (fixture.change)(&fixture.store, key, Some("red")).await?;
     }
-    let found = tried.store.get(&["read".to_owned(), "none".to_owned()]).await?;
+    let found = fixture.store.get(&["read".to_owned(), "none".to_owned()]).await?;
     ensure!(found.len() == 1 && found["read"].value.as_deref() == Some("red"), "{found:?}");
-    let all = tried.store.get(&[]).await?;
+    let all = fixture.store.get(&[]).await?;
     ensure!(all.len() == 2, "{all:?}");
     Ok(())
 }
 
-async fn following(tried: &Tried, keys: &[&str]) -> Result<()> {
+async fn following(fixture: &Fixture, keys: &[&str]) -> Result<()> {
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
-    let mut follower = tried.store.follow(&keys).await?;
+    let mut follower = fixture.store.follow(&keys).await?;
     for value in [Some("red"), Some("blue"), None] {
-        (tried.change)(&tried.store, "followed", value).await?;
+        (fixture.change)(&fixture.store, "followed", value).await?;
         let changed = next(&mut follower).await?;
         ensure!(changed["followed"].value.as_deref() == value, "{changed:?}");
     }
@@ -128,8 +128,8 @@ async fn next(follower: &mut AnyFollower) -> Result<BTreeMap<String, Version>> {
     within(&*world(), soon, follower.changed()).await.context("nothing is heard of a change")
 }
 
-async fn changing(tried: &Tried) -> Result<()> {
+async fn changing(fixture: &Fixture) -> Result<()> {
     let change = [Change::set("changed", "red")];
-    tried.store.apply(&change, &Signature::default(), due()).await?;
+    fixture.store.apply(&change, &Signature::default(), due()).await?;
     Ok(())
 }

@@ -43,12 +43,12 @@ fn tls_with_a_password_and_a_warning_without_a_standby() -> Result<()> {
     let (name, _) = server.database()?;
     server.sql(
         "postgres",
-        &format!("create user {name} password 'hush'; alter database {name} owner to {name}"),
+        &format!("create user {name} password 'sesame'; alter database {name} owner to {name}"),
     )?;
     let (port, root) = (server.port, server.certificate());
     let url = |host: &str| {
         format!(
-            "postgres://{name}:hush@{host}:{port}/{name}?sslmode=verify-full&sslrootcert={}",
+            "postgres://{name}:sesame@{host}:{port}/{name}?sslmode=verify-full&sslrootcert={}",
             root.display()
         )
     };
@@ -59,12 +59,12 @@ fn tls_with_a_password_and_a_warning_without_a_standby() -> Result<()> {
     );
     assert_eq!(server.sql("postgres", &encrypted)?, "t");
     for told in [node.log(), doctor(&url("localhost"))?] {
-        ensure!(told.contains("no synchronous standby") && !told.contains("hush"), "{told}");
+        ensure!(told.contains("no synchronous standby") && !told.contains("sesame"), "{told}");
     }
     // The certificate is for the name only.
     for told in [start(&url("127.0.0.1")).unwrap_err().to_string(), doctor(&url("127.0.0.1"))?] {
         ensure!(
-            told.contains("OUTR-0036") && told.contains("certificate") && !told.contains("hush"),
+            told.contains("OUTR-0036") && told.contains("certificate") && !told.contains("sesame"),
             "{told}"
         );
     }

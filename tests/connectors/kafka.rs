@@ -1,4 +1,4 @@
-//! Kafka: what is particular to it. What every broker can do is tested for all of them together.
+//! Tests specific to Kafka. The conformance tests of brokers are in `pubsub.rs`.
 
 use crate::component::{component, due, world};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use outrigger_tests::{
     patience::{SOON, Stopwatch},
     servers::{
         Kafka,
-        kafka::{Door, USER},
+        kafka::{Listener, USER},
     },
 };
 use serde_json::json;
@@ -36,7 +36,9 @@ fn broker(entries: &[(&str, &str)]) -> Result<KafkaBroker, String> {
 }
 
 fn open_broker(server: &Kafka) -> Arc<KafkaBroker> {
-    Arc::new(broker(&[("brokers", &server.addresses(Door::Open)), ("authType", "none")]).unwrap())
+    Arc::new(
+        broker(&[("brokers", &server.addresses(Listener::Open)), ("authType", "none")]).unwrap(),
+    )
 }
 
 fn message(text: impl Into<Bytes>, metadata: &[(&str, &str)]) -> NewMessage {
@@ -64,7 +66,7 @@ async fn read(reader: &dyn Reader, count: usize) -> Vec<Received> {
 
 /// What a client of another program sees.
 async fn seen(server: &Kafka, topic: &str, count: usize) -> Vec<ConsumerRecord> {
-    let client = krafka::Kafka::builder(server.addresses(Door::Open)).connect().await.unwrap();
+    let client = krafka::Kafka::builder(server.addresses(Listener::Open)).connect().await.unwrap();
     let consumer = client.consumer_without_group().auto_offset_reset(AutoOffsetReset::Earliest);
     let consumer = consumer.build().await.unwrap();
     consumer.subscribe([topic]).await.unwrap();
@@ -76,7 +78,7 @@ async fn seen(server: &Kafka, topic: &str, count: usize) -> Vec<ConsumerRecord> 
 }
 
 #[tokio::test]
-async fn keys_and_headers_are_those_of_the_reference() {
+async fn keys_and_headers_match_dapr() {
     let server = server();
     server.topic("headers", 4).await.unwrap();
     let broker = open_broker(server);
@@ -260,13 +262,13 @@ async fn every_login_and_certificate_is_served() {
         ]
     };
     let ways = [
-        (Door::Login, [login("PLAIN"), vec![("disableTls", "true")]].concat()),
-        (Door::Login, [login("SHA-256"), vec![("disableTls", "true")]].concat()),
-        (Door::Both, [login("SHA-512"), vec![("caCert", &*trusted)]].concat()),
-        (Door::Both, [login("PLAIN"), vec![("skipVerify", "true")]].concat()),
-        (Door::Tls, vec![("authType", "certificate"), ("caCert", &*trusted)]),
+        (Listener::Login, [login("PLAIN"), vec![("disableTls", "true")]].concat()),
+        (Listener::Login, [login("SHA-256"), vec![("disableTls", "true")]].concat()),
+        (Listener::Both, [login("SHA-512"), vec![("caCert", &*trusted)]].concat()),
+        (Listener::Both, [login("PLAIN"), vec![("skipVerify", "true")]].concat()),
+        (Listener::Tls, vec![("authType", "certificate"), ("caCert", &*trusted)]),
         (
-            Door::Tls,
+            Listener::Tls,
             vec![
                 ("authType", "mtls"),
                 ("caCert", &*trusted),
@@ -275,21 +277,24 @@ async fn every_login_and_certificate_is_served() {
             ],
         ),
     ];
-    for (door, mut entries) in ways {
-        let addresses = server.addresses(door);
+    for (listener, mut entries) in ways {
+        let addresses = server.addresses(listener);
         entries.push(("brokers", &addresses));
         let broker = broker(&entries).unwrap();
         let published = broker.publish("logins", vec![message("hello", &[])], due()).await;
-        published.unwrap_or_else(|error| panic!("{door:?}, {}: {error}", entries[0].1));
+        published.unwrap_or_else(|error| panic!("{listener:?}, {}: {error}", entries[0].1));
     }
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_soon_with_the_remedy() {
+async fn errors_name_cause_and_remedy() {
     let server = server();
     let trusted = server.certificate().unwrap();
-    let (login, tls, open) =
-        (server.addresses(Door::Login), server.addresses(Door::Tls), server.addresses(Door::Open));
+    let (login, tls, open) = (
+        server.addresses(Listener::Login),
+        server.addresses(Listener::Tls),
+        server.addresses(Listener::Open),
+    );
     let other_name = tls.replace("localhost", "127.0.0.1");
     let password = |mechanism| {
         vec![
@@ -314,12 +319,12 @@ async fn what_is_wrong_is_said_soon_with_the_remedy() {
     for (entries, remedy) in wrong {
         let broker = broker(&entries).unwrap();
         let started = Stopwatch::start();
-        let told = broker.publish("missing", vec![message("hello", &[])], due()).await;
-        let (told, took) = (told.unwrap_err().to_string(), started.elapsed());
-        assert!(told.contains(remedy) && !told.contains("secret word"), "{remedy}: {told}");
-        assert!(took < SOON, "{told}: {took:?}");
-        let Err(told) = broker.read("missing", "shop", "m").await else { panic!("{remedy}") };
-        assert!(told.to_string().contains(remedy), "{remedy}: {told}");
+        let error = broker.publish("missing", vec![message("hello", &[])], due()).await;
+        let (error, took) = (error.unwrap_err().to_string(), started.elapsed());
+        assert!(error.contains(remedy) && !error.contains("secret word"), "{remedy}: {error}");
+        assert!(took < SOON, "{error}: {took:?}");
+        let Err(error) = broker.read("missing", "shop", "m").await else { panic!("{remedy}") };
+        assert!(error.to_string().contains(remedy), "{remedy}: {error}");
     }
 }
 
@@ -340,7 +345,7 @@ impl Handler for App {
 async fn a_binding_writes_and_reads() {
     let server = server();
     server.topic("bound", 1).await.unwrap();
-    let addresses = server.addresses(Door::Open);
+    let addresses = server.addresses(Listener::Open);
     let entries = [
         ("brokers", &*addresses),
         ("topics", "bound"),
@@ -382,7 +387,7 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
         &json!({"schema": schema}),
     )?;
     let url = format!("http://127.0.0.1:{}/v1.0-alpha1/schema-registry", registry.ports.http);
-    let brokers = server.addresses(Door::Open);
+    let brokers = server.addresses(Listener::Open);
     let entries =
         [("brokers", &*brokers), ("schemaRegistryURL", &url), ("initialOffset", "oldest")];
     // The route does not exist, so every event becomes a dead letter.

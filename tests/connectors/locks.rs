@@ -1,5 +1,5 @@
-//! What every lock store can do, tried on the embedded store and on each system. The table under "Locks" in
-//! `docs/reference/connectors.md` says what came of it.
+//! Conformance tests of lock stores: the embedded store and each system. They write the table under "Locks" in
+//! `docs/reference/connectors.md`.
 
 use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
@@ -10,9 +10,9 @@ use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_tests::{servers::Redis, table::Table};
 use std::time::Duration;
 
-type Try = for<'a> fn(&'a AnyLocks) -> BoxFuture<'a, Result<()>>;
+type Case = for<'a> fn(&'a AnyLocks) -> BoxFuture<'a, Result<()>>;
 
-const TRIES: &[(&str, Try)] = &[
+const CASES: &[(&str, Case)] = &[
     ("one owner at a time", |locks| Box::pin(one_owner(locks))),
     ("a lock ends with its lifetime", |locks| Box::pin(lifetime(locks))),
     ("renewing", |locks| Box::pin(renewing(locks))),
@@ -34,8 +34,8 @@ async fn the_table() {
     let redis = AnyLocks::Outside { locks: opened.unwrap().unwrap(), world: world() };
     let mut table = Table::of("Locks");
     for (system, locks) in [("embedded", AnyLocks::Embedded(embedded)), ("Redis", redis)] {
-        let outcomes = join_all(TRIES.iter().map(|(_, attempt)| attempt(&locks))).await;
-        for ((what, _), outcome) in TRIES.iter().zip(outcomes) {
+        let outcomes = join_all(CASES.iter().map(|(_, attempt)| attempt(&locks))).await;
+        for ((what, _), outcome) in CASES.iter().zip(outcomes) {
             table.note(system, what, outcome);
         }
     }

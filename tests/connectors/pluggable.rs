@@ -69,15 +69,15 @@ fn secrets_also_for_the_settings_of_others() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;
     let store = component("state.mine", "store", "auth:\n  secretStore: safe\n")
-        .replace("value: here", "secretKeyRef:\n      name: door\n      key: inner");
+        .replace("value: here", "secretKeyRef:\n      name: login\n      key: inner");
     let node = start(&sockets)
         .resource("a.yaml", &store)
         .resource("b.yaml", &component("secretstores.mine", "safe", ""))
         .ready()?;
-    ensure!(value(&node, "/v1.0/secrets/safe/door")? == json!({ "inner": "i", "outer": "o" }));
-    let version = value(&node, "/v1.0/secrets/safe/door?metadata.version_id=2")?;
+    ensure!(value(&node, "/v1.0/secrets/safe/login")? == json!({ "inner": "i", "outer": "o" }));
+    let version = value(&node, "/v1.0/secrets/safe/login?metadata.version_id=2")?;
     ensure!(version == json!({ "inner": "i2", "outer": "o" }), "{version}");
-    ensure!(value(&node, "/v1.0/secrets/safe/bulk")?["door"]["outer"] == "o");
+    ensure!(value(&node, "/v1.0/secrets/safe/bulk")?["login"]["outer"] == "o");
     ensure!(node.get("/v1.0/secrets/safe/none")?.status == 500);
     ensure!(program.said("StateStore store place=i") == 1, "{:?}", program.heard());
     Ok(())
@@ -144,7 +144,7 @@ fn one_that_comes_late_or_again_is_used() -> Result<()> {
 }
 
 #[test]
-fn one_that_is_silent_or_talks_nonsense_is_told() -> Result<()> {
+fn a_silent_or_broken_component_is_reported() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let silent = UnixListener::bind(sockets.join("silent.sock"))?;
     let odd = UnixListener::bind(sockets.join("odd.sock"))?;

@@ -1,4 +1,4 @@
-//! PostgreSQL: what is particular to it. What every store can do is tested for all of them together.
+//! Tests specific to PostgreSQL. The conformance tests of state stores are in `state.rs`.
 
 use crate::component::{component, due, world};
 use outrigger_connectors::postgres::StateStore;
@@ -29,7 +29,7 @@ async fn get(store: &StateStore, key: &str) -> Option<Item> {
 }
 
 /// What a failed call says.
-async fn told(store: &StateStore) -> String {
+async fn failure(store: &StateStore) -> String {
     let started = outrigger_tests::patience::Stopwatch::start();
     let error: GetError = store.get_many(&["a".to_owned()]).await.unwrap_err();
     assert!(started.elapsed() < outrigger_tests::patience::SOON, "{error}");
@@ -109,7 +109,7 @@ async fn many_writers_and_transactions_in_each_others_way() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_with_the_remedy() {
+async fn errors_name_cause_and_remedy() {
     let (name, url) = server().database().unwrap();
     let sql = |text: &str| server().sql(&name, text).unwrap();
     sql(&format!("create role ann{name} login password 's3cret'"));
@@ -138,9 +138,9 @@ async fn what_is_wrong_is_said_with_the_remedy() {
         (with(&[right, ("connectionString", &full(&certificate))]), "certificate for another name"),
         (with(&[right, ("connectionString", &full("system"))]), "sslRootCert"),
     ] {
-        let told = told(&store).await;
-        assert!(told.contains(words), "{words}: {told}");
-        assert!(!told.contains("wrongpw") && !told.contains("s3cret"), "{told}");
+        let failure = failure(&store).await;
+        assert!(failure.contains(words), "{words}: {failure}");
+        assert!(!failure.contains("wrongpw") && !failure.contains("s3cret"), "{failure}");
     }
     // By its name, the certificate is good; and tables that are there need no right to make some.
     let owner = opened("v2", &[("connectionString", &url)]).unwrap();
@@ -172,7 +172,7 @@ fn settings_that_cannot_be_used_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn data_is_shared_with_the_reference() {
+async fn data_is_shared_with_dapr() {
     for (version, we_create_tables) in [("v1", true), ("v1", false), ("v2", true), ("v2", false)] {
         let (_, url) = server().database().unwrap();
         let store = opened(version, &[("connectionString", &url)]).unwrap();

@@ -1,5 +1,5 @@
-//! What every broker can do: the same things tried on the embedded one and on each system. The table under "Publish and
-//! subscribe" in `docs/reference/connectors.md` says what came of it.
+//! Conformance tests of brokers: the embedded one and each system. They write the table under "Publish and subscribe" in
+//! `docs/reference/connectors.md`.
 
 use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
@@ -12,7 +12,7 @@ use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_resilience::{Backoff, Retry};
 use outrigger_tests::{
-    servers::{Kafka, Nats, Redis, kafka::Door, redis::Sentinel},
+    servers::{Kafka, Nats, Redis, kafka::Listener, redis::Sentinel},
     table::Table,
 };
 use std::{
@@ -27,22 +27,22 @@ use std::{
 use tokio::sync::watch;
 
 /// Longer than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Tries one thing on a broker, with a topic of its own.
-type Try = for<'a> fn(&'a Stage) -> BoxFuture<'a, Result<()>>;
+/// One test case, with a topic of its own.
+type Case = for<'a> fn(&'a Fixture) -> BoxFuture<'a, Result<()>>;
 
-const TRIES: &[(&str, Try)] = &[
-    ("one event and many, in order", |stage| Box::pin(in_order(stage))),
-    ("each group gets all events", |stage| Box::pin(groups(stage))),
-    ("consumers of a group share them", |stage| Box::pin(sharing(stage))),
-    ("retries, then a dead letter that says why", |stage| Box::pin(dead_letters(stage))),
-    ("no more in flight than asked for", |stage| Box::pin(in_flight(stage))),
-    ("expired events are left out", |stage| Box::pin(expiry(stage))),
-    ("a subscription goes on where it stopped", |stage| Box::pin(going_on(stage))),
-    ("delayed events", |stage| Box::pin(delays(stage))),
-    ("deduplication by message id", |stage| Box::pin(deduplication(stage))),
-    ("redrive, to the group that gave up", |stage| Box::pin(redrive(stage))),
+const CASES: &[(&str, Case)] = &[
+    ("one event and many, in order", |fixture| Box::pin(in_order(fixture))),
+    ("each group gets all events", |fixture| Box::pin(groups(fixture))),
+    ("consumers of a group share them", |fixture| Box::pin(sharing(fixture))),
+    ("retries, then a dead letter that says why", |fixture| Box::pin(dead_letters(fixture))),
+    ("no more in flight than asked for", |fixture| Box::pin(in_flight(fixture))),
+    ("expired events are left out", |fixture| Box::pin(expiry(fixture))),
+    ("a subscription goes on where it stopped", |fixture| Box::pin(resuming(fixture))),
+    ("delayed events", |fixture| Box::pin(delays(fixture))),
+    ("deduplication by message id", |fixture| Box::pin(deduplication(fixture))),
+    ("redrive, to the group that gave up", |fixture| Box::pin(redrive(fixture))),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,26 +59,27 @@ async fn the_table() {
     ];
     let mut table = Table::of("Publish and subscribe");
     for (system, broker) in &systems {
-        let stages: Vec<Stage> = (0..TRIES.len())
-            .map(|number| Stage { broker: broker.clone(), topic: format!("tried.t{number}") })
+        let fixtures: Vec<Fixture> = (0..CASES.len())
+            .map(|number| Fixture { broker: broker.clone(), topic: format!("tried.t{number}") })
             .collect();
-        let outcomes = join_all(TRIES.iter().zip(&stages).map(|((_, one), stage)| one(stage)));
-        for ((what, _), outcome) in TRIES.iter().zip(outcomes.await) {
+        let outcomes =
+            join_all(CASES.iter().zip(&fixtures).map(|((_, one), fixture)| one(fixture)));
+        for ((what, _), outcome) in CASES.iter().zip(outcomes.await) {
             table.note(system, what, outcome);
         }
     }
     table.check();
 }
 
-/// With the topics of [`TRIES`]. Kafka keeps order within a partition, and shares out whole partitions.
+/// With the topics of [`CASES`]. Kafka keeps order within a partition, and assigns whole partitions.
 async fn kafka() -> AnyBroker {
     let server = Kafka::shared().unwrap();
-    for (number, (what, _)) in TRIES.iter().enumerate() {
+    for (number, (what, _)) in CASES.iter().enumerate() {
         let partitions = if what.contains("share") || what.contains("in flight") { 4 } else { 1 };
         server.topic(&format!("tried.t{number}"), partitions).await.unwrap();
         server.topic(&format!("tried.t{number}.dead"), 1).await.unwrap();
     }
-    let brokers = server.addresses(Door::Open);
+    let brokers = server.addresses(Listener::Open);
     open(
         "pubsub.kafka",
         &[("brokers", &brokers), ("initialOffset", "oldest"), ("heartbeatInterval", "200ms")],
@@ -103,12 +104,12 @@ pub(crate) fn open(kind: &str, entries: &[(&str, &str)]) -> AnyBroker {
 }
 
 /// A broker with a topic that nothing else uses.
-struct Stage {
+struct Fixture {
     broker: AnyBroker,
     topic: String,
 }
 
-impl Stage {
+impl Fixture {
     async fn publish(&self, texts: impl IntoIterator<Item = String>) -> Result<()> {
         let messages = texts.into_iter().map(|text| message(&text)).collect();
         Ok(self.broker.publish(&self.topic, messages, due()).await?)
@@ -148,12 +149,12 @@ fn sorted(texts: impl IntoIterator<Item = String>) -> Vec<usize> {
 
 type Judge = dyn Fn(&Delivery) -> Verdict + Send + Sync;
 
-/// Writes down what it gets, takes its time, and judges.
+/// A consumer that records deliveries, sleeps, and returns a verdict.
 struct Recorder {
     seen: watch::Sender<Vec<Delivery>>,
     takes: Duration,
     judge: Box<Judge>,
-    /// How many it works on, and the most it ever did.
+    /// Deliveries in flight, and their maximum.
     busy: (AtomicUsize, AtomicUsize),
 }
 
@@ -176,9 +177,9 @@ impl Recorder {
     }
 
     /// Waits for `count` deliveries, and a moment longer for one too many.
-    async fn heard(&self, count: usize) -> Result<Vec<String>> {
+    async fn received(&self, count: usize) -> Result<Vec<String>> {
         let mut seen = self.seen.subscribe();
-        let deadline = Deadline::after(&*world(), PATIENCE);
+        let deadline = Deadline::after(&*world(), TIMEOUT);
         drop(within(&*world(), deadline, seen.wait_for(|seen| seen.len() >= count)).await);
         world().sleep(Duration::from_millis(100)).await;
         let texts = self.texts();
@@ -206,29 +207,29 @@ impl Consumer for Recorder {
     }
 }
 
-async fn in_order(stage: &Stage) -> Result<()> {
-    stage.publish(numbers(0..1)).await?;
-    stage.publish(numbers(1..60)).await?;
+async fn in_order(fixture: &Fixture) -> Result<()> {
+    fixture.publish(numbers(0..1)).await?;
+    fixture.publish(numbers(1..60)).await?;
     let recorder = Recorder::acks(0);
-    let handle = stage.subscribe(stage.options("g", 1), &recorder).await?;
-    ensure!(recorder.heard(60).await? == numbers(0..60), "{:?}", recorder.texts());
+    let handle = fixture.subscribe(fixture.options("g", 1), &recorder).await?;
+    ensure!(recorder.received(60).await? == numbers(0..60), "{:?}", recorder.texts());
     let metadata = recorder.seen.borrow()[0].metadata.clone();
     ensure!(metadata.get("colour").is_some_and(|colour| colour == "green"), "{metadata:?}");
-    ensure!(handle.stop(PATIENCE).await.settled, "it did not stop in order");
+    ensure!(handle.stop(TIMEOUT).await.settled, "it did not stop in order");
     Ok(())
 }
 
-async fn groups(stage: &Stage) -> Result<()> {
+async fn groups(fixture: &Fixture) -> Result<()> {
     let (one, two) = (Recorder::acks(0), Recorder::acks(0));
-    let _one = stage.subscribe(stage.options("one", 8), &one).await?;
-    let _two = stage.subscribe(stage.options("two", 8), &two).await?;
-    stage.publish(numbers(0..40)).await?;
-    one.heard(40).await?;
-    two.heard(40).await?;
+    let _one = fixture.subscribe(fixture.options("one", 8), &one).await?;
+    let _two = fixture.subscribe(fixture.options("two", 8), &two).await?;
+    fixture.publish(numbers(0..40)).await?;
+    one.received(40).await?;
+    two.received(40).await?;
     Ok(())
 }
 
-async fn sharing(stage: &Stage) -> Result<()> {
+async fn sharing(fixture: &Fixture) -> Result<()> {
     let all = Arc::new(Mutex::new(Vec::new()));
     let recorder = |name: usize| {
         let all = Arc::clone(&all);
@@ -240,19 +241,19 @@ async fn sharing(stage: &Stage) -> Result<()> {
         })
     };
     let (one, two) = (recorder(0), recorder(1));
-    let _one = stage.subscribe(stage.options("g", 4), &one).await?;
-    let _two = stage.subscribe(stage.options("g", 4), &two).await?;
+    let _one = fixture.subscribe(fixture.options("g", 4), &one).await?;
+    let _two = fixture.subscribe(fixture.options("g", 4), &two).await?;
     // Kafka moves partitions to a new member some time after it has joined.
     until("both consumers", || async {
-        stage.publish(["probe".to_owned()]).await.is_ok()
+        fixture.publish(["probe".to_owned()]).await.is_ok()
             && !one.texts().is_empty()
             && !two.texts().is_empty()
     })
     .await?;
     for start in (0..200).step_by(20) {
-        stage.publish(numbers(start..start + 20)).await?;
+        fixture.publish(numbers(start..start + 20)).await?;
     }
-    let deadline = Deadline::after(&*world(), PATIENCE);
+    let deadline = Deadline::after(&*world(), TIMEOUT);
     while all.lock().unwrap().len() < 200 && !deadline.expired(world().mono()) {
         world().sleep(Duration::from_millis(20)).await;
     }
@@ -265,23 +266,23 @@ async fn sharing(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-async fn dead_letters(stage: &Stage) -> Result<()> {
+async fn dead_letters(fixture: &Fixture) -> Result<()> {
     let recorder = Recorder::new(0, |delivery| match &*text(delivery) {
         "bad" => Verdict::retry("it is bad"),
         "once" if delivery.attempt == 1 => Verdict::retry("not yet"),
         _ => Verdict::Ack,
     });
-    let dead = format!("{}.dead", stage.topic);
+    let dead = format!("{}.dead", fixture.topic);
     let options =
-        SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..stage.options("g", 4) };
-    let _handle = stage.subscribe(options, &recorder).await?;
-    stage.publish(["bad", "once", "good"].map(str::to_owned)).await?;
-    let texts = recorder.heard(6).await?;
+        SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..fixture.options("g", 4) };
+    let _handle = fixture.subscribe(options, &recorder).await?;
+    fixture.publish(["bad", "once", "good"].map(str::to_owned)).await?;
+    let texts = recorder.received(6).await?;
     ensure!(texts.iter().filter(|text| *text == "bad").count() == 3, "{texts:?}");
     let letters = Recorder::acks(0);
-    let options = SubscribeOptions { topic: dead, ..stage.options("letters", 4) };
-    let _letters = stage.subscribe(options, &letters).await?;
-    ensure!(letters.heard(1).await? == ["bad"], "another letter");
+    let options = SubscribeOptions { topic: dead, ..fixture.options("letters", 4) };
+    let _letters = fixture.subscribe(options, &letters).await?;
+    ensure!(letters.received(1).await? == ["bad"], "another letter");
     let notes = letters.seen.borrow()[0].metadata.clone();
     let note = |name: &str| notes.get(name).map(String::as_str).unwrap_or_default();
     let told = [dead_letter::CAUSE, dead_letter::REASON, dead_letter::ATTEMPTS].map(note);
@@ -289,14 +290,14 @@ async fn dead_letters(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-async fn in_flight(stage: &Stage) -> Result<()> {
+async fn in_flight(fixture: &Fixture) -> Result<()> {
     let recorder = Recorder::acks(20);
-    let _handle = stage.subscribe(stage.options("g", 3), &recorder).await?;
+    let _handle = fixture.subscribe(fixture.options("g", 3), &recorder).await?;
     let most = || recorder.busy.1.load(Ordering::Relaxed);
     // How many of one round overlap depends on how they are spread over partitions.
     for round in 1..=20 {
-        stage.publish(numbers(0..30)).await?;
-        recorder.heard(30 * round).await?;
+        fixture.publish(numbers(0..30)).await?;
+        recorder.received(30 * round).await?;
         if most() >= 3 {
             break;
         }
@@ -306,81 +307,84 @@ async fn in_flight(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-async fn expiry(stage: &Stage) -> Result<()> {
+async fn expiry(fixture: &Fixture) -> Result<()> {
     let late = NewMessage { expires_at: Some(Wall(1)), ..message("late") };
-    stage.broker.publish(&stage.topic, vec![late, message("good")], due()).await?;
+    fixture.broker.publish(&fixture.topic, vec![late, message("good")], due()).await?;
     let recorder = Recorder::acks(0);
-    let _handle = stage.subscribe(stage.options("g", 4), &recorder).await?;
-    ensure!(recorder.heard(1).await? == ["good"], "{:?}", recorder.texts());
+    let _handle = fixture.subscribe(fixture.options("g", 4), &recorder).await?;
+    ensure!(recorder.received(1).await? == ["good"], "{:?}", recorder.texts());
     Ok(())
 }
 
-async fn going_on(stage: &Stage) -> Result<()> {
-    stage.publish(numbers(0..100)).await?;
+async fn resuming(fixture: &Fixture) -> Result<()> {
+    fixture.publish(numbers(0..100)).await?;
     let mut all = Vec::new();
     for _ in 0..4 {
         let recorder = Recorder::acks(5);
-        let handle = stage.subscribe(stage.options("g", 5), &recorder).await?;
+        let handle = fixture.subscribe(fixture.options("g", 5), &recorder).await?;
         until("a delivery", || async { !recorder.texts().is_empty() || all.len() == 100 }).await?;
-        let left = handle.stop(PATIENCE).await;
+        let left = handle.stop(TIMEOUT).await;
         ensure!(left.settled && left.abandoned == 0, "{left:?}");
         all.extend(recorder.texts());
     }
     let recorder = Recorder::acks(0);
-    let _handle = stage.subscribe(stage.options("g", 5), &recorder).await?;
-    all.extend(recorder.heard(100 - all.len()).await?);
+    let _handle = fixture.subscribe(fixture.options("g", 5), &recorder).await?;
+    all.extend(recorder.received(100 - all.len()).await?);
     let all = sorted(all);
     ensure!(all == (0..100).collect::<Vec<_>>(), "{all:?}");
     Ok(())
 }
 
-async fn delays(stage: &Stage) -> Result<()> {
+async fn delays(fixture: &Fixture) -> Result<()> {
     let recorder = Recorder::acks(0);
-    let _handle = stage.subscribe(stage.options("g", 1), &recorder).await?;
+    let _handle = fixture.subscribe(fixture.options("g", 1), &recorder).await?;
     let at = world().wall().plus(Duration::from_secs(1));
     let later = NewMessage { not_before: Some(at), ..message("later") };
-    stage.broker.publish(&stage.topic, vec![later], due()).await?;
-    recorder.heard(1).await?;
+    fixture.broker.publish(&fixture.topic, vec![later], due()).await?;
+    recorder.received(1).await?;
     ensure!(world().wall() >= at, "it came early");
     Ok(())
 }
 
-async fn deduplication(stage: &Stage) -> Result<()> {
+async fn deduplication(fixture: &Fixture) -> Result<()> {
     for id in ["1", "1", "2"] {
-        let once = Some(Once { id: id.to_owned(), within: PATIENCE });
-        stage.broker.publish(&stage.topic, vec![NewMessage { once, ..message(id) }], due()).await?;
+        let once = Some(Once { id: id.to_owned(), within: TIMEOUT });
+        fixture
+            .broker
+            .publish(&fixture.topic, vec![NewMessage { once, ..message(id) }], due())
+            .await?;
     }
     let recorder = Recorder::acks(0);
-    let _handle = stage.subscribe(stage.options("g", 1), &recorder).await?;
-    ensure!(recorder.heard(2).await? == ["1", "2"], "{:?}", recorder.texts());
+    let _handle = fixture.subscribe(fixture.options("g", 1), &recorder).await?;
+    ensure!(recorder.received(2).await? == ["1", "2"], "{:?}", recorder.texts());
     Ok(())
 }
 
-async fn redrive(stage: &Stage) -> Result<()> {
+async fn redrive(fixture: &Fixture) -> Result<()> {
     let (failing, other) = (Recorder::new(0, |_| Verdict::drop("no")), Recorder::acks(0));
-    let dead = format!("{}.dead", stage.topic);
+    let dead = format!("{}.dead", fixture.topic);
     let options =
-        SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..stage.options("g", 1) };
-    let _failing = stage.subscribe(options, &failing).await?;
-    let _other = stage.subscribe(stage.options("other", 1), &other).await?;
+        SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..fixture.options("g", 1) };
+    let _failing = fixture.subscribe(options, &failing).await?;
+    let _other = fixture.subscribe(fixture.options("other", 1), &other).await?;
     // With an id, by which JetStream would take the redrive for a duplicate.
-    stage.publish([r#"{"id":"1"}"#.to_owned()]).await?;
+    fixture.publish([r#"{"id":"1"}"#.to_owned()]).await?;
     let again = Fate::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
     for fate in [again, Fate::Discard] {
         let (all, fate, dead) = (&Filter::default(), &fate, &dead);
         until("a dead letter", || async move {
-            stage.broker.settle_dead_letters(dead, all, 10, fate).await.unwrap().moved == 1
+            fixture.broker.settle_dead_letters(dead, all, 10, fate).await.unwrap().moved == 1
         })
         .await?;
     }
-    failing.heard(2).await?;
-    stage.publish(["last".to_owned()]).await?;
-    ensure!(other.heard(2).await?[1] == "last", "{:?}", other.texts());
+    failing.received(2).await?;
+    fixture.publish(["last".to_owned()]).await?;
+    ensure!(other.received(2).await?[1] == "last", "{:?}", other.texts());
     Ok(())
 }
 
 async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) -> Result<()> {
-    let deadline = Deadline::after(&*world(), PATIENCE);
+    let deadline = Deadline::after(&*world(), TIMEOUT);
     while !holds().await {
         ensure!(!deadline.expired(world().mono()), "timed out waiting for {what}");
         world().sleep(Duration::from_millis(10)).await;
@@ -389,36 +393,40 @@ async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> 
 }
 
 /// Publishes while the server is killed and comes back. What was acknowledged arrives.
-async fn survives_a_kill(stage: Stage, kill: impl FnOnce(), start: impl FnOnce()) -> Result<()> {
+async fn survives_a_kill(
+    fixture: Fixture,
+    kill: impl FnOnce(),
+    start: impl FnOnce(),
+) -> Result<()> {
     let recorder = Recorder::acks(0);
-    let handle = stage.subscribe(stage.options("g", 8), &recorder).await?;
+    let handle = fixture.subscribe(fixture.options("g", 8), &recorder).await?;
     let mut sure = Vec::new();
-    let mut publish = async |range: Range<usize>, patience: Duration| {
+    let mut publish = async |range: Range<usize>, timeout: Duration| {
         for text in numbers(range) {
-            let due = Deadline::after(&*world(), patience);
-            if stage.broker.publish(&stage.topic, vec![message(&text)], due).await.is_ok() {
+            let due = Deadline::after(&*world(), timeout);
+            if fixture.broker.publish(&fixture.topic, vec![message(&text)], due).await.is_ok() {
                 sure.push(text);
             }
         }
         sure.len()
     };
-    ensure!(publish(0..100, PATIENCE).await == 100, "publishing failed while the server was there");
+    ensure!(publish(0..100, TIMEOUT).await == 100, "publishing failed while the server was there");
     kill();
     let without = publish(100..110, Duration::from_millis(100)).await;
     ensure!(without == 100, "publishing succeeded without a server");
     start();
-    let back = Deadline::after(&*world(), PATIENCE);
-    while publish(110..111, PATIENCE).await == 100 {
+    let back = Deadline::after(&*world(), TIMEOUT);
+    while publish(110..111, TIMEOUT).await == 100 {
         ensure!(!back.expired(world().mono()), "publishing fails after its return");
     }
-    publish(111..200, PATIENCE).await;
+    publish(111..200, TIMEOUT).await;
     let missing = || sure.iter().filter(|text| !recorder.texts().contains(text)).count();
     while missing() > 0 {
         let missing = missing();
         ensure!(!back.expired(world().mono()), "{missing} are missing");
         world().sleep(Duration::from_millis(10)).await;
     }
-    ensure!(handle.stop(PATIENCE).await.settled, "it did not stop in order");
+    ensure!(handle.stop(TIMEOUT).await.settled, "it did not stop in order");
     Ok(())
 }
 
@@ -429,8 +437,8 @@ async fn redis_may_be_killed() {
     let broker = redis(&server.lock().unwrap());
     let kill = || server.lock().unwrap().kill();
     let start = || server.lock().unwrap().restart().unwrap();
-    let stage = Stage { broker, topic: "orders".to_owned() };
-    survives_a_kill(stage, kill, start).await.unwrap();
+    let fixture = Fixture { broker, topic: "orders".to_owned() };
+    survives_a_kill(fixture, kill, start).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -438,22 +446,22 @@ async fn redis_events_follow_a_failover() {
     let (mut primary, replica, sentinel) = Sentinel::with_servers().unwrap();
     let entries = sentinel.entries();
     let entries = entries.each_ref().map(|(name, value)| (*name, &**value));
-    let stage = Stage { broker: open("pubsub.redis", &entries), topic: "orders".to_owned() };
+    let fixture = Fixture { broker: open("pubsub.redis", &entries), topic: "orders".to_owned() };
     let recorder = Recorder::acks(0);
-    let _handle = stage.subscribe(stage.options("g", 8), &recorder).await.unwrap();
-    stage.publish(numbers(0..10)).await.unwrap();
-    recorder.heard(10).await.unwrap();
+    let _handle = fixture.subscribe(fixture.options("g", 8), &recorder).await.unwrap();
+    fixture.publish(numbers(0..10)).await.unwrap();
+    recorder.received(10).await.unwrap();
     primary.kill();
     replica.wait_for_promotion();
-    let going_on = async {
-        while stage.publish(["after".to_owned()]).await.is_err() {
+    let resuming = async {
+        while fixture.publish(["after".to_owned()]).await.is_err() {
             world().sleep(Duration::from_millis(20)).await;
         }
         // The replica may not know yet what was acknowledged, so earlier ones may come again.
         let mut seen = recorder.seen.subscribe();
         seen.wait_for(|seen| seen.iter().any(|one| text(one) == "after")).await.unwrap();
     };
-    within(&*world(), Deadline::after(&*world(), PATIENCE), going_on).await.unwrap();
+    within(&*world(), Deadline::after(&*world(), TIMEOUT), resuming).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -463,8 +471,8 @@ async fn jetstream_may_be_killed() {
     let broker = jetstream(&server.lock().unwrap());
     let kill = || server.lock().unwrap().kill();
     let start = || server.lock().unwrap().restart().unwrap();
-    let stage = Stage { broker, topic: "shop.orders".to_owned() };
-    survives_a_kill(stage, kill, start).await.unwrap();
+    let fixture = Fixture { broker, topic: "shop.orders".to_owned() };
+    survives_a_kill(fixture, kill, start).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Redis: what is particular to it. What every store can do is tried on all systems together.
+//! Tests specific to Redis. The conformance tests are in the file of each block.
 
 use crate::{
     component::{component, due, world},
@@ -23,7 +23,7 @@ fn shared() -> (&'static Redis, AnyStore) {
 }
 
 #[tokio::test]
-async fn values_are_stored_as_the_reference_does() {
+async fn values_are_stored_as_by_dapr() {
     let (server, store) = shared();
     set(&store, Set::new("app||ours", "{\"n\": 1}").expiring(Ttl::from_seconds(90))).await.unwrap();
     set(&store, Set::new("app||ours", "{\"n\": 2}").expiring(Ttl::from_seconds(90))).await.unwrap();
@@ -66,7 +66,7 @@ async fn events_on_their_way_to_a_consumer_that_leaves_go_to_others() {
 }
 
 #[tokio::test]
-async fn data_is_shared_with_the_reference() {
+async fn data_is_shared_with_dapr() {
     let (server, store) = shared();
     let theirs = |words: &[&str]| dapr(&server.address(), words);
     // Ours, read and changed there.
@@ -92,7 +92,7 @@ async fn data_is_shared_with_the_reference() {
 }
 
 /// What reading, or else writing, fails with.
-async fn told(store: &AnyStore) -> String {
+async fn failure(store: &AnyStore) -> String {
     let started = Stopwatch::start();
     let error = match store.get("a").await {
         Ok(_) => set(store, Set::new("a", "1")).await.unwrap_err().to_string(),
@@ -104,7 +104,7 @@ async fn told(store: &AnyStore) -> String {
 }
 
 #[tokio::test]
-async fn failures_say_what_to_do() {
+async fn errors_name_cause_and_remedy() {
     let server = Redis::start(&["--requirepass", "open-sesame"]).unwrap();
     let address = server.address();
     let with = |more: &[(&str, &str)]| {
@@ -113,9 +113,9 @@ async fn failures_say_what_to_do() {
     let cli = |words: &[&str]| {
         server.cli(&[&["--no-auth-warning", "-a", "open-sesame"][..], words].concat()).unwrap()
     };
-    let wrong = told(&with(&[("redisPassword", "abracadabra")])).await;
+    let wrong = failure(&with(&[("redisPassword", "abracadabra")])).await;
     assert!(wrong.contains("refuses the login") && !wrong.contains("abracadabra"), "{wrong}");
-    let none = told(&with(&[])).await;
+    let none = failure(&with(&[])).await;
     assert!(none.contains("set redisPassword"), "{none}");
     cli(&[
         "ACL",
@@ -129,26 +129,26 @@ async fn failures_say_what_to_do() {
         "+@scripting",
     ]);
     let reader = [("redisUsername", "reader"), ("redisPassword", "word")];
-    let right = told(&with(&reader)).await;
+    let right = failure(&with(&reader)).await;
     assert!(right.contains("ACL SETUSER"), "{right}");
 
     let store = with(&[("redisPassword", "open-sesame")]);
     set(&store, Set::new("b", "1")).await.unwrap();
     cli(&["CONFIG", "SET", "maxmemory", "1"]);
-    let full = told(&store).await;
+    let full = failure(&store).await;
     assert!(full.contains("no memory left"), "{full}");
     store.apply(vec![Change::Delete(Delete::new("b"))], Vec::new(), due()).await.unwrap();
     cli(&["CONFIG", "SET", "maxmemory", "0"]);
     cli(&["REPLICAOF", "127.0.0.1", "1"]);
-    let replica = told(&store).await;
+    let replica = failure(&store).await;
     assert!(replica.contains("read-only replica"), "{replica}");
-    let tls = told(&with(&[("enableTLS", "true"), ("dialTimeout", "2s")])).await;
+    let tls = failure(&with(&[("enableTLS", "true"), ("dialTimeout", "2s")])).await;
     assert!(tls.contains("TLS port"), "{tls}");
 
-    let away = told(&open("state.redis", &[("redisHost", "127.0.0.1:1")])).await;
+    let away = failure(&open("state.redis", &[("redisHost", "127.0.0.1:1")])).await;
     assert!(away.contains("127.0.0.1:1") && away.contains("nothing listens"), "{away}");
     // No name has parts of more than 63 letters, so no name server is asked.
-    let unknown = told(&open("state.redis", &[("redisHost", &"a".repeat(64))])).await;
+    let unknown = failure(&open("state.redis", &[("redisHost", &"a".repeat(64))])).await;
     assert!(unknown.contains("no host of that name"), "{unknown}");
 }
 
@@ -163,11 +163,11 @@ async fn certificates_are_checked() {
     let _server = Redis::start(&[&options[..], &["--tls-auth-clients", "no"]].concat()).unwrap();
     let address = format!("127.0.0.1:{port}");
     let entries = [("redisHost", &*address), ("enableTLS", "true")];
-    let strict = told(&open("state.redis", &entries)).await;
+    let strict = failure(&open("state.redis", &entries)).await;
     assert!(strict.contains("does not trust") && strict.contains("SSL_CERT_FILE"), "{strict}");
     let lax = open("state.redis", &[&entries[..], &[("insecureSkipTLSVerify", "true")]].concat());
     set(&lax, Set::new("a", "1")).await.unwrap();
-    let plain = told(&open("state.redis", &entries[..1])).await;
+    let plain = failure(&open("state.redis", &entries[..1])).await;
     assert!(plain.contains("enableTLS"), "{plain}");
 }
 

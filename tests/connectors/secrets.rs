@@ -83,7 +83,7 @@ fn vault_has_versions_and_folders() -> Result<()> {
 }
 
 #[test]
-fn a_silent_server_is_told_of_in_time() -> Result<()> {
+fn a_silent_server_times_out() -> Result<()> {
     // It takes connections, and never answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
     let began = Stopwatch::start();

@@ -1,5 +1,5 @@
-//! What every state store can do: the same things tried on the embedded store and on each system. The table under "State" in
-//! `docs/reference/connectors.md` says what came of it.
+//! Conformance tests of state stores: the embedded store and each system. They write the table under "State" in
+//! `docs/reference/connectors.md`.
 
 use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
@@ -13,15 +13,15 @@ use outrigger_tests::{
 };
 use std::time::Duration;
 
-/// Tries one thing on a store, under keys of its own.
-type Try = for<'a> fn(&'a AnyStore) -> BoxFuture<'a, Result<()>>;
+/// One test case, with keys of its own.
+type Case = for<'a> fn(&'a AnyStore) -> BoxFuture<'a, Result<()>>;
 
-const TRIES: &[(&str, Try)] = &[
+const CASES: &[(&str, Case)] = &[
     ("any bytes, up to megabytes", |store| Box::pin(bytes(store))),
     ("a change with an old etag does nothing", |store| Box::pin(old_etags(store))),
     ("the first write wins", |store| Box::pin(first_write(store))),
     ("changes without an etag succeed after a first write", |store| Box::pin(after_first(store))),
-    ("an etag never matches the value after a deletion", |store| Box::pin(reborn(store))),
+    ("an etag never matches the value after a deletion", |store| Box::pin(recreated(store))),
     ("all changes of a request, or none", |store| Box::pin(all_or_none(store))),
     ("lifetimes", |store| Box::pin(lifetimes(store))),
     ("many keys in one read", |store| Box::pin(many(store))),
@@ -42,8 +42,8 @@ async fn the_table() {
     ];
     let mut table = Table::of("State");
     for (system, store) in &systems {
-        let outcomes = join_all(TRIES.iter().map(|(_, attempt)| attempt(store))).await;
-        for ((what, _), outcome) in TRIES.iter().zip(outcomes) {
+        let outcomes = join_all(CASES.iter().map(|(_, attempt)| attempt(store))).await;
+        for ((what, _), outcome) in CASES.iter().zip(outcomes) {
             table.note(system, what, outcome);
         }
     }
@@ -131,7 +131,7 @@ async fn after_first(store: &AnyStore) -> Result<()> {
     Ok(())
 }
 
-async fn reborn(store: &AnyStore) -> Result<()> {
+async fn recreated(store: &AnyStore) -> Result<()> {
     set(store, Set::new("reborn", "1")).await?;
     let old = there(store, "reborn").await?.etag;
     store.apply(vec![Change::Delete(Delete::new("reborn"))], Vec::new(), due()).await?;

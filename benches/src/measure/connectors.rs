@@ -20,7 +20,7 @@ use outrigger_events::NewMessage;
 use outrigger_kernel::{BoxFuture, Deadline, TokioWorld};
 use outrigger_resources::{Body, Issue, Settings};
 use outrigger_state::{Change, OutsideStore, Set};
-use outrigger_tests::servers::{Kafka, Nats, Postgres, Redis, kafka::Door};
+use outrigger_tests::servers::{Kafka, Nats, Postgres, Redis, kafka::Listener};
 use redis::aio::MultiplexedConnection;
 use std::{
     collections::BTreeMap,
@@ -93,7 +93,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
 
     let kafka = Kafka::start(1)?;
     runtime.block_on(kafka.topic(TOPIC, PARTITIONS))?;
-    let brokers = kafka.addresses(Door::Open);
+    let brokers = kafka.addresses(Listener::Open);
     let ours = publishes("pubsub.kafka", "brokers", &brokers)?;
     let producer = runtime.block_on(async {
         let client = krafka::Kafka::builder(&brokers).connect().await?;

@@ -1,7 +1,7 @@
-//! Any HTTP service as an output binding: each operation is a method, and the answer is handed back with its status and headers.
+//! The HTTP output binding: each operation is a method, and the response is returned with its status and headers.
 //!
-//! A redirect is followed as long as it stays on the host that the component names, and never from TLS to plain text: what
-//! the app sends is meant for that host alone. One that leads elsewhere is the answer.
+//! Redirects are followed only on the component's host, and never from TLS to plain text: the request is meant for that
+//! host alone. Any other redirect is returned to the app.
 
 use crate::Means;
 use bytes::Bytes;
@@ -17,11 +17,11 @@ use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_resources::{Issue, Settings, spellings};
 use std::{fs, sync::Arc, time::Duration};
 
-/// Largest answer, unless the component says otherwise.
-const ANSWER_BYTES_MAX: usize = 100 * 1024 * 1024;
+/// Default limit of a response body.
+const RESPONSE_BYTES_MAX: usize = 100 * 1024 * 1024;
 /// Most redirects that are followed.
 const REDIRECTS_MAX: u32 = 10;
-/// What a body is when nobody says so, and what is wanted back.
+/// Default of `Content-Type` and `Accept`.
 const JSON: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
 /// The headers that continue a trace; their names are metadata too.
 const TRACE: [&str; 3] = ["traceparent", "tracestate", "baggage"];
@@ -35,7 +35,7 @@ pub(crate) struct HttpService {
     tls: Option<Arc<ClientTls>>,
     token: Option<(HeaderName, HeaderValue)>,
     refusals_are_errors: bool,
-    answer_within: Option<Duration>,
+    response_timeout: Option<Duration>,
     answer_bytes_max: usize,
     world: Arc<dyn World>,
 }
@@ -53,14 +53,14 @@ impl HttpService {
             token.map_err(|_| settings.malformed("securityToken", "text that fits in a header"))?;
         token.iter_mut().for_each(|token| token.set_sensitive(true));
         let duration = settings.text("responseTimeout").map(spellings::duration).transpose();
-        let answer_within = duration
+        let response_timeout = duration
             .map_err(|_| settings.malformed("responseTimeout", "a time such as 10s or 1m30s"))?;
         let size = settings.text("maxResponseBodySize").map(spellings::size).transpose();
         let size =
             size.map_err(|_| settings.malformed("maxResponseBodySize", "a size such as 5Mi"))?;
         let size = size.map(|size| usize::try_from(size).unwrap_or(usize::MAX));
         match settings.text("mtlsRenegotiation") {
-            // Asked for by servers of TLS 1.2 at most, and never by this client.
+            // Renegotiation: TLS 1.2 and older only, and not supported by this client.
             None
             | Some("RenegotiateNever" | "RenegotiateOnceAsClient" | "RenegotiateFreelyAsClient") => {
             }
@@ -72,10 +72,10 @@ impl HttpService {
             tls: tls(settings)?,
             token: name.zip(token),
             refusals_are_errors: settings.switch("errorIfNot2XX")?.unwrap_or(true),
-            answer_within,
+            response_timeout,
             answer_bytes_max: match size {
                 Some(0) => usize::MAX,
-                size => size.unwrap_or(ANSWER_BYTES_MAX),
+                size => size.unwrap_or(RESPONSE_BYTES_MAX),
             },
             world: Arc::clone(&means.world),
         })
@@ -100,7 +100,7 @@ impl HttpService {
         if data.is_some() && !headers.contains_key(header::CONTENT_TYPE) {
             headers.insert(header::CONTENT_TYPE, JSON);
         }
-        let own = self.answer_within.map(|time| Deadline::after(&*self.world, time));
+        let own = self.response_timeout.map(|time| Deadline::after(&*self.world, time));
         let due = own.map_or(due, |own| own.earliest(due));
         let mut redirects = 0;
         let answer = loop {
@@ -207,7 +207,7 @@ fn failed(error: &CallError) -> BindingError {
     }
 }
 
-/// A URL as the server and what is asked of it. What may not stand in one is escaped.
+/// Splits a URL into origin and request target, and escapes illegal characters.
 fn address(url: &str) -> Result<(Base, Uri), CallError> {
     let url = url.split('#').next().unwrap_or_default();
     let mut written = String::with_capacity(url.len());
@@ -231,7 +231,7 @@ fn address(url: &str) -> Result<(Base, Uri), CallError> {
     Ok((base, target))
 }
 
-/// Where an answer sends the caller, if that is to be followed.
+/// The target of a redirect, if it is to be followed.
 fn redirect(answer: &HttpResponse<Body>, base: &Base, target: &Uri) -> Option<(Base, Uri)> {
     if !matches!(answer.status().as_u16(), 301 | 302 | 303 | 307 | 308) {
         return None;
@@ -253,7 +253,7 @@ fn redirect(answer: &HttpResponse<Body>, base: &Base, target: &Uri) -> Option<(B
     (stays && (next.https() || !base.https())).then_some((next, target))
 }
 
-/// A header's name as people write it.
+/// A header name in canonical case.
 fn canonical(name: &str) -> String {
     let part = |part: &str| {
         let mut letters = part.chars();
@@ -262,7 +262,7 @@ fn canonical(name: &str) -> String {
     name.split('-').map(part).collect::<Vec<String>>().join("-")
 }
 
-/// Who is trusted and who we are, where the component says so: PEM text, or the path of a file with it.
+/// The component's root CA and client certificate: PEM text, or the path of a PEM file.
 fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
     let pem = |name: &'static str| -> Result<Option<Bytes>, Issue> {
         let Some(text) = settings.text(name) else { return Ok(None) };

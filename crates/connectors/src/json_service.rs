@@ -1,4 +1,4 @@
-//! A service that answers questions in JSON, as far as secret stores and schema registries need one.
+//! A small client for JSON over HTTP, for secret stores and schema registries.
 
 use crate::CONNECT_WITHIN;
 use bytes::Bytes;
@@ -9,12 +9,12 @@ use outrigger_calls::{
 use outrigger_kernel::{Deadline, World};
 use std::{sync::Arc, time::Duration};
 
-/// How long an answer may take.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// Largest answer.
-const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Limit of a response body.
+const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Where it is, and how it is trusted.
+/// A base URL with its TLS configuration.
 pub(crate) struct JsonService {
     base: Base,
     tls: Option<Arc<ClientTls>>,
@@ -44,10 +44,10 @@ impl JsonService {
         self.base.as_str()
     }
 
-    /// What it answers to `GET target`. The header has the credentials, unless they are empty.
+    /// The response to `GET target`. The header has the credentials, unless they are empty.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// Why there is no response.
     pub(crate) async fn get(
         &self,
         target: &str,
@@ -62,12 +62,12 @@ impl JsonService {
         if !token.is_empty() {
             request.headers_mut().insert(name, token);
         }
-        let due = Deadline::after(&*self.world, ANSWER_WITHIN);
+        let due = Deadline::after(&*self.world, REQUEST_TIMEOUT);
         let timeouts = Timeouts::until(due).end_by(due);
         let answer = self.client.send(&self.base, self.tls.as_ref(), request, timeouts).await;
         let answer = answer.map_err(|error| error.to_string())?;
         let status = answer.status();
-        let content = body::collect(answer.into_body(), ANSWER_BYTES_MAX).await;
+        let content = body::collect(answer.into_body(), RESPONSE_BYTES_MAX).await;
         Ok((status, content.map_err(|error| format!("{}: {error}", self.url()))?))
     }
 }

@@ -12,7 +12,7 @@ use outrigger_secrets::{Metadata, Secret, SecretError, SecretStore};
 use serde::{Deserialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 
-/// The secrets of one answer, when all are asked for.
+/// Page size when secrets are listed.
 const PAGE: usize = 500;
 /// Most secrets of one namespace.
 const SECRETS_MAX: usize = 10_000;
@@ -51,7 +51,7 @@ struct Page {
 }
 
 #[derive(Default, Deserialize)]
-struct Refusal {
+struct ErrorBody {
     #[serde(default)]
     message: String,
 }
@@ -63,7 +63,7 @@ impl KubernetesSecrets {
         let access = access.map_err(|reason| {
             settings.malformed("kubeconfigPath", &format!("a file that names a cluster: {reason}"))
         })?;
-        // The variable counts before the setting, as in the reference.
+        // The variable overrides the setting, as in Dapr.
         let namespace = std::env::var("NAMESPACE").ok().filter(|name| !name.is_empty());
         let namespace =
             namespace.or_else(|| settings.text("defaultNamespace").map(ToOwned::to_owned));
@@ -96,7 +96,7 @@ impl KubernetesSecrets {
             }),
             StatusCode::NOT_FOUND => Ok(None),
             status => {
-                let said: Refusal = serde_json::from_slice(&content).unwrap_or_default();
+                let said: ErrorBody = serde_json::from_slice(&content).unwrap_or_default();
                 let remedy = match status {
                     StatusCode::FORBIDDEN => {
                         "; the service account needs a role that may get and list secrets"
@@ -156,7 +156,7 @@ impl SecretStore for KubernetesSecrets {
     }
 }
 
-/// The values of a secret as text; what is none is shown with replacement characters, as in the reference.
+/// The values of a secret as text; invalid UTF-8 becomes replacement characters, as in Dapr.
 fn values(stored: Stored) -> Result<Secret, String> {
     let name = stored.metadata.name;
     let text = |(key, value): (String, String)| {

@@ -1,11 +1,10 @@
-//! # Connectors: state, events, locks, configuration, secrets and bindings in systems that people have already
+//! # Connectors: state, events, locks, configuration, secrets and bindings in external systems
 //!
-//! One folder for each system, and a feature of the same name that leaves it out. `state.rs` and its like choose, for each
-//! block, the connector of a component type; what a connector has to offer is said by the block's own crate.
+//! Each system has a folder and a Cargo feature of the same name. `state.rs` and its siblings map component types to
+//! connectors; the traits that connectors implement are in the blocks' own crates.
 //!
-//! A connector is made without connecting: a system that is away does not keep the runtime from starting. It connects when
-//! it is first used, and again whenever the connection is lost. What goes wrong is said within [`CONNECT_WITHIN`], with the
-//! cause and without secrets.
+//! Connectors connect lazily, so an unavailable system does not block start-up, and reconnect after a lost connection.
+//! Errors are reported within [`CONNECT_WITHIN`], with the cause and without secrets.
 #![forbid(unsafe_code)]
 
 pub mod bindings;
@@ -35,10 +34,10 @@ mod vault;
 use outrigger_kernel::World;
 use std::{sync::Arc, time::Duration};
 
-/// How long a system has to take a connection, unless its component says otherwise.
+/// Default connect timeout.
 pub const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
-/// What a connector is given beside the settings of its component.
+/// What a connector needs beside the settings of its component.
 #[derive(Clone)]
 pub struct Means {
     /// Clocks, randomness and tasks.
@@ -69,11 +68,11 @@ impl std::fmt::Debug for Means {
     }
 }
 
-/// Has libraries that leave the cryptography of TLS to the process use the one that the runtime uses. There is another in the
-/// program, and between two they refuse to choose.
+/// Installs the runtime's rustls crypto provider as the process default. The binary links two providers, and libraries that
+/// rely on the default would panic.
 #[cfg(any(feature = "redis", feature = "kafka", feature = "nats"))]
-fn choose_cryptography() {
-    // It was chosen before, or by the program that embeds us.
+fn install_crypto_provider() {
+    // Fails if a provider is already installed.
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
 }
 

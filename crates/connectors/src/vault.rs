@@ -15,11 +15,11 @@ use serde_json::{Value, value::RawValue};
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
-/// Which version of a secret is asked for; without it the last one is.
+/// Metadata key for the version of a secret; the default is the latest.
 const VERSION: &str = "version_id";
-/// Most secrets that are read at once, at a time, and most folders they may be in.
+/// Limits of a bulk read: secrets, concurrent requests, folders.
 const SECRETS_MAX: usize = 10_000;
-const AT_A_TIME: usize = 16;
+const CONCURRENCY: usize = 16;
 const FOLDERS_MAX: usize = 1_000;
 
 /// The store.
@@ -67,7 +67,7 @@ struct Names {
 }
 
 #[derive(Default, Deserialize)]
-struct Refusal {
+struct ErrorBody {
     #[serde(default)]
     errors: Vec<String>,
 }
@@ -118,7 +118,7 @@ impl Vault {
         Ok(Self { service, origin: means.origin(), token, engine, prefix, as_text })
     }
 
-    /// What stands at `path`; `None` where there is nothing.
+    /// The document at `path`; `None` if there is none.
     async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
         self.request(path).await.map_err(|why| format!("{why} {}", self.origin))
     }
@@ -129,10 +129,10 @@ impl Vault {
         let (status, content) = self.service.get(&target, (TOKEN, &token)).await?;
         let url = self.service.url();
         if status != StatusCode::OK {
-            let refusal: Refusal = serde_json::from_slice(&content).unwrap_or_default();
+            let refusal: ErrorBody = serde_json::from_slice(&content).unwrap_or_default();
             let said = refusal.errors.join(" ");
             let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-            // What is merely not there has no errors, as opposed to an engine that is not there.
+            // A missing secret has an empty error list; a missing engine does not.
             if status == StatusCode::NOT_FOUND && said.is_empty() {
                 return Ok(None);
             }
@@ -222,13 +222,13 @@ impl SecretStore for Vault {
                     Err(error) => Err(error),
                 }
             });
-            let found: Vec<_> = stream::iter(reading).buffered(AT_A_TIME).try_collect().await?;
+            let found: Vec<_> = stream::iter(reading).buffered(CONCURRENCY).try_collect().await?;
             Ok(found.into_iter().flatten().collect())
         })
     }
 }
 
-/// How the server is trusted, where the settings say so.
+/// The TLS settings, if any.
 fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
     let pem = settings.text("caPem").map(|pem| Ok(("caPem", pem.as_bytes().to_vec())));
     let folder = settings.text("caPath").map(|path| Ok(("caPath", certificates(path)?)));
@@ -256,7 +256,7 @@ fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
     tls.map(Some).map_err(|error| settings.malformed(name, &format!("to be usable: {error}")))
 }
 
-/// All files of a folder, one after the other.
+/// The concatenated files of a folder.
 fn certificates(folder: &str) -> std::io::Result<Vec<u8>> {
     if Path::new(folder).is_file() {
         return fs::read(folder);

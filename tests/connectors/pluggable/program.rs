@@ -1,4 +1,4 @@
-//! The program behind the socket: small, in memory, and it remembers what it was told.
+//! A pluggable component for tests: in memory, with a log of its calls.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -46,7 +46,7 @@ pub(super) struct Program {
     _runtime: Runtime,
 }
 
-/// What it was told, a line for each.
+/// The log of calls, one line for each.
 #[derive(Clone, Default)]
 struct Told(Arc<Mutex<Vec<String>>>);
 
@@ -122,7 +122,7 @@ impl Program {
         self.told.lines().clone()
     }
 
-    /// How often it was told `line`.
+    /// How often `line` is in the log.
     pub(super) fn said(&self, line: &str) -> usize {
         self.told.lines().iter().filter(|told| *told == line).count()
     }
@@ -308,7 +308,7 @@ impl PubSub for Broker {
     }
 
     async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::PublishResponse> {
-        self.topic.send(request.into_inner()).map_err(|_| Status::unavailable("nobody reads"))?;
+        self.topic.send(request.into_inner()).map_err(|_| Status::unavailable("no subscriber"))?;
         done()
     }
 
@@ -431,7 +431,7 @@ impl InputBinding for Bell {
 struct Safe(Told);
 
 impl Safe {
-    fn door(metadata: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    fn login(metadata: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let version = metadata.get("version_id").cloned().unwrap_or_default();
         [("inner".to_owned(), format!("i{version}")), ("outer".to_owned(), "o".to_owned())].into()
     }
@@ -455,8 +455,8 @@ impl SecretStore for Safe {
     async fn get(&self, request: Request<pb::GetSecretRequest>) -> Answer<pb::GetSecretResponse> {
         let asked = request.into_inner();
         match asked.key.as_str() {
-            "door" => {
-                Ok(Response::new(pb::GetSecretResponse { data: Self::door(&asked.metadata) }))
+            "login" => {
+                Ok(Response::new(pb::GetSecretResponse { data: Self::login(&asked.metadata) }))
             }
             _ => Err(Status::not_found("no such secret")),
         }
@@ -466,8 +466,8 @@ impl SecretStore for Safe {
         &self,
         request: Request<pb::BulkGetSecretRequest>,
     ) -> Answer<pb::BulkGetSecretResponse> {
-        let secrets = Self::door(&request.into_inner().metadata);
-        let data = [("door".to_owned(), pb::SecretResponse { secrets })].into();
+        let secrets = Self::login(&request.into_inner().metadata);
+        let data = [("login".to_owned(), pb::SecretResponse { secrets })].into();
         Ok(Response::new(pb::BulkGetSecretResponse { data }))
     }
 

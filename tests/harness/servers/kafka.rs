@@ -3,7 +3,7 @@
 //! Each broker listens in four ways: open, with a login ([`USER`], by PLAIN or SCRAM), with TLS, and with both. Its certificate
 //! is for the name `localhost` only.
 
-use super::Kept;
+use super::Process;
 use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, ensure};
 use krafka::admin::{CreateTopicsOptions, NewTopic};
@@ -15,12 +15,12 @@ use std::{
     time::Duration,
 };
 
-/// Who can log in, and with which password.
+/// The user and its password.
 pub const USER: (&str, &str) = ("shop", "open sesame");
 
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 /// Starting takes the longer the more the machine has to do.
-const STARTED_WITHIN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STARTED: &str = "Kafka Server started";
 const LISTENERS: [(&str, &str); 5] = [
     ("OPEN", "PLAINTEXT"),
@@ -30,7 +30,7 @@ const LISTENERS: [(&str, &str); 5] = [
     ("CONTROLLER", "PLAINTEXT"),
 ];
 
-/// One broker, or several that belong together.
+/// One broker, or a cluster.
 #[derive(Debug)]
 pub struct Kafka {
     brokers: Vec<Broker>,
@@ -40,14 +40,14 @@ pub struct Kafka {
 struct Broker {
     /// In the order of [`LISTENERS`].
     ports: [u16; LISTENERS.len()],
-    process: Option<Kept>,
+    process: Option<Process>,
     folder: Folder,
 }
 
-/// How a client connects.
+/// The listener that a client connects to.
 #[derive(Clone, Copy, Debug)]
-pub enum Door {
-    /// Without anything.
+pub enum Listener {
+    /// Plain text, without a login.
     Open,
     /// With a login.
     Login,
@@ -90,9 +90,13 @@ impl Kafka {
 
     /// The addresses of all brokers, with commas between them.
     #[must_use]
-    pub fn addresses(&self, door: Door) -> String {
-        let host = if matches!(door, Door::Open | Door::Login) { "127.0.0.1" } else { "localhost" };
-        let port = |broker: &Broker| format!("{host}:{}", broker.ports[door as usize]);
+    pub fn addresses(&self, listener: Listener) -> String {
+        let host = if matches!(listener, Listener::Open | Listener::Login) {
+            "127.0.0.1"
+        } else {
+            "localhost"
+        };
+        let port = |broker: &Broker| format!("{host}:{}", broker.ports[listener as usize]);
         self.brokers.iter().map(port).collect::<Vec<_>>().join(",")
     }
 
@@ -117,7 +121,7 @@ impl Kafka {
     /// # Errors
     /// What the brokers say.
     pub async fn topic(&self, name: &str, partitions: i32) -> Result<()> {
-        let client = krafka::Kafka::builder(self.addresses(Door::Open)).connect().await?;
+        let client = krafka::Kafka::builder(self.addresses(Listener::Open)).connect().await?;
         let copies = i16::try_from(self.brokers.len())?;
         let topic = NewTopic::new(name, partitions, copies)?;
         let made = client.admin().create_topics([topic], CreateTopicsOptions::default()).await?;
@@ -223,14 +227,14 @@ impl Kafka {
         let broker = &mut self.brokers[number];
         let mut command = java("kafka.Kafka")?;
         command.arg(broker.folder.join("settings"));
-        broker.process = Some(Kept::spawn(&command, broker.folder.path())?);
+        broker.process = Some(Process::spawn(&command, broker.folder.path())?);
         Ok(())
     }
 
     fn wait_for(&self, number: usize) -> Result<()> {
         let log = self.brokers[number].folder.join("log");
         let read = || fs::read_to_string(&log).unwrap_or_default();
-        let started = patience::asked(STARTED_WITHIN, || read().contains(STARTED).then_some(()));
+        let started = patience::asked(START_TIMEOUT, || read().contains(STARTED).then_some(()));
         started.with_context(|| format!("Kafka does not start:\n{}", read()))
     }
 }
@@ -250,7 +254,7 @@ fn java(class: &str) -> Result<Command> {
 fn run(command: &mut Command) -> Result<()> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("cannot run {command:?}"))?;
-    let told = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?} failed:\n{told}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?} failed:\n{stderr}");
     Ok(())
 }

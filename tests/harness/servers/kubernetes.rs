@@ -1,6 +1,6 @@
 //! The API server of Kubernetes for tests, with its etcd and without any node.
 
-use super::Kept;
+use super::Process;
 use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -15,13 +15,13 @@ use std::{
 pub struct Kubernetes {
     port: u16,
     folder: Folder,
-    _server: Kept,
-    _etcd: Kept,
+    _server: Process,
+    _etcd: Process,
     /// etcd exits within 30 seconds of losing its folder.
     _data: Folder,
 }
 
-/// Who there is: token, name, number, and group.
+/// The users: token, name, uid and group.
 const USERS: &str = "token-of-the-admin,admin,1,system:masters\ntoken-of-the-app,app,2\n";
 
 impl Kubernetes {
@@ -42,7 +42,7 @@ impl Kubernetes {
         ]);
         etcd.args(["--listen-peer-urls", &url(peers), "--unsafe-no-fsync", "--data-dir"]);
         etcd.arg(data.join("data"));
-        let etcd = Kept::spawn(&etcd, data.path())?;
+        let etcd = Process::spawn(&etcd, data.path())?;
         folder.write("users.csv", USERS)?;
         let key = folder.join("accounts.key");
         let made = Command::new("openssl").args(["genrsa", "-out"]).arg(&key).output()?;
@@ -63,7 +63,7 @@ impl Kubernetes {
         ] {
             server.arg(format!("--{flag}={value}"));
         }
-        let server = Kept::spawn(&server, folder.path())?;
+        let server = Process::spawn(&server, folder.path())?;
         let cluster = Self { port, folder, _server: server, _etcd: etcd, _data: data };
         patience::eventually("Kubernetes is ready", || {
             let asked = cluster.ask("GET", "/readyz", &Value::Null).ok()?;

@@ -1,7 +1,7 @@
 //! Servers of other systems, started for tests: a file for each.
 //!
-//! Tests of one process share a server. What a test process leaves behind ends with it, however it ends: a shell stands
-//! beside each server and waits for the end of its own input.
+//! Tests of one process share a server. Servers end with the test process, even when that is killed: each runs under a
+//! shell that waits for the end of its standard input.
 
 pub mod kafka;
 pub mod kubernetes;
@@ -30,9 +30,9 @@ kill -KILL $server; wait $server; [ "$word" = keep ] || rm -rf "$folder""#;
 
 /// A process that ends when this is dropped, and when the test process ends.
 #[derive(Debug)]
-pub struct Kept(Child);
+pub struct Process(Child);
 
-impl Kept {
+impl Process {
     /// Starts `command`, whose data is in `folder`: that goes with it.
     ///
     /// # Errors
@@ -55,7 +55,7 @@ impl Kept {
     }
 }
 
-impl Drop for Kept {
+impl Drop for Process {
     fn drop(&mut self) {
         drop(self.0.stdin.take());
         drop(self.0.wait());

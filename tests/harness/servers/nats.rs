@@ -1,6 +1,6 @@
 //! A NATS server with JetStream for tests.
 
-use super::Kept;
+use super::Process;
 use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -17,7 +17,7 @@ pub struct Nats {
     /// Where it listens, on 127.0.0.1.
     pub port: u16,
     options: Vec<String>,
-    process: Option<Kept>,
+    process: Option<Process>,
     folder: Folder,
 }
 
@@ -52,7 +52,7 @@ impl Nats {
         let mut command = Command::new(tools::nats_server()?);
         command.args(["-js", "-a", "127.0.0.1", "-p", &self.port.to_string(), "-sd"]);
         command.arg(self.folder.path()).args(&self.options);
-        self.process = Some(Kept::spawn(&command, self.folder.path())?);
+        self.process = Some(Process::spawn(&command, self.folder.path())?);
         patience::eventually("NATS listens", || TcpStream::connect(("127.0.0.1", self.port)).ok());
         Ok(())
     }

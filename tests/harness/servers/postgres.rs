@@ -2,7 +2,7 @@
 //!
 //! The user `postgres` needs no password; every other user does. The certificate is for the name `localhost` only.
 
-use super::Kept;
+use super::Process;
 use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
@@ -25,7 +25,7 @@ const ACCESS: &str = "host all postgres 127.0.0.1/32 trust\nhost replication pos
 pub struct Postgres {
     /// Where it listens, on 127.0.0.1.
     pub port: u16,
-    process: Option<Kept>,
+    process: Option<Process>,
     folder: Folder,
 }
 
@@ -82,7 +82,7 @@ impl Postgres {
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn pgbouncer(&self) -> Result<(Kept, u16)> {
+    pub fn pgbouncer(&self) -> Result<(Process, u16)> {
         ensure!(Path::new(PGBOUNCER).exists(), "PgBouncer is missing; run `cargo xtask tools`");
         let port = ports::free();
         // Round robin: consecutive transactions of a client get different connections.
@@ -93,7 +93,7 @@ impl Postgres {
             self.port
         );
         let file = self.folder.write(&format!("pgbouncer-{port}/pgbouncer.ini"), &settings)?;
-        let process = Kept::spawn(as_owner(PGBOUNCER).arg(&file), &file.with_file_name(""))?;
+        let process = Process::spawn(as_owner(PGBOUNCER).arg(&file), &file.with_file_name(""))?;
         patience::eventually("PgBouncer listens", || TcpStream::connect(("127.0.0.1", port)).ok());
         Ok((process, port))
     }
@@ -118,7 +118,7 @@ impl Postgres {
         command.arg("-D").arg(&data);
         // What is left of a killed server can stand in the way for a moment.
         for _ in 0..3 {
-            self.process = Some(Kept::spawn(&command, self.folder.path())?);
+            self.process = Some(Process::spawn(&command, self.folder.path())?);
             let time = Duration::from_secs(10);
             if patience::asked(time, || self.sql("postgres", "select 1").ok()).is_some() {
                 return Ok(());
@@ -213,7 +213,7 @@ fn owner() -> &'static [&'static str] {
 fn run(command: &mut Command) -> Result<()> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("cannot run {command:?}"))?;
-    let told = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?} failed:\n{told}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?} failed:\n{stderr}");
     Ok(())
 }

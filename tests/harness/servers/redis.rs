@@ -1,6 +1,6 @@
 //! Redis for tests: one server, one with Sentinels, or a cluster.
 
-use super::Kept;
+use super::Process;
 use crate::{Folder, patience, ports};
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -17,7 +17,7 @@ pub struct Redis {
     /// Where it listens, on 127.0.0.1.
     pub port: u16,
     options: Vec<String>,
-    process: Option<Kept>,
+    process: Option<Process>,
     folder: Folder,
 }
 
@@ -116,7 +116,7 @@ impl Redis {
 pub struct Sentinel {
     /// Where it listens.
     pub port: u16,
-    _process: Kept,
+    _process: Process,
     _folder: Folder,
 }
 
@@ -171,10 +171,10 @@ impl Sentinel {
     }
 }
 
-fn run(command: &Command, folder: &Folder, port: u16) -> Result<Kept> {
+fn run(command: &Command, folder: &Folder, port: u16) -> Result<Process> {
     let found = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
     found.with_context(|| format!("redis-server is missing; run: {INSTALL}"))?;
-    let process = Kept::spawn(command, folder.path())?;
+    let process = Process::spawn(command, folder.path())?;
     patience::eventually("Redis listens", || TcpStream::connect(("127.0.0.1", port)).ok());
     Ok(process)
 }

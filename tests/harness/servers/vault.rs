@@ -1,6 +1,6 @@
 //! A HashiCorp Vault for tests, with its data in memory.
 
-use super::Kept;
+use super::Process;
 use crate::{Folder, http, patience, ports, tools};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use std::process::Command;
 pub struct Vault {
     /// Where it listens, on 127.0.0.1, without TLS.
     pub port: u16,
-    _process: Kept,
+    _process: Process,
     _folder: Folder,
 }
 
@@ -30,7 +30,7 @@ impl Vault {
         command.arg(format!("-dev-root-token-id={}", Self::TOKEN));
         command.arg(format!("-dev-listen-address=127.0.0.1:{port}"));
         let server =
-            Self { port, _process: Kept::spawn(&command, folder.path())?, _folder: folder };
+            Self { port, _process: Process::spawn(&command, folder.path())?, _folder: folder };
         patience::eventually("Vault answers", || {
             let asked = server.ask("GET", "secret/config", &Value::Null).ok()?;
             (asked.status == 200).then_some(())

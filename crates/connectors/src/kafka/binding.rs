@@ -1,4 +1,4 @@
-//! A binding that writes to a topic (`create`) and hands the app what is written to others.
+//! The Kafka binding: writes to a topic (`create`), and delivers the messages of other topics to the app.
 
 use super::{
     cluster::Cluster,
@@ -14,12 +14,12 @@ use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// The pause after which the app is given a message again, unless the component says otherwise.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Beyond this it does not grow.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The pause before a reader that failed is replaced.
-const READER_PAUSE: Duration = Duration::from_secs(1);
+/// Default delay before a message is redelivered.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Upper bound of that delay.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+/// Delay before a failed reader is replaced.
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// Most messages that the app has at once: one of each partition.
 const READ_MAX: usize = 100;
 
@@ -39,7 +39,7 @@ pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Binding, Is
         Arc::new(to) as Arc<dyn Output>
     });
     let input = (!topics.is_empty()).then(|| {
-        let pause = retries.then_some(pause.unwrap_or(RETRY_PAUSE));
+        let pause = retries.then_some(pause.unwrap_or(RETRY_DELAY));
         Arc::new(Topics { cluster, registry, topics, group, pause }) as Arc<dyn Input>
     });
     Ok(Binding { output, input })
@@ -87,7 +87,7 @@ struct Topics {
     registry: Option<Arc<Registry>>,
     topics: Vec<String>,
     group: String,
-    /// Before a message comes again; `None` if it does not.
+    /// Delay before a redelivery; `None` if retries are off.
     pause: Option<Duration>,
 }
 
@@ -107,17 +107,17 @@ impl Topics {
             let why = match reader::open(&self.cluster, topic, &self.group, self.registry.clone())
                 .await
             {
-                Ok(reader) => self.hand_over(&reader, handler).await,
+                Ok(reader) => self.deliver(&reader, handler).await,
                 Err(fault) => fault.to_string(),
             };
             let component = &*self.cluster.means.component;
             tracing::warn!(component, topic, why, "not reading; trying again until it works");
-            self.cluster.means.world.sleep(READER_PAUSE).await;
+            self.cluster.means.world.sleep(REOPEN_DELAY).await;
         }
     }
 
-    /// Hands over messages until the reader fails: side by side those of different partitions, in their order those of one.
-    async fn hand_over(&self, reader: &dyn Reader, handler: &dyn Handler) -> String {
+    /// Delivers messages until the reader fails: partitions concurrently, each in order.
+    async fn deliver(&self, reader: &dyn Reader, handler: &dyn Handler) -> String {
         loop {
             let messages = match reader.next(READ_MAX).await {
                 Ok(messages) => messages,
@@ -159,7 +159,7 @@ impl Topics {
             };
             tracing::debug!(component, why, "the app gets a message again");
             self.cluster.means.world.sleep(*wait).await;
-            *wait = (*wait * 2).min(RETRY_PAUSE_MAX);
+            *wait = (*wait * 2).min(RETRY_DELAY_MAX);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The connection to the brokers, made when it is needed, and the producer that all publishers share.
+//! The lazy connection to the brokers, and the producer that all publishers share.
 
 use super::{
     fault::Fault,
@@ -17,20 +17,20 @@ use outrigger_resources::{Issue, Settings};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
-/// How long one broker has for one connection: less than all of them have together.
-const BROKER_WITHIN: Duration = Duration::from_secs(4);
-/// How long a request may take.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// Connect timeout of one broker: shorter than that of the whole bootstrap.
+const BROKER_CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// Request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// For how long a message is tried again while brokers are away.
 const DELIVER_WITHIN: Duration = Duration::from_secs(30);
 
-/// Brokers that belong together.
+/// A Kafka cluster.
 pub(super) struct Cluster {
     pub(super) options: Options,
     pub(super) means: Means,
     registry: Option<Arc<Registry>>,
     producer: ArcSwapOption<Producer>,
-    /// Held while a producer is made: why the last attempt failed, and when.
+    /// Held while a producer is created; time and cause of the last failure.
     failed: Mutex<Option<(Mono, Fault)>>,
 }
 
@@ -56,21 +56,21 @@ impl Cluster {
         }
     }
 
-    /// A connection of its own.
+    /// A new client.
     pub(super) async fn connect(&self) -> Result<Kafka, Fault> {
         let Options { brokers, client_id, security, metadata_age_max, .. } = &self.options;
         let connecting = Kafka::builder(brokers)
             .client_id(client_id)
             .security(security.clone())
-            .connect_timeout(BROKER_WITHIN)
-            .request_timeout(ANSWER_WITHIN)
+            .connect_timeout(BROKER_CONNECT_TIMEOUT)
+            .request_timeout(REQUEST_TIMEOUT)
             .metadata_max_age(*metadata_age_max)
             .allow_auto_create_topics(true)
             .connect();
         let world = &*self.means.world;
         match within(world, Deadline::after(world, CONNECT_WITHIN), connecting).await {
             Ok(connected) => connected.map_err(|error| self.fault(&error)),
-            Err(_) => Err(Fault::late(brokers, &self.means.origin())),
+            Err(_) => Err(Fault::timeout(brokers, &self.means.origin())),
         }
     }
 
@@ -87,7 +87,7 @@ impl Cluster {
                 sent.push(producer.enqueue(record).await?);
             }
             for answer in sent {
-                let _place = answer.await?;
+                let _metadata = answer.await?;
             }
             Ok::<_, KrafkaError>(())
         };

@@ -1,14 +1,14 @@
-//! What went wrong at Kafka, in words: the cause, and what to do about it.
+//! Kafka errors as messages with cause and remedy.
 
 use krafka::{KrafkaError, error::ErrorCode};
 use outrigger_events::PublishError;
 
 /// A request that failed. Its text names the brokers, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{words}")]
+#[error("{message}")]
 pub(super) struct Fault {
-    words: String,
-    /// Whether the client can go on after it, or another one has to be made.
+    message: String,
+    /// Whether the client has to be replaced.
     pub(super) is_fatal: bool,
     /// Whether a message may have been written all the same.
     is_uncertain: bool,
@@ -24,29 +24,33 @@ impl Fault {
                 | KrafkaError::Closed { .. }
         );
         Self {
-            words: format!("Kafka at {brokers} {} {origin}", why(error)),
+            message: format!("Kafka at {brokers} {} {origin}", describe(error)),
             is_fatal: error.is_fatal(),
             is_uncertain,
         }
     }
 
     /// The brokers did not answer in time.
-    pub(super) fn late(brokers: &str, origin: &str) -> Self {
-        let words = format!("Kafka at {brokers} did not answer in time {origin}");
-        Self { words, is_fatal: false, is_uncertain: false }
+    pub(super) fn timeout(brokers: &str, origin: &str) -> Self {
+        let message = format!("Kafka at {brokers} did not answer in time {origin}");
+        Self { message, is_fatal: false, is_uncertain: false }
     }
 }
 
 impl From<Fault> for PublishError {
     fn from(fault: Fault) -> Self {
-        if fault.is_uncertain { Self::Unknown(fault.words) } else { Self::Unavailable(fault.words) }
+        if fault.is_uncertain {
+            Self::Unknown(fault.message)
+        } else {
+            Self::Unavailable(fault.message)
+        }
     }
 }
 
 /// The rest of a sentence that begins with the brokers.
-fn why(error: &KrafkaError) -> String {
-    let told = error.to_string();
-    let has = |part: &str| told.contains(part);
+fn describe(error: &KrafkaError) -> String {
+    let text = error.to_string();
+    let has = |part: &str| text.contains(part);
     let known = match error {
         KrafkaError::Broker { code, .. } => match code {
             ErrorCode::SaslAuthenticationFailed => LOGIN,
@@ -63,12 +67,12 @@ fn why(error: &KrafkaError) -> String {
             ErrorCode::MessageTooLarge => {
                 "takes no message of that size: see max.message.bytes of the topic"
             }
-            _ => return format!("answered: {told}"),
+            _ => return format!("answered: {text}"),
         },
         KrafkaError::UnknownTopic { .. } => TOPIC,
         _ if has("NotValidForName") || has("not valid for name") => {
             return format!(
-                "shows a certificate for another name: {told}; set brokers to names that it has"
+                "shows a certificate for another name: {text}; set brokers to names that it has"
             );
         }
         _ if has("UnknownIssuer") || has("BadSignature") => {
@@ -83,7 +87,7 @@ fn why(error: &KrafkaError) -> String {
         }
         _ if has("refused") => "is not there: nothing listens at that address",
         KrafkaError::Timeout { .. } => "did not answer in time",
-        _ => return format!("failed: {told}"),
+        _ => return format!("failed: {text}"),
     };
     known.to_owned()
 }

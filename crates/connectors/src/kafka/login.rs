@@ -1,4 +1,4 @@
-//! Who we are to the brokers, and how the connection is kept secret: `authType` and what belongs to it.
+//! Authentication and TLS: `authType` and its settings.
 
 use krafka::auth::{
     AuthConfig, AwsMskIamCredentials, TlsConfig,
@@ -53,7 +53,7 @@ fn password(settings: &Settings<'_>) -> Result<AuthConfig, Issue> {
 }
 
 fn tls(settings: &Settings<'_>) -> Result<TlsConfig, Issue> {
-    crate::choose_cryptography();
+    crate::install_crypto_provider();
     let certificates = |name, wanted| {
         let found = settings.text(name).map(lines);
         let is_one = |text: &String| pem::parse_many(text).is_ok_and(|parts| !parts.is_empty());
@@ -68,7 +68,7 @@ fn tls(settings: &Settings<'_>) -> Result<TlsConfig, Issue> {
         None => TlsConfig::new().with_native_roots(),
     };
     let pair = "a certificate in PEM form, and clientKey its key in PEM form";
-    // The key itself never stands in a message.
+    // The key never appears in a message.
     let key = settings.text("clientKey").map(lines);
     match (certificates("clientCert", pair)?, key) {
         (None, None) => Ok(config),

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   publish --> Cluster (one producer) ---------------------------> Kafka
-//!   next    <-- Reader <-- pump (a task that polls) <-- consumer <-- Kafka
-//!   settle  --> Ledger (what is done, by partition) --> commits --> Kafka
+//!   next    <-- Reader <-- poller (background task) <-- consumer <-- Kafka
+//!   settle  --> OffsetTracker (for each partition)  --> commits --> Kafka
 //! ```
 //!
-//! Keys, headers and partitions are as the reference's components have them, so that both runtimes can share topics and
+//! Keys, headers and partitioning match Dapr's components, so that both runtimes can share topics and
 //! consumer groups.
 
 mod avro;
@@ -14,8 +14,8 @@ mod binding;
 mod broker;
 mod cluster;
 mod fault;
-mod ledger;
 mod login;
+mod offsets;
 mod options;
 mod partitioner;
 mod reader;

@@ -1,4 +1,4 @@
-//! What a component says about Kafka: its settings, read once.
+//! The settings of a Kafka component.
 
 use super::login;
 use krafka::{Compression, auth::AuthConfig, consumer::PartitionAssignmentStrategy};
@@ -6,7 +6,7 @@ use outrigger_resources::{Issue, Settings, spellings, type_catalog};
 use regex::Regex;
 use std::time::Duration;
 
-/// The longest time that can be set for anything.
+/// Upper bound of all durations.
 const TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -47,7 +47,7 @@ impl Options {
             None | Some("none") => Compression::None,
             Some("gzip") => Compression::Gzip,
             Some("snappy") => Compression::Snappy,
-            // Any reader of one reads the other, and the first has no encoder in Rust.
+            // Consumers decode either, and zstd has no encoder in Rust.
             Some("zstd" | "lz4") => Compression::Lz4,
             Some(_) => {
                 let wanted = "none, gzip, snappy, lz4 or zstd";
@@ -59,7 +59,7 @@ impl Options {
             let found = settings.integer(name, 1..=i64::from(i32::MAX))?;
             Ok::<_, Issue>(found.and_then(|size| i32::try_from(size).ok()).unwrap_or(otherwise))
         };
-        // The broker finds out by itself which versions both sides know, and keeps no connection that is not used.
+        // Accepted and ignored: versions are negotiated, and idle connections are closed.
         for unused in ["version", "channelBufferSize", "clientConnectionKeepAliveInterval"] {
             let _known = settings.text(unused);
         }
@@ -109,8 +109,8 @@ fn brokers(settings: &Settings<'_>) -> Result<String, Issue> {
 fn strategies(settings: &Settings<'_>) -> Result<Vec<PartitionAssignmentStrategy>, Issue> {
     use PartitionAssignmentStrategy::{CooperativeSticky, Range, RoundRobin};
     match lower(settings, "consumerGroupRebalanceStrategy").as_deref() {
-        // The first one lets members keep what they have while others come and go; members that do not know it, those of the
-        // reference among them, make the group take the second.
+        // Cooperative assignment keeps partitions in place during a rebalance. The group falls back to range assignment if
+        // a member, such as Dapr, does not support it.
         None | Some("range" | "sticky") => Ok(vec![CooperativeSticky, Range]),
         Some("roundrobin") => Ok(vec![RoundRobin]),
         Some(_) => {

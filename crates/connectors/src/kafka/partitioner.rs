@@ -1,10 +1,10 @@
-//! Which partition a message goes to: the one where the reference puts it, so that messages of one key stay in order when
+//! Dapr's partitioner, so that messages of one key stay in order when
 //! both runtimes publish.
 
 use krafka::{PartitionId, producer::Partitioner};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// By the key's hash; messages without a key take turns.
+/// By the key's hash; round robin for messages without a key.
 #[derive(Debug, Default)]
 pub(super) struct ByKey {
     turn: AtomicUsize,

@@ -1,9 +1,9 @@
-//! Reads a topic as one member of a group.
+//! A member of a consumer group.
 //!
-//! Kafka shares the partitions out among the members, and takes them from one that does not ask for messages in time. So a
-//! task of its own asks, whether the app keeps up or not; when it does not, the partitions are paused meanwhile.
+//! Kafka revokes the partitions of a member that does not poll in time. So a background task polls whether or not the app
+//! keeps up, and pauses the partitions when it does not.
 
-use super::{cluster::Cluster, fault::Fault, ledger::Ledger, record, registry::Registry};
+use super::{cluster::Cluster, fault::Fault, offsets::OffsetTracker, record, registry::Registry};
 use krafka::{
     CloseOptions, Kafka, KrafkaError, Offset, PartitionId,
     admin::DescribeClusterOptions,
@@ -23,30 +23,30 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{Mutex as Slot, Notify, mpsc};
+use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc};
 
-/// How long a new member waits for its share of the partitions before it goes on without knowing it.
-const JOIN_WITHIN: Duration = Duration::from_secs(30);
-/// How long a topic that was just made may be unknown, or without a leader.
-const MADE_WITHIN: Duration = Duration::from_secs(5);
-/// How long one request for messages lasts when there are none.
+/// How long a new member waits for its assignment before it continues without one.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a new topic may be unknown, or without a leader.
+const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of an empty poll.
 const POLL: Duration = Duration::from_secs(2);
 /// How long the app may keep messages waiting before the partitions are paused.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How often Kafka is told what is done, at most.
-const COMMIT_PAUSE: Duration = Duration::from_millis(100);
-/// The first and the longest pause after a request that failed.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// How often it is looked whether brokers have failed.
-const FAILURES_CHECK: Duration = Duration::from_millis(500);
+const PAUSE_AFTER: Duration = Duration::from_secs(1);
+/// Shortest time between two offset commits.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+/// First and longest delay after a failed request.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// Interval of the check for failed brokers.
+const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long leaving the group may take.
-const LEAVE_WITHIN: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most bytes that one broker sends at once, but for a single message that is larger.
 const FETCH_BYTES_MAX: i32 = 8 * 1024 * 1024;
 /// How long a broker waits for a first message before it answers that there is none.
-const FETCH_WAITS: Duration = Duration::from_millis(500);
-/// The same where there are several: the client goes on only once all of them have answered.
-const FETCH_WAITS_OF_SEVERAL: Duration = Duration::from_millis(50);
+const FETCH_MAX_WAIT: Duration = Duration::from_millis(500);
+/// The same with several brokers: a poll returns only once all of them have responded.
+const FETCH_MAX_WAIT_IN_CLUSTER: Duration = Duration::from_millis(50);
 
 /// Joins `group` and reads `topic`; with a `registry`, values are decoded.
 pub(super) async fn open(
@@ -55,14 +55,14 @@ pub(super) async fn open(
     group: &str,
     registry: Option<Arc<Registry>>,
 ) -> Result<KafkaReader, Fault> {
-    // A connection of its own: a broker answers one request at a time on each, and one that waits for messages would hold up
+    // A separate connection: a broker serves one request at a time on each, and a long poll would block
     // all others.
     let kafka = cluster.connect().await?;
     let fault = |error: KrafkaError| cluster.fault(&error);
     let options = &cluster.options;
     let known = kafka.admin().describe_cluster(DescribeClusterOptions::default()).await;
     let has_several = known.map_err(fault)?.brokers.len() > 1;
-    let share = Arc::new(Share::new(topic, Arc::clone(&cluster.means.world)));
+    let assignment = Arc::new(Assignment::new(topic, Arc::clone(&cluster.means.world)));
     let consumer = kafka
         .consumer(group)
         .enable_auto_commit(false)
@@ -74,47 +74,47 @@ pub(super) async fn open(
         .fetch_min_bytes(options.fetch_bytes_min)
         .fetch_max_bytes(FETCH_BYTES_MAX.max(options.partition_bytes_max))
         .max_partition_fetch_bytes(options.partition_bytes_max)
-        .fetch_max_wait(if has_several { FETCH_WAITS_OF_SEVERAL } else { FETCH_WAITS })
+        .fetch_max_wait(if has_several { FETCH_MAX_WAIT_IN_CLUSTER } else { FETCH_MAX_WAIT })
         .session_timeout(options.session_timeout)
         .heartbeat_interval(options.heartbeat_interval)
         .partition_assignment_strategies(options.strategies.clone())
-        .rebalance_listener(Changes(Arc::clone(&share)))
-        .idle_poll_backoff(PAUSES.0)
+        .rebalance_listener(RebalanceListener(Arc::clone(&assignment)))
+        .idle_poll_backoff(BACKOFF.0)
         .metrics_push(false);
     let consumer = Arc::new(consumer.build().await.map_err(fault)?);
-    let _first = share.consumer.set(Arc::downgrade(&consumer));
+    let _first = assignment.consumer.set(Arc::downgrade(&consumer));
     let world = &cluster.means.world;
-    let made = Deadline::after(&**world, MADE_WITHIN);
+    let made = Deadline::after(&**world, NEW_TOPIC_TIMEOUT);
     let found = within(&**world, made, find(&consumer, topic, &**world)).await;
     found.unwrap_or_else(|_| Err(KrafkaError::unknown_topic(topic))).map_err(fault)?;
     consumer.subscribe([topic]).await.map_err(fault)?;
 
     let mut first = Vec::new();
     let joining = async {
-        while !share.has_joined.load(Ordering::Acquire) {
+        while !assignment.has_joined.load(Ordering::Acquire) {
             first.extend(consumer.poll(POLL).await?);
         }
         Ok(())
     };
-    let joined = within(&**world, Deadline::after(&**world, JOIN_WITHIN), joining).await;
+    let joined = within(&**world, Deadline::after(&**world, JOIN_TIMEOUT), joining).await;
     joined.unwrap_or(Ok(())).map_err(fault)?;
-    share.take(&first);
+    assignment.take(&first);
 
     let (sender, receiver) = mpsc::channel(1);
-    let pump = Pump {
+    let poller = Poller {
         cluster: Arc::clone(cluster),
         several: has_several.then_some(kafka),
         consumer: Arc::clone(&consumer),
-        share: Arc::clone(&share),
+        assignment: Arc::clone(&assignment),
         sender,
     };
-    let task = world.spawn("kafka reader", Box::pin(pump.run(first)));
+    let task = world.spawn("kafka reader", Box::pin(poller.run(first)));
     Ok(KafkaReader {
         cluster: Arc::clone(cluster),
         consumer,
-        share,
+        assignment,
         registry,
-        incoming: Slot::new(Incoming { receiver, waiting: VecDeque::new() }),
+        incoming: AsyncMutex::new(Incoming { receiver, waiting: VecDeque::new() }),
         task: Mutex::new(Some(task)),
     })
 }
@@ -126,98 +126,99 @@ async fn find(consumer: &Consumer, topic: &str, world: &dyn World) -> Result<(),
             Ok(found) if found.topics.iter().any(|known| !known.partitions.is_empty()) => {
                 return Ok(());
             }
-            Ok(_) | Err(KrafkaError::UnknownTopic { .. }) => world.sleep(PAUSES.0).await,
+            Ok(_) | Err(KrafkaError::UnknownTopic { .. }) => world.sleep(BACKOFF.0).await,
             Err(error) => return Err(error),
         }
     }
 }
 
-/// What a member has of its topic.
-struct Share {
+/// A member's assignment and its offsets.
+struct Assignment {
     world: Arc<dyn World>,
     topic: Box<str>,
-    ledger: Mutex<Ledger>,
+    offsets: Mutex<OffsetTracker>,
     consumer: OnceLock<Weak<Consumer>>,
     has_joined: AtomicBool,
-    /// Something was settled.
+    /// Signals an acknowledgement.
     settled: Notify,
 }
 
-impl Share {
+impl Assignment {
     fn new(topic: &str, world: Arc<dyn World>) -> Self {
         Self {
             world,
             topic: topic.into(),
-            ledger: Mutex::default(),
+            offsets: Mutex::default(),
             consumer: OnceLock::new(),
             has_joined: AtomicBool::new(false),
             settled: Notify::new(),
         }
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    fn offsets(&self) -> MutexGuard<'_, OffsetTracker> {
+        self.offsets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn take(&self, records: &[ConsumerRecord]) {
-        let mut ledger = self.ledger();
-        records.iter().for_each(|record| ledger.take(record.partition, record.offset));
+        let mut offsets = self.offsets();
+        records.iter().for_each(|record| offsets.take(record.partition, record.offset));
     }
 
-    /// Tells Kafka up to where the group is done.
+    /// Commits the offsets that have advanced.
     async fn commit(&self, consumer: &Consumer) -> Result<(), KrafkaError> {
-        let news = self.ledger().news();
-        if !news.is_empty() {
-            self.place(consumer, &news).await?;
-            self.ledger().told(&news);
+        let uncommitted = self.offsets().uncommitted();
+        if !uncommitted.is_empty() {
+            self.commit_offsets(consumer, &uncommitted).await?;
+            self.offsets().mark_committed(&uncommitted);
         }
         Ok(())
     }
 
-    async fn place(
+    async fn commit_offsets(
         &self,
         consumer: &Consumer,
-        places: &[(PartitionId, Offset)],
+        positions: &[(PartitionId, Offset)],
     ) -> Result<(), KrafkaError> {
-        let named = places.iter().map(|(partition, offset)| {
+        let named = positions.iter().map(|(partition, offset)| {
             (TopicPartition::new(&*self.topic, *partition), OffsetAndMetadata::new(*offset))
         });
         consumer.commit_offsets(named).await
     }
 
-    /// Gives a new group a place in each partition, so that it misses nothing from now on, even if it reads nothing until
+    /// Commits an initial offset for each partition of a new group, so that it misses nothing from now on, even if it reads nothing until
     /// another member has the partition.
-    async fn begin(&self, partitions: &[TopicPartition]) -> Result<(), KrafkaError> {
+    async fn commit_initial(&self, partitions: &[TopicPartition]) -> Result<(), KrafkaError> {
         let Some(consumer) = self.consumer.get().and_then(Weak::upgrade) else { return Ok(()) };
         let names = partitions.iter().map(|one| (one.topic(), one.partition()));
         let known = consumer.committed(&names.collect::<Vec<_>>()).await?;
-        let mut places = Vec::new();
+        let mut positions = Vec::new();
         for one in partitions {
             if known.contains_key(&(one.topic().to_owned(), one.partition())) {
                 continue;
             }
-            // A topic that was just made may have no leader yet.
-            let placed = async {
+            // A new topic may have no leader yet.
+            let position = async {
                 loop {
                     match consumer.position(one.topic(), one.partition()).await {
                         Some(offset) => return offset,
-                        None => self.world.sleep(PAUSES.0).await,
+                        None => self.world.sleep(BACKOFF.0).await,
                     }
                 }
             };
-            let soon = Deadline::after(&*self.world, MADE_WITHIN);
-            places.extend(within(&*self.world, soon, placed).await.map(|at| (one.partition(), at)));
+            let soon = Deadline::after(&*self.world, NEW_TOPIC_TIMEOUT);
+            positions
+                .extend(within(&*self.world, soon, position).await.map(|at| (one.partition(), at)));
         }
-        if places.is_empty() { Ok(()) } else { self.place(&consumer, &places).await }
+        if positions.is_empty() { Ok(()) } else { self.commit_offsets(&consumer, &positions).await }
     }
 }
 
-/// Hears when the group shares the partitions out anew.
-struct Changes(Arc<Share>);
+/// Handles rebalances.
+struct RebalanceListener(Arc<Assignment>);
 
-impl ConsumerRebalanceListener for Changes {
+impl ConsumerRebalanceListener for RebalanceListener {
     async fn on_partitions_assigned(&self, partitions: &[TopicPartition]) {
-        if let Err(error) = self.0.begin(partitions).await {
+        if let Err(error) = self.0.commit_initial(partitions).await {
             tracing::warn!(topic = &*self.0.topic, %error, "a new group has no place in the topic yet");
         }
         self.0.has_joined.store(true, Ordering::Release);
@@ -233,22 +234,22 @@ impl ConsumerRebalanceListener for Changes {
     }
 
     async fn on_partitions_lost(&self, partitions: &[TopicPartition]) {
-        let mut ledger = self.0.ledger();
-        partitions.iter().for_each(|one| ledger.give_up(one.partition()));
+        let mut offsets = self.0.offsets();
+        partitions.iter().for_each(|one| offsets.revoke(one.partition()));
     }
 }
 
-/// Asks for messages, and tells Kafka what is done.
-struct Pump {
+/// The background task that polls and commits.
+struct Poller {
     cluster: Arc<Cluster>,
     /// The client, where another broker may lead a partition later.
     several: Option<Kafka>,
     consumer: Arc<Consumer>,
-    share: Arc<Share>,
+    assignment: Arc<Assignment>,
     sender: mpsc::Sender<Result<Vec<ConsumerRecord>, String>>,
 }
 
-impl Pump {
+impl Poller {
     async fn run(self, first: Vec<ConsumerRecord>) {
         tokio::select! {
             Err(error) = self.read(first) => {
@@ -270,20 +271,22 @@ impl Pump {
                 ready = self.poll(POLL).await?;
                 continue;
             }
-            let patience = Deadline::after(self.world(), PATIENCE);
-            match within(self.world(), patience, self.sender.reserve()).await {
-                Ok(Ok(room)) => {
-                    room.send(Ok(std::mem::take(&mut ready)));
+            let deadline = Deadline::after(self.world(), PAUSE_AFTER);
+            match within(self.world(), deadline, self.sender.reserve()).await {
+                Ok(Ok(permit)) => {
+                    permit.send(Ok(std::mem::take(&mut ready)));
                     if std::mem::take(&mut is_paused) {
-                        self.consumer.resume(&self.share.topic, &self.partitions().await).await;
+                        self.consumer
+                            .resume(&self.assignment.topic, &self.partitions().await)
+                            .await;
                     }
                 }
-                // Nobody reads any more.
+                // The reader was dropped.
                 Ok(Err(_)) => return pending().await,
                 Err(_) => {
-                    self.consumer.pause(&self.share.topic, &self.partitions().await).await;
+                    self.consumer.pause(&self.assignment.topic, &self.partitions().await).await;
                     is_paused = true;
-                    // There is something only of partitions that have just come.
+                    // Only newly assigned partitions can return records.
                     ready.extend(self.poll(Duration::from_millis(1)).await?);
                 }
             }
@@ -291,45 +294,45 @@ impl Pump {
     }
 
     async fn partitions(&self) -> Vec<PartitionId> {
-        self.consumer.assignment().await.remove(&*self.share.topic).unwrap_or_default()
+        self.consumer.assignment().await.remove(&*self.assignment.topic).unwrap_or_default()
     }
 
-    /// The next messages, or none. Goes on as long as trying again can help.
+    /// The next records, or none. Retries retriable errors.
     async fn poll(&self, wait: Duration) -> Result<Vec<ConsumerRecord>, KrafkaError> {
-        let mut pause = PAUSES.0;
+        let mut pause = BACKOFF.0;
         loop {
             match self.consumer.poll(wait).await {
                 Ok(records) => {
-                    self.share.take(&records);
+                    self.assignment.take(&records);
                     return Ok(records);
                 }
                 Err(error) if error.is_retriable() => {
-                    tracing::debug!(topic = &*self.share.topic, %error, "asking Kafka again");
+                    tracing::debug!(topic = &*self.assignment.topic, %error, "asking Kafka again");
                     self.world().sleep(pause).await;
-                    pause = (pause * 2).min(PAUSES.1);
+                    pause = (pause * 2).min(BACKOFF.1);
                 }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Asks brokers that have failed again soon, and for new leaders of their partitions. The client by itself waits for up to
+    /// Shortens the backoff after a broker failure, and refreshes the partition leaders. The client by itself waits for up to
     /// 30 s between attempts, and asks the same broker each time.
     async fn recover(&self) {
         let (mut known, mut failed_before) = (0, false);
         loop {
-            self.world().sleep(FAILURES_CHECK).await;
+            self.world().sleep(FAILURE_CHECK_INTERVAL).await;
             let failures = self.consumer.metrics().consumer.errors;
             let has_failed = std::mem::replace(&mut known, failures) != failures;
             if has_failed {
-                let topic = &*self.share.topic;
+                let topic = &*self.assignment.topic;
                 if !failed_before {
                     tracing::warn!(topic, "a broker failed; asking again until one has the topic");
                 } else if let Some(kafka) = &self.several {
                     kafka.rebootstrap().await;
                 }
                 for partition in self.partitions().await {
-                    // Going to where it is ends the wait.
+                    // A seek to the current position resets the backoff.
                     if let Some(offset) = self.consumer.position(topic, partition).await {
                         drop(self.consumer.seek(topic, partition, offset).await);
                     }
@@ -341,12 +344,12 @@ impl Pump {
 
     async fn commit(&self) {
         loop {
-            self.share.settled.notified().await;
-            if let Err(error) = self.share.commit(&self.consumer).await {
-                tracing::debug!(topic = &*self.share.topic, %error, "telling Kafka again what is done");
-                self.share.settled.notify_one();
+            self.assignment.settled.notified().await;
+            if let Err(error) = self.assignment.commit(&self.consumer).await {
+                tracing::debug!(topic = &*self.assignment.topic, %error, "telling Kafka again what is done");
+                self.assignment.settled.notify_one();
             }
-            self.world().sleep(COMMIT_PAUSE).await;
+            self.world().sleep(COMMIT_INTERVAL).await;
         }
     }
 }
@@ -355,9 +358,9 @@ impl Pump {
 pub(super) struct KafkaReader {
     cluster: Arc<Cluster>,
     consumer: Arc<Consumer>,
-    share: Arc<Share>,
+    assignment: Arc<Assignment>,
     registry: Option<Arc<Registry>>,
-    incoming: Slot<Incoming>,
+    incoming: AsyncMutex<Incoming>,
     task: Mutex<Option<TaskHandle>>,
 }
 
@@ -385,8 +388,8 @@ impl Reader for KafkaReader {
             }
             let count = max.min(incoming.waiting.len());
             let mut next: Vec<_> = incoming.waiting.drain(..count).collect();
-            // Others have those whose partition went to them.
-            next.retain(|record| self.share.ledger().has(record.partition, record.offset));
+            // Drop records of revoked partitions.
+            next.retain(|record| self.assignment.offsets().has(record.partition, record.offset));
             let next = next.into_iter().map(|one| record::incoming(one, &self.cluster.options));
             let mut next: Vec<Received> = next.collect();
             if let Some(registry) = &self.registry {
@@ -399,14 +402,14 @@ impl Reader for KafkaReader {
     }
 
     fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
-        let mut ledger = self.share.ledger();
+        let mut offsets = self.assignment.offsets();
         for Receipt { group, number } in receipts {
             if let (Ok(partition), Ok(offset)) = (group.try_into(), number.try_into()) {
-                ledger.settle(partition, offset);
+                offsets.settle(partition, offset);
             }
         }
-        drop(ledger);
-        self.share.settled.notify_one();
+        drop(offsets);
+        self.assignment.settled.notify_one();
         Box::pin(async { Ok(()) })
     }
 
@@ -429,9 +432,9 @@ impl Drop for KafkaReader {
     }
 }
 
-/// Says what is done and leaves the group, so that others have the partitions at once.
+/// Leaves the group, so that its partitions are reassigned at once.
 async fn leave(consumer: &Consumer) {
-    if let Err(error) = consumer.close_with(CloseOptions::new().timeout(LEAVE_WITHIN)).await {
+    if let Err(error) = consumer.close_with(CloseOptions::new().timeout(LEAVE_TIMEOUT)).await {
         tracing::debug!(%error, "Kafka finds out by itself that a reader has gone");
     }
 }

@@ -1,4 +1,4 @@
-//! Messages as Kafka has them: value, key and headers.
+//! Conversion between messages and Kafka records: value, key and headers.
 
 use super::{cluster::Cluster, options::Options, registry::SCHEMA_TYPE};
 use bytes::Bytes;
@@ -10,15 +10,15 @@ use outrigger_events::{
 use outrigger_kernel::Wall;
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
-/// What a publisher says of the key: the first one counts.
+/// Metadata names of the record key, by precedence.
 const KEYS: [&str; 2] = ["partitionKey", "__key"];
 /// The partition, where the publisher chooses it itself.
 const PARTITION: &str = "partitionNumber";
-/// From when on a message is of no use, in milliseconds since 1970.
+/// Expiry time, in milliseconds since 1970.
 const EXPIRES: &str = "Outrigger-Expires";
-/// For how many seconds after it was published a message is of use.
+/// TTL in seconds.
 const LIFETIME: &str = "ttlInSeconds";
-/// The attribute of an event that says which events belong together.
+/// The CloudEvents attribute with the partition key.
 const EVENT_KEY: &str = "partitionkey";
 
 /// The record for a message.

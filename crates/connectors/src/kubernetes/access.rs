@@ -1,4 +1,4 @@
-//! Where the API of Kubernetes is, and who asks it: the service account that every pod has, else a kubeconfig file.
+//! Address and credentials of the Kubernetes API: from the pod's service account, or from a kubeconfig file.
 
 use crate::json_service::JsonService;
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -11,10 +11,10 @@ use std::{
     sync::Arc,
 };
 
-/// What a pod is given.
+/// Where a pod's service account is mounted.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// The API and who asks it.
+/// The API server and the credentials for it.
 pub(super) struct Access {
     pub(super) service: JsonService,
     token: Token,
@@ -173,7 +173,7 @@ impl Access {
         Ok(Self { service, token, namespace: context.namespace })
     }
 
-    /// The token to show; empty where a certificate does instead.
+    /// The bearer token; empty with a client certificate.
     pub(super) fn token(&self) -> Result<String, String> {
         match &self.token {
             Token::Given(token) => Ok(token.clone()),

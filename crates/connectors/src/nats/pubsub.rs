@@ -1,12 +1,12 @@
 //! Topics as subjects of JetStream streams: `pubsub.jetstream`.
 //!
-//! A topic is a subject. The stream that keeps it has to be there: this makes none, as the reference makes none. A group of
+//! A topic is a subject. Its stream must exist: as in Dapr, none is created. A group of
 //! subscribers is a durable consumer of the stream, by default `TOPIC@GROUP`, from which each member pulls. A push consumer of
-//! that name, as the reference makes them, is read as it is.
+//! that name, as Dapr creates them, is read as it is.
 
 use super::{
     reader::{Member, Source},
-    server::{Link, Server},
+    server::{Connection, Server},
 };
 use crate::Means;
 use async_nats::{
@@ -27,9 +27,9 @@ use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::{Issue, Settings, spellings};
 use std::{error::Error, sync::Arc, time::Duration};
 
-/// Most messages on their way at once.
-const PIECE: usize = 500;
-/// Header: from when on a message is not to be delivered, in milliseconds since 1970.
+/// Most unacknowledged publishes of one bulk.
+const BATCH_MAX: usize = 500;
+/// Header with the expiry time, in milliseconds since 1970.
 pub(super) const EXPIRES: &str = "Outrigger-Expires";
 
 /// A NATS whose subjects are topics.
@@ -81,7 +81,7 @@ impl JetStream {
             backoff: backoff?,
             ..pull::Config::default()
         };
-        // These are for consumers that the server pushes to; the group is one without them.
+        // Accepted and ignored: they concern push consumers.
         let _ = (
             settings.text("queueGroupName"),
             settings.switch("flowControl")?,
@@ -106,34 +106,37 @@ impl JetStream {
     }
 
     /// The name of the stream that keeps `topic`.
-    async fn stream(&self, link: &Link, topic: &str) -> Result<String, String> {
+    async fn stream(&self, connection: &Connection, topic: &str) -> Result<String, String> {
         if let Some(name) = &self.stream {
             return Ok(name.clone());
         }
-        let found = link.jetstream.stream_by_subject(topic).await;
+        let found = connection.jetstream.stream_by_subject(topic).await;
         found.map_err(|error| match error.kind() {
             GetStreamByNameErrorKind::NotFound => no_stream(topic),
-            _ => said(&error),
+            _ => error_text(&error),
         })
     }
 
     /// Binds to the consumer, which is made if need be.
     async fn source(
         &self,
-        link: &Link,
+        connection: &Connection,
         topic: &str,
         group: &str,
     ) -> Result<(Source, Duration), String> {
-        let (stream, name) = (self.stream(link, topic).await?, self.name(topic, group));
+        let (stream, name) = (self.stream(connection, topic).await?, self.name(topic, group));
         let refused = |error: &(dyn Error + 'static), code: Option<ErrorCode>| match code {
             Some(ErrorCode::STREAM_NOT_FOUND) => {
                 format!("there is no stream {stream} (streamName); {}", no_stream(topic))
             }
-            _ => format!("the consumer {name} of the stream {stream}: {}", said(error)),
+            _ => format!("the consumer {name} of the stream {stream}: {}", error_text(error)),
         };
-        let stream_there =
-            link.jetstream.get_stream_no_info(&stream).await.map_err(|error| said(&error))?;
-        let found: Result<Consumer<consumer::Config>, _> = stream_there.get_consumer(&name).await;
+        let handle = connection
+            .jetstream
+            .get_stream_no_info(&stream)
+            .await
+            .map_err(|error| error_text(&error))?;
+        let found: Result<Consumer<consumer::Config>, _> = handle.get_consumer(&name).await;
         if let Ok(found) = found {
             let config = &found.cached_info().config;
             if config.filter_subject != topic {
@@ -146,8 +149,8 @@ impl JetStream {
             if config.deliver_subject.is_some() {
                 let wait = config.ack_wait;
                 let pushed: Consumer<push::Config> =
-                    stream_there.get_consumer(&name).await.map_err(|error| said(&*error))?;
-                let messages = pushed.messages().await.map_err(|error| said(&error))?;
+                    handle.get_consumer(&name).await.map_err(|error| error_text(&*error))?;
+                let messages = pushed.messages().await.map_err(|error| error_text(&error))?;
                 return Ok((Source::Push(Box::new(messages)), wait));
             }
         }
@@ -156,11 +159,10 @@ impl JetStream {
             filter_subject: topic.to_owned(),
             ..self.consumer.clone()
         };
-        let made =
-            stream_there.create_consumer(config).await.map_err(|error| match error.kind() {
-                ConsumerErrorKind::JetStream(cause) => refused(&error, Some(cause.error_code())),
-                _ => refused(&error, None),
-            })?;
+        let made = handle.create_consumer(config).await.map_err(|error| match error.kind() {
+            ConsumerErrorKind::JetStream(cause) => refused(&error, Some(cause.error_code())),
+            _ => refused(&error, None),
+        })?;
         let info = &made.cached_info().config;
         let wait = info.backoff.iter().min().copied().unwrap_or(info.ack_wait);
         Ok((Source::Pull { consumer: Box::new(made), batch: None }, wait))
@@ -175,7 +177,7 @@ impl OutsideBroker for JetStream {
         _: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
-            let link = self.server.link().await.map_err(PublishError::Unavailable)?;
+            let connection = self.server.connection().await.map_err(PublishError::Unavailable)?;
             let refused = |error: jetstream::context::PublishError| match error.kind() {
                 PublishErrorKind::StreamNotFound => {
                     PublishError::Outside(self.server.located(&no_stream(topic)))
@@ -183,18 +185,18 @@ impl OutsideBroker for JetStream {
                 // The server does not answer a publish that the user has no permission for.
                 PublishErrorKind::TimedOut => PublishError::Unknown(self.server.located(&format!(
                     "{}; check that the user may publish to {topic} and subscribe to _INBOX.>",
-                    said(&error)
+                    error_text(&error)
                 ))),
                 PublishErrorKind::BrokenPipe => {
-                    PublishError::Unknown(self.server.located(&said(&error)))
+                    PublishError::Unknown(self.server.located(&error_text(&error)))
                 }
-                _ => PublishError::Outside(self.server.located(&said(&error))),
+                _ => PublishError::Outside(self.server.located(&error_text(&error))),
             };
             let mut messages = messages.into_iter().peekable();
             while messages.peek().is_some() {
                 let mut answers = Vec::new();
-                for message in messages.by_ref().take(PIECE) {
-                    let sent = link
+                for message in messages.by_ref().take(BATCH_MAX) {
+                    let sent = connection
                         .jetstream
                         .send_publish(topic.to_owned(), outbound(topic, message))
                         .await;
@@ -215,13 +217,13 @@ impl OutsideBroker for JetStream {
         _: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let link = self.server.link().await.map_err(SubscribeError::Outside)?;
-            let mut losses = link.losses.clone();
-            losses.mark_unchanged();
-            let source = self.source(link, topic, group).await;
+            let connection = self.server.connection().await.map_err(SubscribeError::Outside)?;
+            let mut disconnects = connection.disconnects.clone();
+            disconnects.mark_unchanged();
+            let source = self.source(connection, topic, group).await;
             let (source, wait) =
                 source.map_err(|why| SubscribeError::Outside(self.server.located(&why)))?;
-            Ok(Arc::new(Member::new(source, losses, wait)) as Arc<dyn Reader>)
+            Ok(Arc::new(Member::new(source, disconnects, wait)) as Arc<dyn Reader>)
         })
     }
 
@@ -231,12 +233,15 @@ impl OutsideBroker for JetStream {
 
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let link = self.server.link().await?;
-            let stream = self.stream(link, topic).await?;
-            let stream =
-                link.jetstream.get_stream_no_info(stream).await.map_err(|error| said(&error))?;
+            let connection = self.server.connection().await?;
+            let stream = self.stream(connection, topic).await?;
+            let stream = connection
+                .jetstream
+                .get_stream_no_info(stream)
+                .await
+                .map_err(|error| error_text(&error))?;
             let deleted = stream.delete_consumer(&self.name(topic, group)).await;
-            deleted.map(drop).map_err(|error| said(&error))
+            deleted.map(drop).map_err(|error| error_text(&error))
         })
     }
 }
@@ -267,7 +272,7 @@ fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
     })
 }
 
-/// A message as it is published. Its id, by which the server leaves out what comes twice, is that of the event; and the topic's
+/// The message to publish. Its deduplication id is the event's id plus the topic's
 /// name, since an event may be passed on to another topic of the same stream. A dead letter and its redrive repeat an event on
 /// purpose, and get no id.
 fn outbound(topic: &str, message: NewMessage) -> PublishMessage {
@@ -300,7 +305,7 @@ fn no_stream(topic: &str) -> String {
 }
 
 /// An error with its causes.
-pub(super) fn said(error: &(dyn Error + 'static)) -> String {
+pub(super) fn error_text(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(next) = cause {

@@ -1,6 +1,6 @@
-//! A member of a group: reads from a consumer of a stream, and tells the server what became of the messages.
+//! A member of a group: reads from a JetStream consumer and acknowledges messages.
 
-use super::pubsub::{EXPIRES, said};
+use super::pubsub::{EXPIRES, error_text};
 use async_nats::jetstream::{
     self, AckKind,
     consumer::{Consumer, pull, push},
@@ -17,17 +17,17 @@ use std::{
 use tokio::sync::watch;
 
 /// How long one request waits for messages.
-const WAIT: Duration = Duration::from_secs(5);
-/// How long a message may be worked on unheard of, where the server does not say.
+const PULL_EXPIRY: Duration = Duration::from_secs(5);
+/// The server's default `ack_wait`.
 const ACK_WAIT: Duration = Duration::from_secs(30);
-/// Most messages told of at once.
-const PIECE: usize = 500;
+/// Most acknowledgements in flight.
+const BATCH_MAX: usize = 500;
 
 /// Where messages come from.
 pub(super) enum Source {
     Pull {
         consumer: Box<Consumer<pull::Config>>,
-        /// What was asked for and has not come yet.
+        /// The pending pull request.
         batch: Option<Box<pull::Batch>>,
     },
     Push(Box<push::Messages>),
@@ -42,27 +42,32 @@ impl Source {
                 let next = next.unwrap_or_else(|| {
                     Err(push::MessagesError::new(push::MessagesErrorKind::Other))
                 });
-                Some(next.map_err(|error| said(&error)))
+                Some(next.map_err(|error| error_text(&error)))
             }
             Self::Pull { consumer, batch } => {
                 let coming = match batch {
                     Some(coming) => coming,
-                    None => match consumer.batch().max_messages(max).expires(WAIT).messages().await
+                    None => match consumer
+                        .batch()
+                        .max_messages(max)
+                        .expires(PULL_EXPIRY)
+                        .messages()
+                        .await
                     {
                         Ok(asked) => batch.insert(Box::new(asked)),
-                        Err(error) => return Some(Err(said(&error))),
+                        Err(error) => return Some(Err(error_text(&error))),
                     },
                 };
                 let next = coming.next().await;
                 if next.is_none() {
                     *batch = None;
                 }
-                next.map(|next| next.map_err(|error| said(&*error)))
+                next.map(|next| next.map_err(|error| error_text(&*error)))
             }
         }
     }
 
-    /// A message that has come and was not read.
+    /// A buffered message, without waiting.
     fn arrived(&mut self) -> Option<jetstream::Message> {
         match self {
             Self::Push(messages) => messages.next().now_or_never()??.ok(),
@@ -71,20 +76,19 @@ impl Source {
     }
 }
 
-/// One that reads from a consumer.
+/// A reader of a consumer.
 pub(super) struct Member {
     source: tokio::sync::Mutex<(Source, watch::Receiver<u64>)>,
-    /// The way to settle what was handed over.
+    /// Acknowledgement handles of delivered messages.
     ackers: Mutex<HashMap<Receipt, Arc<Acker>>>,
     lease: Duration,
 }
 
 impl Member {
-    /// Reads from `source`, as long as the connection is lost no more often than now. After `wait` the server gives messages
-    /// that it has not heard of to others.
-    pub(super) fn new(source: Source, losses: watch::Receiver<u64>, wait: Duration) -> Self {
+    /// Reads from `source` until the next disconnect. The server redelivers messages that are not acknowledged within `wait`.
+    pub(super) fn new(source: Source, disconnects: watch::Receiver<u64>, wait: Duration) -> Self {
         let wait = if wait.is_zero() { ACK_WAIT } else { wait };
-        let source = tokio::sync::Mutex::new((source, losses));
+        let source = tokio::sync::Mutex::new((source, disconnects));
         Self { source, ackers: Mutex::default(), lease: wait / 3 }
     }
 
@@ -92,8 +96,8 @@ impl Member {
         self.ackers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take_in(&self, message: jetstream::Message) -> Result<Received, String> {
-        let info = message.info().map_err(|error| said(&*error))?;
+    fn track(&self, message: jetstream::Message) -> Result<Received, String> {
+        let info = message.info().map_err(|error| error_text(&*error))?;
         let receipt = Receipt { group: 0, number: info.stream_sequence };
         let published = info.published.unix_timestamp_nanos() / 1_000_000;
         let (message, acker) = message.split();
@@ -118,19 +122,24 @@ impl Member {
         })
     }
 
-    /// Tells the server `kind` of each message.
-    async fn tell(&self, receipts: &[Receipt], kind: AckKind, forget: bool) -> Result<(), String> {
-        for piece in receipts.chunks(PIECE) {
-            let told: Vec<Arc<Acker>> = {
+    /// Sends an acknowledgement of `kind` for each message.
+    async fn acknowledge(
+        &self,
+        receipts: &[Receipt],
+        kind: AckKind,
+        forget: bool,
+    ) -> Result<(), String> {
+        for chunk in receipts.chunks(BATCH_MAX) {
+            let handles: Vec<Arc<Acker>> = {
                 let mut ackers = self.ackers();
                 let acker = |receipt| {
                     if forget { ackers.remove(receipt) } else { ackers.get(receipt).cloned() }
                 };
-                piece.iter().filter_map(acker).collect()
+                chunk.iter().filter_map(acker).collect()
             };
-            let answers = told.iter().map(|acker| acker.double_ack_with(kind));
+            let answers = handles.iter().map(|acker| acker.double_ack_with(kind));
             for answer in join_all(answers).await {
-                answer.map_err(|error| said(&*error))?;
+                answer.map_err(|error| error_text(&*error))?;
             }
         }
         Ok(())
@@ -140,17 +149,17 @@ impl Member {
 impl Reader for Member {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
-            let (source, losses) = &mut *self.source.lock().await;
+            let (source, disconnects) = &mut *self.source.lock().await;
             let first = tokio::select! {
                 biased;
-                // What was asked for is forgotten by the server with the connection.
-                _ = losses.changed() => return Err("the connection was lost".to_owned()),
+                // The server drops pull requests with the connection.
+                _ = disconnects.changed() => return Err("the connection was lost".to_owned()),
                 next = source.next(max) => next,
             };
             let mut received = Vec::new();
             let mut next = first;
             while let Some(message) = next {
-                received.push(self.take_in(message?)?);
+                received.push(self.track(message?)?);
                 next = if received.len() < max {
                     source.next(max).now_or_never().flatten()
                 } else {
@@ -162,11 +171,11 @@ impl Reader for Member {
     }
 
     fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async move { self.tell(&receipts, AckKind::Ack, true).await })
+        Box::pin(async move { self.acknowledge(&receipts, AckKind::Ack, true).await })
     }
 
     fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async move { self.tell(&receipts, AckKind::Progress, false).await })
+        Box::pin(async move { self.acknowledge(&receipts, AckKind::Progress, false).await })
     }
 
     fn lease(&self) -> Option<Duration> {
@@ -177,9 +186,9 @@ impl Reader for Member {
         Box::pin(async move {
             let mut receipts = receipts;
             while let Some(message) = self.source.lock().await.0.arrived() {
-                receipts.extend(self.take_in(message).map(|message| message.receipt));
+                receipts.extend(self.track(message).map(|message| message.receipt));
             }
-            if let Err(error) = self.tell(&receipts, AckKind::Nak(None), true).await {
+            if let Err(error) = self.acknowledge(&receipts, AckKind::Nak(None), true).await {
                 tracing::debug!(error, "messages were not given back");
             }
         })

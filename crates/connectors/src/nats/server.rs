@@ -1,4 +1,4 @@
-//! The connection to a NATS server or cluster: made when it is first needed, and kept by the library from then on.
+//! The lazy connection to a NATS server or cluster. The client library reconnects by itself.
 
 use crate::{CONNECT_WITHIN, Means};
 use async_nats::{
@@ -15,16 +15,16 @@ use std::{
 };
 use tokio::sync::{Mutex, watch};
 
-/// The longest pause between two attempts at connecting anew.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Longest delay between reconnect attempts.
+const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
 /// How long a call waits for a connection that was lost.
-const BACK_WITHIN: Duration = Duration::from_secs(2);
-/// For how long all calls fail after the server was found away, before it is asked for again.
-const FAILED_FOR: Duration = Duration::from_millis(250);
-/// How long the server may take to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RECONNECT_WAIT: Duration = Duration::from_secs(2);
+/// How long a failed connect is cached.
+const FAILURE_TTL: Duration = Duration::from_millis(250);
+/// Request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A server, or several of a cluster, and who we are there.
+/// The addresses and credentials of a server or cluster.
 pub(super) struct Server {
     world: Arc<dyn World>,
     origin: String,
@@ -32,17 +32,17 @@ pub(super) struct Server {
     options: ConnectOptions,
     prefix: Option<String>,
     domain: Option<String>,
-    link: OnceLock<Link>,
-    /// One connects while the others wait. What it found holds for them too, until then.
+    connection: OnceLock<Connection>,
+    /// Single flight for connecting, with the cached failure and its expiry.
     connecting: Mutex<Option<(Mono, String)>>,
 }
 
 /// A connection.
-pub(super) struct Link {
+pub(super) struct Connection {
     client: Client,
     pub(super) jetstream: Context,
-    /// How often it was lost.
-    pub(super) losses: watch::Receiver<u64>,
+    /// Counts disconnects.
+    pub(super) disconnects: watch::Receiver<u64>,
 }
 
 impl Server {
@@ -60,7 +60,7 @@ impl Server {
                 (Some(_), None) => Err(settings.unusable(one, &format!("{two} is missing"))),
                 (None, Some(_)) => Err(settings.unusable(two, &format!("{one} is missing"))),
             };
-        crate::choose_cryptography();
+        crate::install_crypto_provider();
         let mut options = ConnectOptions::new();
         if let Some(first) = addresses.iter().find(|address| address.has_user_pass()) {
             let part = |text: Option<&str>| text.unwrap_or_default().to_owned();
@@ -94,10 +94,10 @@ impl Server {
         options = options
             .name(name)
             .connection_timeout(CONNECT_WITHIN)
-            .request_timeout(Some(ANSWER_WITHIN))
+            .request_timeout(Some(REQUEST_TIMEOUT))
             .reconnect_delay_callback(|attempts| {
                 let attempts = u32::try_from(attempts).unwrap_or(u32::MAX);
-                Duration::from_millis(50).saturating_mul(attempts).min(PAUSE_MAX)
+                Duration::from_millis(50).saturating_mul(attempts).min(RECONNECT_DELAY_MAX)
             });
         Ok(Self {
             world: Arc::clone(&means.world),
@@ -106,7 +106,7 @@ impl Server {
             options,
             prefix: settings.text("apiPrefix").map(str::to_owned),
             domain: settings.text("domain").map(str::to_owned),
-            link: OnceLock::new(),
+            connection: OnceLock::new(),
             connecting: Mutex::default(),
         })
     }
@@ -117,20 +117,20 @@ impl Server {
     }
 
     /// The connection; waits a moment for one that was lost.
-    pub(super) async fn link(&self) -> Result<&Link, String> {
-        if let Some(link) = self.link.get() {
-            let until = Deadline::after(&*self.world, BACK_WITHIN);
-            while link.client.connection_state() != State::Connected {
+    pub(super) async fn connection(&self) -> Result<&Connection, String> {
+        if let Some(connection) = self.connection.get() {
+            let until = Deadline::after(&*self.world, RECONNECT_WAIT);
+            while connection.client.connection_state() != State::Connected {
                 if until.expired(self.world.mono()) {
-                    return Err(self.located(&format!("NATS at {} is not there", self.place())));
+                    return Err(self.located(&format!("NATS at {} is not there", self.endpoints())));
                 }
                 self.world.sleep(Duration::from_millis(20)).await;
             }
-            return Ok(link);
+            return Ok(connection);
         }
         let mut found = self.connecting.lock().await;
-        if let Some(link) = self.link.get() {
-            return Ok(link);
+        if let Some(connection) = self.connection.get() {
+            return Ok(connection);
         }
         if let Some((until, error)) = &*found
             && self.world.mono() < *until
@@ -139,17 +139,17 @@ impl Server {
         }
         // Boxed: the future is large, and would be part of every publish.
         match Box::pin(self.connect()).await {
-            Ok(link) => Ok(self.link.get_or_init(|| link)),
+            Ok(connection) => Ok(self.connection.get_or_init(|| connection)),
             Err(error) => {
                 let error = self.located(&error);
-                *found = Some((self.world.mono().plus(FAILED_FOR), error.clone()));
+                *found = Some((self.world.mono().plus(FAILURE_TTL), error.clone()));
                 Err(error)
             }
         }
     }
 
-    async fn connect(&self) -> Result<Link, String> {
-        let (lost, losses) = watch::channel(0);
+    async fn connect(&self) -> Result<Connection, String> {
+        let (lost, disconnects) = watch::channel(0);
         let options = self.options.clone().event_callback(move |event| {
             if matches!(event, Event::Disconnected | Event::Closed) {
                 lost.send_modify(|count| *count += 1);
@@ -160,14 +160,16 @@ impl Server {
         let connected = within(&*self.world, due, options.connect(&self.addresses)).await;
         let client = match connected {
             Ok(Ok(client)) => client,
-            Ok(Err(error)) => return Err(format!("NATS at {} {}", self.place(), why(&error))),
-            Err(_) => return Err(format!("NATS at {} did not answer in time", self.place())),
+            Ok(Err(error)) => {
+                return Err(format!("NATS at {} {}", self.endpoints(), describe(&error)));
+            }
+            Err(_) => return Err(format!("NATS at {} did not answer in time", self.endpoints())),
         };
-        Ok(Link { jetstream: self.jetstream(client.clone()), client, losses })
+        Ok(Connection { jetstream: self.jetstream(client.clone()), client, disconnects })
     }
 
     fn jetstream(&self, client: Client) -> Context {
-        let builder = ContextBuilder::new().timeout(ANSWER_WITHIN);
+        let builder = ContextBuilder::new().timeout(REQUEST_TIMEOUT);
         match (&self.prefix, &self.domain) {
             (Some(prefix), _) => builder.api_prefix(prefix).build(client),
             (None, Some(domain)) => builder.domain(domain).build(client),
@@ -176,14 +178,14 @@ impl Server {
     }
 
     /// The addresses, without the user.
-    fn place(&self) -> String {
+    fn endpoints(&self) -> String {
         let shown = |one: &ServerAddr| format!("{}:{}", one.host(), one.port());
         self.addresses.iter().map(shown).collect::<Vec<_>>().join(", ")
     }
 }
 
 /// The rest of a sentence that begins with the server.
-fn why(error: &ConnectError) -> String {
+fn describe(error: &ConnectError) -> String {
     let cause = error.source().map(ToString::to_string).unwrap_or_default();
     match error.kind() {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {

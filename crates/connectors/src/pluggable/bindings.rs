@@ -17,9 +17,9 @@ use tonic::Status;
 
 /// Events that the app works on at once.
 const EVENTS_MAX: usize = 64;
-/// The pause before the component is asked again for events; it doubles up to the longest one.
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// First delay before the event stream is opened again; it doubles up to the maximum.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// A binding behind a socket.
 struct PluggableBinding(Arc<Link>);
@@ -67,11 +67,11 @@ impl Output for PluggableBinding {
 impl Input for PluggableBinding {
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            let mut pause = PAUSE;
+            let mut pause = BACKOFF_MIN;
             loop {
                 let mut handled = false;
                 let why = self.read(&*handler, &mut handled).await;
-                pause = if handled { PAUSE } else { (pause * 2).min(PAUSE_MAX) };
+                pause = if handled { BACKOFF_MIN } else { (pause * 2).min(BACKOFF_MAX) };
                 tracing::warn!("no events of the binding {}: {why}", self.0.component());
                 self.0.world().sleep(pause).await;
             }
@@ -80,7 +80,7 @@ impl Input for PluggableBinding {
 }
 
 impl PluggableBinding {
-    /// Hands over events until the stream ends; says why it did.
+    /// Delivers events until the stream ends, and returns the reason.
     async fn read(&self, handler: &dyn Handler, handled: &mut bool) -> String {
         let link = &self.0;
         let channel = match link.ready().await {

@@ -1,6 +1,6 @@
-//! The connection to a pluggable component: made when it is needed, with the component's settings said first.
+//! The connection to a pluggable component: made lazily, and initialised with the component's settings.
 
-use super::{Offer, PACKAGE, TRANSACTIONS, words::lasting};
+use super::{Offer, PACKAGE, TRANSACTIONS, intern::intern};
 use http::{HeaderValue, Request, Response, Uri, uri::PathAndQuery};
 use hyper::{body::Incoming, client::conn::http2::SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -21,7 +21,7 @@ use tokio::{net::UnixStream, sync::Mutex};
 use tonic::{Code, Status, body::Body, client::Grpc, codegen::Service};
 use tonic_prost::ProstCodec;
 
-/// Tells a component that serves several components of one type which one is meant.
+/// Metadata that selects the instance, where one program serves several components of a type.
 const INSTANCE: &str = "x-component-instance";
 /// Largest message that a component may send.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -52,7 +52,7 @@ impl Channel {
             }
         };
         drop(world.spawn("pluggable component", Box::pin(drive)));
-        // Names of components are plain text; one that cannot be sent is not told apart.
+        // A name that is no valid header value is not sent.
         let instance = HeaderValue::from_str(component);
         Ok(Self { sender, instance: instance.unwrap_or(HeaderValue::from_static("")) })
     }
@@ -79,14 +79,14 @@ impl Service<Request<Body>> for Channel {
     }
 }
 
-/// Why a call brought nothing.
+/// Why a call failed.
 #[derive(Debug)]
 pub(super) enum Failed {
     /// It did not reach the component.
     Away(String),
     /// The component did not answer: whether it did anything is not known.
     Silent(String),
-    /// The component said so.
+    /// The component returned an error.
     Refused(Box<Status>),
 }
 
@@ -142,7 +142,7 @@ pub struct Link {
 #[derive(Default)]
 struct Live {
     channel: Option<Channel>,
-    /// When connecting failed last, and why: told to all who waited for the same attempt.
+    /// Time and cause of the last failed connect, shared by all callers that waited for that attempt.
     failed: Option<(Mono, String)>,
 }
 
@@ -191,12 +191,12 @@ impl Link {
         self.offer.services.contains(&service)
     }
 
-    /// What it said it can do, when it was asked first.
+    /// The features that it reported on the first connection.
     pub(super) fn features(&self) -> &'static [&'static str] {
         self.features.get().copied().unwrap_or_default()
     }
 
-    /// A connection on which the component has its settings.
+    /// An initialised connection.
     pub(super) async fn ready(&self) -> Result<Channel, String> {
         let asked = self.world.mono();
         let mut live = self.live.lock().await;
@@ -218,7 +218,7 @@ impl Link {
 
     async fn connect(&self) -> Result<Channel, String> {
         let channel = Channel::open(&self.offer.socket, &self.component, &self.world).await?;
-        // All services are given their settings in the same form, and tell in the same one what they can do.
+        // `Init` and `Features` have the same messages in all services.
         let mut features = Vec::new();
         for service in self.offer.services.iter().filter(|one| **one != TRANSACTIONS) {
             let metadata = MetadataRequest { properties: self.settings.clone() };
@@ -240,7 +240,7 @@ impl Link {
                 }
             }
         }
-        self.features.get_or_init(|| lasting(features));
+        self.features.get_or_init(|| intern(features));
         Ok(channel)
     }
 

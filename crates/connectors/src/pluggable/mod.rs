@@ -1,17 +1,17 @@
 //! Pluggable components: programs beside the runtime that offer a component by gRPC on a Unix socket.
 //!
-//! The protocol is the reference's: the component is the server, its socket stands in a known [folder](FOLDER), and the
+//! The protocol is Dapr's: the component is the server, its socket is in a known [folder](FOLDER), and the
 //! socket's file name is the second half of the type, so that `mine.sock` serves `state.mine` if it has the service of a
 //! state store. Which services it has is asked by gRPC reflection.
 //!
-//! A component is given its settings whenever a connection to it is made, so one that was started again is used again.
+//! A component is initialised on every new connection, so it may be restarted.
 
 pub(crate) mod bindings;
 mod connection;
+mod intern;
 pub(crate) mod pubsub;
 pub(crate) mod secrets;
 pub(crate) mod state;
-mod words;
 
 pub use connection::Link;
 
@@ -58,14 +58,14 @@ const PACKAGE: &str = "dapr.proto.components.v1.";
 pub struct Sockets {
     folder: PathBuf,
     world: Arc<dyn World>,
-    /// Those in use, so that a reload does not start anew what has not changed.
+    /// Connections in use, so that a reload keeps unchanged components.
     links: Mutex<Vec<Weak<Link>>>,
 }
 
 /// A component that listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
-    /// Where.
+    /// The path of its socket.
     pub socket: PathBuf,
     /// Those of its services that serve the type.
     services: Vec<&'static str>,
@@ -115,7 +115,7 @@ impl Sockets {
         types.filter_map(|name| Some((name, fitting(name)?))).collect()
     }
 
-    /// Who serves which of `type_names`. For a component that does not say, why: the end of a sentence.
+    /// The components that serve `type_names`. The error of one that cannot be queried is the end of a sentence.
     pub async fn find<'a>(
         &self,
         type_names: impl IntoIterator<Item = &'a str>,
@@ -160,7 +160,7 @@ impl Sockets {
     /// The component behind `offer`, with its settings, ready for calls.
     ///
     /// # Errors
-    /// What it said to the settings, or that it said nothing `in_time`.
+    /// It refused the settings, or did not respond `in_time`.
     pub async fn open(
         &self,
         offer: Offer,

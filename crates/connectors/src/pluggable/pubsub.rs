@@ -20,10 +20,10 @@ use std::{
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Response, Status, Streaming};
 
-/// How long a component has to refuse a subscription. One that takes it says nothing until there is a message.
-const REFUSES_WITHIN: Duration = Duration::from_millis(300);
-/// Answers that wait to be sent.
-const ANSWERS_MAX: usize = 1024;
+/// How long a component has to refuse a subscription. The protocol does not confirm one.
+const SUBSCRIBE_WAIT: Duration = Duration::from_millis(300);
+/// Capacity of the queue of acknowledgements.
+const ACKS_MAX: usize = 1024;
 
 /// A broker behind a socket.
 pub(crate) struct PluggableBroker {
@@ -122,7 +122,7 @@ impl OutsideBroker for PluggableBroker {
         Box::pin(async move {
             let link = Arc::clone(&self.link);
             let channel = link.ready().await.map_err(SubscribeError::Outside)?;
-            let (answers, waiting) = mpsc::channel(ANSWERS_MAX);
+            let (answers, waiting) = mpsc::channel(ACKS_MAX);
             let topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
             let first = pb::PullMessagesRequest { topic: Some(topic), ..Default::default() };
             let answering = stream::unfold(waiting, |mut waiting| async move {
@@ -132,7 +132,7 @@ impl OutsideBroker for PluggableBroker {
             let pulling: Pulling = Box::pin(async move {
                 client(channel).pull_messages(requests).await.map(Response::into_inner)
             });
-            let messages = match select(pulling, link.world().sleep(REFUSES_WITHIN)).await {
+            let messages = match select(pulling, link.world().sleep(SUBSCRIBE_WAIT)).await {
                 Either::Left((Ok(messages), _)) => Messages::Open(Box::new(messages)),
                 Either::Left((Err(status), _)) => {
                     return Err(SubscribeError::Outside(link.failed(status).to_string()));
@@ -170,7 +170,7 @@ impl Messages {
     }
 }
 
-/// What the component calls the messages that are worked on, by the numbers they have here.
+/// The component's ids of unacknowledged messages, by receipt number.
 #[derive(Default)]
 struct Unsettled {
     read: u64,
@@ -199,7 +199,7 @@ impl PluggableReader {
             data: message.data,
             content_type: message.content_type,
             metadata: message.metadata,
-            // What the component calls a message holds for one delivery only.
+            // A message id is valid for one delivery only.
             ..Received::default()
         }
     }
@@ -213,7 +213,7 @@ impl Reader for PluggableReader {
             let first = first.map_err(|status| self.link.failed(status).to_string())?;
             let first = first.ok_or("the pluggable component ended the subscription")?;
             let mut all = vec![self.received(first)];
-            // What is there already comes along. An error shows again next time.
+            // Add messages that are ready. An error recurs on the next call.
             while all.len() < max
                 && let Some(Ok(Some(message))) = messages.next().now_or_never()
             {

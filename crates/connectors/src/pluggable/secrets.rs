@@ -7,8 +7,8 @@ use outrigger_secrets::{Metadata, Secret, SecretError, SecretStore};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tonic::Code;
 
-/// How long an answer may take.
-const READ_WITHIN: Duration = Duration::from_secs(30);
+/// Request timeout.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A secret store behind a socket.
 pub(crate) struct PluggableSecrets(pub(crate) Arc<Link>);
@@ -25,7 +25,7 @@ impl SecretStore for PluggableSecrets {
     ) -> BoxFuture<'a, Result<Secret, SecretError>> {
         let asked = pb::GetSecretRequest { key: name.to_owned(), metadata: metadata.clone() };
         Box::pin(async move {
-            let due = Deadline::after(&**self.0.world(), READ_WITHIN);
+            let due = Deadline::after(&**self.0.world(), READ_TIMEOUT);
             let work = |channel| async move { client(channel).get(asked).await };
             match self.0.call(due, work).await {
                 Ok(found) => Ok(found.data),
@@ -43,7 +43,7 @@ impl SecretStore for PluggableSecrets {
     ) -> BoxFuture<'a, Result<BTreeMap<String, Secret>, SecretError>> {
         let asked = pb::BulkGetSecretRequest { metadata: metadata.clone() };
         Box::pin(async move {
-            let due = Deadline::after(&**self.0.world(), READ_WITHIN);
+            let due = Deadline::after(&**self.0.world(), READ_TIMEOUT);
             let work = |channel| async move { client(channel).bulk_get(asked).await };
             let found = self.0.call(due, work).await;
             let found = found.map_err(|failed| SecretError::Unreadable(failed.to_string()))?;

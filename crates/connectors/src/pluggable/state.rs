@@ -28,8 +28,8 @@ use std::{
 use tonic::Code;
 
 /// How long a read may take.
-const READ_WITHIN: Duration = Duration::from_secs(30);
-/// The metadata by which a component is told a lifetime, and tells the end of one.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Metadata keys for the TTL of a write and the expiry time of a read.
 const TTL: &str = "ttlInSeconds";
 const EXPIRES_AT: &str = "ttlExpireTime";
 
@@ -70,7 +70,7 @@ impl PluggableStore {
     }
 
     fn read_by(&self) -> Deadline {
-        Deadline::after(&**self.0.world(), READ_WITHIN)
+        Deadline::after(&**self.0.world(), READ_TIMEOUT)
     }
 
     async fn all(&self, changes: Vec<Change>, due: Deadline) -> Result<(), Failed> {
@@ -174,7 +174,7 @@ impl OutsideStore for PluggableStore {
     }
 }
 
-/// What a component tells of a key; an absent one has neither data nor etag.
+/// The item in a response; an absent key has neither data nor etag.
 fn item(
     data: Bytes,
     etag: Option<pb::Etag>,
@@ -199,7 +199,7 @@ fn item(
 fn options(concurrency: Concurrency, etag: Option<&str>) -> Option<pb::StateOptions> {
     let concurrency = match concurrency {
         Concurrency::FirstWrite => StateConcurrency::ConcurrencyFirstWrite,
-        // With an etag, the reference's stores look at it in either case.
+        // Dapr's stores check an etag in either concurrency mode.
         Concurrency::LastWrite if etag.is_some() => StateConcurrency::ConcurrencyUnspecified,
         Concurrency::LastWrite => StateConcurrency::ConcurrencyLastWrite,
     };
@@ -209,7 +209,7 @@ fn options(concurrency: Concurrency, etag: Option<&str>) -> Option<pb::StateOpti
 fn set_request(set: Set) -> pb::SetRequest {
     let options = options(set.concurrency, set.etag.as_deref());
     let ttl = match set.ttl {
-        // A part of a second more lives no shorter than asked for.
+        // Rounded up to whole seconds.
         Ttl::After(ttl) if !ttl.is_zero() => {
             Some(ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0))
         }
@@ -235,7 +235,7 @@ fn delete_request(delete: Delete) -> pb::DeleteRequest {
     }
 }
 
-/// Whether a status is the one by which the protocol says that an etag does not fit, or is none.
+/// Whether a status means that an etag is invalid or does not match.
 fn is_about_etag(status: &tonic::Status) -> bool {
     let Ok(rich) = rpc::Status::decode(status.details()) else { return false };
     let about = |detail: &prost_types::Any| {

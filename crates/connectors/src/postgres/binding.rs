@@ -1,4 +1,4 @@
-//! Statements of an app's own: the output binding.
+//! The SQL output binding.
 //!
 //! The statement stands in the metadata `sql`, its values as a JSON array in `params`. Values are sent as text, so the server
 //! reads each as the type that it needs there.
@@ -32,7 +32,7 @@ impl Statements {
         Client::open(settings, means).map(Self)
     }
 
-    /// How many rows a statement without an answer has changed.
+    /// Executes a statement and returns the number of affected rows.
     async fn exec(&self, sql: &str, values: &[Text], due: Deadline) -> Result<u64, Fault> {
         let mut lease = self.0.lease(due).await?;
         if !values.is_empty() {

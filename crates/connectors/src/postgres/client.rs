@@ -1,4 +1,4 @@
-//! A pool of connections to one server, made when they are needed, and statements on them.
+//! A lazy connection pool, and statements on it.
 //!
 //! | for | use |
 //! |---|---|
@@ -7,8 +7,7 @@
 //! | several that belong together | [`Client::lease`] and [`Lease::transaction`] |
 //! | notifications | [`Client::listen`] |
 //!
-//! Nothing runs in the background: a server that is away is asked for by the next statement, and then for a moment all
-//! statements fail with what was found.
+//! There is no background task: the next statement reconnects, and a failed connect is cached for a moment.
 
 use super::{fault::Fault, target::Target};
 use crate::{CONNECT_WITHIN, Means};
@@ -30,12 +29,12 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-/// For how long all statements fail after the server was found away, before it is asked for again.
-const PAUSE: Duration = Duration::from_millis(250);
+/// How long a failed connect is cached.
+const FAILURE_TTL: Duration = Duration::from_millis(250);
 /// Notifications that wait to be handled.
 const NOTIFICATIONS: usize = 1_024;
 
-/// Values for the places `$1`, `$2` and so on of a statement.
+/// Values for the parameters `$1`, `$2` and so on of a statement.
 pub(super) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
 
 /// A server as a component names it. Cheap to clone; clones share the connections.
@@ -46,10 +45,10 @@ struct Inner {
     target: Target,
     means: Means,
     pool: Pool,
-    /// Many reads are on their way on it at once.
+    /// The connection on which reads are pipelined.
     reader: Mutex<Option<Arc<Object>>>,
-    /// Until when it holds that the server is away, and why.
-    away: Mutex<Option<(Mono, Fault)>>,
+    /// The cached connect failure and its expiry.
+    failure: Mutex<Option<(Mono, Fault)>>,
 }
 
 /// A statement with the types of its values.
@@ -78,15 +77,15 @@ impl Client {
         let pool = Pool::builder(manager)
             .max_size(target.connections)
             .runtime(Runtime::Tokio1)
-            .wait_timeout(Some(target.answer_within))
+            .wait_timeout(Some(target.request_timeout))
             .create_timeout(Some(CONNECT_WITHIN))
             .build()
             .map_err(|error| settings.unusable("connectionString", &error.to_string()))?;
-        let (reader, away) = (Mutex::default(), Mutex::default());
-        Ok(Self(Arc::new(Inner { target, means: means.clone(), pool, reader, away })))
+        let (reader, failure) = (Mutex::default(), Mutex::default());
+        Ok(Self(Arc::new(Inner { target, means: means.clone(), pool, reader, failure })))
     }
 
-    /// Where the server is, as people write it.
+    /// The server's address, for messages.
     #[must_use]
     pub fn place(&self) -> &str {
         &self.0.target.place
@@ -114,12 +113,12 @@ impl Client {
         let answer = within(&*means.world, due, reading).await.map_err(|_| {
             // The next one has a connection of its own.
             *self.shared() = None;
-            Fault::late(target, "did not answer in time", false)
+            Fault::timeout(target, "did not answer in time", false)
         })?;
         answer.map_err(|error| Fault::of(target, &error))
     }
 
-    /// The connection that reads share. Where there is but one, it goes back as soon as they are done.
+    /// The connection that reads share. In a pool of one it is returned after each read.
     async fn reader(&self, due: Deadline) -> Result<Arc<Object>, Fault> {
         let found = self.shared().clone().filter(|object| !object.is_closed());
         if let Some(object) = found {
@@ -152,27 +151,27 @@ impl Client {
         Fault::of(&self.0.target, error)
     }
 
-    /// That a connection has ended which was to tell of something.
+    /// The error for a lost notification connection.
     pub(super) fn lost(&self) -> Fault {
-        Fault::late(&self.0.target, "closed the connection", false)
+        Fault::timeout(&self.0.target, "closed the connection", false)
     }
 
-    /// When an answer is late that the caller sets no time for.
+    /// The default deadline of a statement.
     pub(super) fn due(&self) -> Deadline {
-        Deadline::after(&*self.0.means.world, self.0.target.answer_within)
+        Deadline::after(&*self.0.means.world, self.0.target.request_timeout)
     }
 
     /// A connection for one task. What is not done by `due` fails.
     pub(super) async fn lease(&self, due: Deadline) -> Result<Lease, Fault> {
-        let Inner { target, means, pool, away, .. } = &*self.0;
-        let away = || away.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((until, fault)) = &*away()
+        let Inner { target, means, pool, failure, .. } = &*self.0;
+        let failure = || failure.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((until, fault)) = &*failure()
             && means.world.mono() < *until
         {
             return Err(fault.clone());
         }
-        let late = || Fault::late(target, "did not answer in time", false);
-        let got = within(&*means.world, due, pool.get()).await.map_err(|_| late())?;
+        let timeout = || Fault::timeout(target, "did not answer in time", false);
+        let got = within(&*means.world, due, pool.get()).await.map_err(|_| timeout())?;
         let fault = match got {
             Ok(object) => {
                 let (object, due) = (Some(object), due.earliest(self.due()));
@@ -180,17 +179,17 @@ impl Client {
             }
             Err(PoolError::Backend(error)) => Fault::of(target, &error).of_reading(),
             Err(PoolError::Closed) => {
-                return Err(Fault::late(target, "was closed by the operation close", false));
+                return Err(Fault::timeout(target, "was closed by the operation close", false));
             }
             Err(PoolError::Timeout(TimeoutType::Wait)) => {
                 let why = "is busy: all connections were in use for too long; raise maxConns";
-                return Err(Fault::late(target, why, false));
+                return Err(Fault::timeout(target, why, false));
             }
-            Err(_) => late(),
+            Err(_) => timeout(),
         };
         // With others open, it is this connection that failed, not the server.
         if pool.status().size == 0 {
-            *away() = Some((means.world.mono().plus(PAUSE), fault.clone()));
+            *failure() = Some((means.world.mono().plus(FAILURE_TTL), fault.clone()));
         }
         Err(fault)
     }
@@ -207,7 +206,7 @@ impl Client {
         self.0.pool.close();
     }
 
-    /// Hears what is sent to `channel`, on a connection of its own. It ends when the connection is lost; then ask for another.
+    /// Listens to `channel` on a dedicated connection. The stream ends when that connection is lost.
     pub(super) async fn listen(&self, channel: &str) -> Result<Notifications, Fault> {
         let Inner { target, means, .. } = &*self.0;
         let (sender, payloads) = mpsc::channel(NOTIFICATIONS);
@@ -216,26 +215,26 @@ impl Client {
             let (client, mut connection) = target.config.connect(tls).await?;
             let receiving = async move {
                 while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
-                    if let AsyncMessage::Notification(told) = message
-                        && sender.send(told.payload().to_owned()).await.is_err()
+                    if let AsyncMessage::Notification(notification) = message
+                        && sender.send(notification.payload().to_owned()).await.is_err()
                     {
                         return;
                     }
                 }
             };
             let task = means.world.spawn("PostgreSQL notifications", Box::pin(receiving));
-            let heard = Notifications { payloads, _client: client, task: Some(task) };
-            heard._client.batch_execute(&format!("LISTEN {channel}")).await?;
-            Ok(heard)
+            let notifications = Notifications { payloads, _client: client, task: Some(task) };
+            notifications._client.batch_execute(&format!("LISTEN {channel}")).await?;
+            Ok(notifications)
         };
         let due = Deadline::after(&*means.world, CONNECT_WITHIN);
         let opened = within(&*means.world, due, opening).await;
-        let opened = opened.map_err(|_| Fault::late(target, "did not answer in time", false))?;
+        let opened = opened.map_err(|_| Fault::timeout(target, "did not answer in time", false))?;
         opened.map_err(|error: Error| Fault::of(target, &error).of_reading())
     }
 }
 
-/// What is sent to a channel, from the moment it was asked for.
+/// The notifications of a channel since `LISTEN`.
 pub(super) struct Notifications {
     payloads: mpsc::Receiver<String>,
     _client: tokio_postgres::Client,
@@ -257,8 +256,8 @@ impl Drop for Notifications {
     }
 }
 
-/// A connection in the hands of one task. One that is dropped before its answer has come is closed: nobody else is to wait
-/// for that answer.
+/// A connection checked out by one task. If it is dropped with a statement in flight it is closed, so that no other task
+/// waits behind that statement.
 pub(super) struct Lease {
     client: Client,
     object: Option<Object>,
@@ -289,7 +288,7 @@ impl Lease {
         self.run(async |object| {
             let cache = Arc::clone(&object.statement_cache);
             let transaction = object.transaction().await?;
-            // All are sent before the first is answered: one way for all.
+            // Pipelined: one round trip for all.
             let steps = steps.iter();
             let all = steps
                 .map(|(sql, values)| count(prepares, transaction.client(), &cache, sql, values));
@@ -314,11 +313,11 @@ impl Lease {
     ) -> Result<T, Fault> {
         let Inner { target, means, .. } = &*self.client.0;
         let Some(object) = self.object.as_mut() else {
-            return Err(Fault::late(target, "closed the connection", false));
+            return Err(Fault::timeout(target, "closed the connection", false));
         };
         self.busy = true;
         let answer = within(&*means.world, self.due, work(object)).await;
-        let answer = answer.map_err(|_| Fault::late(target, "did not answer in time", true))?;
+        let answer = answer.map_err(|_| Fault::timeout(target, "did not answer in time", true))?;
         self.busy = false;
         answer.map_err(|error| Fault::of(target, &error))
     }

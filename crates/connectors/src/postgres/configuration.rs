@@ -1,7 +1,6 @@
 //! Configuration in a table of the user's own, with the columns `key`, `value`, `version` and `metadata`, as Dapr's component has it.
 //!
-//! Changes are heard of by the notifications of a trigger that the user has made; without a channel the table is read again
-//! every few seconds.
+//! Changes arrive as notifications from the user's trigger; without a channel the table is polled.
 
 use super::{
     client::{Client, Notifications, Sql},
@@ -16,8 +15,8 @@ use serde_json::Value;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_postgres::types::Type;
 
-/// How often the table is read where there are no notifications.
-const EVERY: Duration = Duration::from_secs(5);
+/// Poll interval without notifications.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A configuration store.
 pub(crate) struct Configuration {
@@ -83,7 +82,7 @@ fn number(version: &Version) -> i64 {
     version.label.as_deref().and_then(|label| label.parse().ok()).unwrap_or(-1)
 }
 
-/// Some write numbers as such.
+/// A version may be a JSON number.
 fn texts(metadata: BTreeMap<String, Value>) -> BTreeMap<String, String> {
     let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     metadata.into_iter().map(|(name, value)| (name, text(value))).collect()
@@ -103,11 +102,11 @@ impl OutsideStore for Configuration {
     ) -> BoxFuture<'a, Result<Box<dyn OutsideWatch>, GetError>> {
         Box::pin(async move {
             let watch: Box<dyn OutsideWatch> = match &self.channel {
-                Some(channel) => Box::new(Hearing {
+                Some(channel) => Box::new(Listener {
                     heard: self.client.listen(channel).await?,
                     client: self.client.clone(),
                 }),
-                None => Box::new(Looking(Arc::clone(&self.client.means().world))),
+                None => Box::new(Poller(Arc::clone(&self.client.means().world))),
             };
             Ok(watch)
         })
@@ -118,43 +117,45 @@ impl OutsideStore for Configuration {
     }
 }
 
-/// Hears what the trigger tells.
-struct Hearing {
+/// Watches by `LISTEN`.
+struct Listener {
     heard: Notifications,
     client: Client,
 }
 
 /// What the trigger sends: the row that was written.
 #[derive(Deserialize)]
-struct Told {
-    data: Written,
+struct Notification {
+    data: ChangedRow,
 }
 
 #[derive(Deserialize)]
-struct Written {
+struct ChangedRow {
     #[serde(alias = "KEY", alias = "Key")]
     key: String,
 }
 
-impl OutsideWatch for Hearing {
+impl OutsideWatch for Listener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
-            let Some(told) = self.heard.next().await else { return Err(self.client.lost().into()) };
-            // Whatever else it says, something has changed.
-            Ok(serde_json::from_str::<Told>(&told)
-                .map(|told| vec![told.data.key])
+            let Some(notification) = self.heard.next().await else {
+                return Err(self.client.lost().into());
+            };
+            // Any other payload still signals a change.
+            Ok(serde_json::from_str::<Notification>(&notification)
+                .map(|notification| vec![notification.data.key])
                 .unwrap_or_default())
         })
     }
 }
 
-/// Looks again every now and then.
-struct Looking(Arc<dyn World>);
+/// Watches by polling.
+struct Poller(Arc<dyn World>);
 
-impl OutsideWatch for Looking {
+impl OutsideWatch for Poller {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async {
-            self.0.sleep(EVERY).await;
+            self.0.sleep(POLL_INTERVAL).await;
             Ok(Vec::new())
         })
     }

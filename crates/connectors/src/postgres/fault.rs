@@ -1,4 +1,4 @@
-//! What went wrong at a PostgreSQL server, in words: the cause, and what to do about it.
+//! PostgreSQL errors as messages with cause and remedy.
 
 use super::target::Target;
 use outrigger_keyspace::StoreFault;
@@ -7,9 +7,9 @@ use tokio_postgres::{Error, error::SqlState};
 
 /// A statement that failed. Its text names the server, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{words}")]
+#[error("{message}")]
 pub struct Fault {
-    words: String,
+    message: String,
     code: Option<SqlState>,
     effect: Effect,
 }
@@ -54,11 +54,11 @@ impl Fault {
         self
     }
 
-    /// Of waiting in vain for a connection, or for an answer on one.
-    pub(super) fn late(target: &Target, what: &str, sent: bool) -> Self {
+    /// A timeout of a connect or a statement.
+    pub(super) fn timeout(target: &Target, what: &str, sent: bool) -> Self {
         let effect = if sent { Effect::Unknown } else { Effect::Nothing };
         Self {
-            words: format!("PostgreSQL at {} {what} {}", target.place, target.origin),
+            message: format!("PostgreSQL at {} {what} {}", target.place, target.origin),
             code: None,
             effect,
         }
@@ -75,19 +75,19 @@ impl Fault {
             Some(_) => Effect::Nothing,
             None => Effect::Unknown,
         };
-        let words =
-            format!("PostgreSQL at {} {} {}", target.place, why(target, error), target.origin);
-        Self { words, code, effect }
+        let message =
+            format!("PostgreSQL at {} {} {}", target.place, describe(target, error), target.origin);
+        Self { message, code, effect }
     }
 }
 
 impl From<Fault> for StoreFault {
     fn from(fault: Fault) -> Self {
         match fault.effect {
-            Effect::Nothing => Self::Unavailable(fault.words),
+            Effect::Nothing => Self::Unavailable(fault.message),
             Effect::Contended => Self::Contended,
-            Effect::Full => Self::Full(fault.words),
-            Effect::Unknown => Self::Unknown(fault.words),
+            Effect::Full => Self::Full(fault.message),
+            Effect::Unknown => Self::Unknown(fault.message),
         }
     }
 }
@@ -97,43 +97,43 @@ fn is_contention(code: &SqlState) -> bool {
 }
 
 /// The rest of a sentence that begins with the server.
-fn why(target: &Target, error: &Error) -> String {
+fn describe(target: &Target, error: &Error) -> String {
     let Target { user, database, .. } = target;
-    let Some(answer) = error.as_db_error() else { return unanswered(error) };
-    let told = answer.message();
+    let Some(answer) = error.as_db_error() else { return describe_transport(error) };
+    let text = answer.message();
     match answer.code() {
         code if *code == SqlState::INVALID_PASSWORD => {
             format!("refuses the login of the user {user}: check the password")
         }
         code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
-            format!("refuses the login: {told}; its pg_hba.conf says who may connect from where")
+            format!("refuses the login: {text}; its pg_hba.conf says who may connect from where")
         }
         code if *code == SqlState::INVALID_CATALOG_NAME => {
             format!("has no database {database}: make it with `createdb {database}`, or correct the name")
         }
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE => {
-            format!("does not let the user {user} do this: {told}; grant the right to that user")
+            format!("does not let the user {user} do this: {text}; grant the right to that user")
         }
         code if *code == SqlState::READ_ONLY_SQL_TRANSACTION => {
             "is a read-only replica: name the primary, or all servers with target_session_attrs=read-write".to_owned()
         }
-        code if *code == SqlState::DISK_FULL => format!("has no room left on its disk: {told}; free space there"),
+        code if *code == SqlState::DISK_FULL => format!("has no room left on its disk: {text}; free space there"),
         code if *code == SqlState::TOO_MANY_CONNECTIONS => {
-            format!("has too many connections: {told}; lower maxConns, or raise its max_connections")
+            format!("has too many connections: {text}; lower maxConns, or raise its max_connections")
         }
         code if *code == SqlState::CANNOT_CONNECT_NOW => {
             "is starting or stopping, and takes no connections until it is done".to_owned()
         }
         _ => match answer.hint() {
-            Some(hint) => format!("answered: {told} ({hint})"),
-            None => format!("answered: {told}"),
+            Some(hint) => format!("answered: {text} ({hint})"),
+            None => format!("answered: {text}"),
         },
     }
 }
 
 /// Why there was no answer.
-fn unanswered(error: &Error) -> String {
-    let mut told = error.to_string();
+fn describe_transport(error: &Error) -> String {
+    let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
         if let Some(error) = cause.downcast_ref::<io::Error>() {
@@ -145,14 +145,14 @@ fn unanswered(error: &Error) -> String {
                 _ => {}
             }
         }
-        told = cause.to_string();
+        text = cause.to_string();
         source = cause.source();
     }
-    let has = |part: &str| told.contains(part);
+    let has = |part: &str| text.contains(part);
     match () {
         () if has("failed to lookup") => "is not found: there is no host of that name; check the host in the component".to_owned(),
         () if has("not valid for name") || has("NotValidForName") => {
-            format!("shows a certificate for another name: {told}; connect by a name that it has")
+            format!("shows a certificate for another name: {text}; connect by a name that it has")
         }
         // The second where another authority has the same name.
         () if has("UnknownIssuer") || has("BadSignature") => {
@@ -161,6 +161,6 @@ fn unanswered(error: &Error) -> String {
         () if has("does not support TLS") => "speaks no TLS: set sslmode=disable".to_owned(),
         () if has("password missing") => "asks for a password: set password".to_owned(),
         () if error.is_closed() => "closed the connection".to_owned(),
-        () => format!("cannot be used: {told}"),
+        () => format!("cannot be used: {text}"),
     }
 }

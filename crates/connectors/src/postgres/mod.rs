@@ -4,10 +4,10 @@
 //! |---|---|
 //! | `target.rs`, `tls.rs` | the settings by which a component names its server |
 //! | `client.rs` | a pool of connections, and statements on them |
-//! | `fault.rs` | what went wrong, in words |
+//! | `fault.rs` | error messages |
 //! | `state.rs`, `tables.rs` | state stores, in the tables that Dapr makes |
 //! | `configuration.rs` | configuration, in a table of the user's own |
-//! | `binding.rs` | statements of an app's own |
+//! | `binding.rs` | the SQL output binding |
 //! | `outbox.rs` | events that an app's own transaction writes |
 //! | `server.rs` | connections for the store in PostgreSQL |
 

@@ -25,12 +25,12 @@ use tokio_postgres::{
 
 /// Rows that are published in one transaction.
 const BATCH: i64 = 100;
-/// How often it is looked for rows that no notification told of.
+/// Poll interval, for missed notifications.
 const POLL: Duration = Duration::from_secs(10);
-/// The waits after failures double from the first to the second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
+/// First and longest delay after a failure.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
 /// How long one event may take, and a batch altogether before it is cut short.
-const PUBLISHED_WITHIN: Duration = Duration::from_secs(10);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The outbox of a component.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub struct Outbox {
     topic: Option<String>,
 }
 
-/// What came of a batch.
+/// The outcome of a batch.
 enum Relayed {
     /// There may be more rows.
     More,
@@ -68,23 +68,23 @@ impl Outbox {
 
     async fn publish_all(&self, publisher: &dyn Handler) -> String {
         let Means { world, component, .. } = self.client.means();
-        let (mut pause, mut told) = (PAUSES.0, String::new());
+        let (mut pause, mut told) = (BACKOFF.0, String::new());
         loop {
             let why = match self.follow(publisher, &mut pause).await {
                 Ok(why) => why,
                 Err(fault) => fault.to_string(),
             };
-            // One line for each cause, however often it is met.
+            // Log each cause once.
             if why != told {
                 tracing::warn!("the outbox {} of {component} waits: {why}", self.table);
                 told = why;
             }
             world.sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            pause = (pause * 2).min(BACKOFF.1);
         }
     }
 
-    /// Publishes until something is in the way, and says what.
+    /// Publishes until an error occurs, and returns it.
     async fn follow(&self, publisher: &dyn Handler, pause: &mut Duration) -> Result<String, Fault> {
         let world = &self.client.means().world;
         self.prepare().await?;
@@ -92,9 +92,9 @@ impl Outbox {
         loop {
             match self.relay(publisher).await? {
                 Relayed::Stuck(why) => return Ok(why),
-                Relayed::More => *pause = PAUSES.0,
+                Relayed::More => *pause = BACKOFF.0,
                 Relayed::Done => {
-                    *pause = PAUSES.0;
+                    *pause = BACKOFF.0;
                     let due = Deadline::after(&**world, POLL);
                     if let Ok(None) = within(&**world, due, heard.next()).await {
                         return Ok("the connection was lost".to_owned());
@@ -116,7 +116,7 @@ impl Outbox {
             ),
             format!("DELETE FROM {table} WHERE id = ANY($1)"),
         );
-        let until = Deadline::after(&**world, PUBLISHED_WITHIN);
+        let until = Deadline::after(&**world, PUBLISH_TIMEOUT);
         lease
             .run(async |object| {
                 let transaction = object.transaction().await?;
@@ -157,7 +157,7 @@ impl Outbox {
         Ok(outcome)
     }
 
-    /// What a row says, or why that is not enough.
+    /// The event in a row, or why the row is invalid.
     fn event(&self, id: i64, row: &Row) -> Result<Result<(Topic, Event), String>, Error> {
         let named = |column: &str, setting: &Option<String>| {
             let own: Option<String> = row.try_get(column)?;
@@ -171,10 +171,10 @@ impl Outbox {
         };
         let given: Option<Json<BTreeMap<String, Value>>> = row.try_get("metadata")?;
         let given = given.map(|Json(given)| given).unwrap_or_default().into_iter();
-        // Some write numbers as such.
+        // Metadata values may be JSON numbers.
         let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let mut metadata: Metadata = given.map(|(name, value)| (name, text(value))).collect();
-        // The same however often it is published, so that a reader can tell.
+        // A stable id, so that consumers can deduplicate.
         let own = || format!("{}-{}-{id}", self.client.means().component, self.table);
         metadata.entry("cloudevent.id".to_owned()).or_insert_with(own);
         let data: String = row.try_get("data")?;

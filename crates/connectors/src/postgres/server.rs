@@ -1,4 +1,4 @@
-//! Connections to a server that no component names, for who looks after them without us.
+//! Unpooled connections from a connection string, for the key space engine in PostgreSQL.
 
 use super::target::{driver, pairs, place};
 use outrigger_kernel::BoxFuture;
@@ -29,7 +29,7 @@ impl Server {
         Ok(Self { config, tls: MakeRustlsConnect::new(tls), place })
     }
 
-    /// Its address and database, as people write them.
+    /// Its address and database, for messages.
     #[must_use]
     pub fn place(&self) -> &str {
         &self.place

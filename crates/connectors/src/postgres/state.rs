@@ -38,17 +38,17 @@ use tokio_postgres::{
 const JSON: &str = "application/json";
 /// How often expired rows are removed, unless the component says otherwise.
 const CLEANUP: Duration = Duration::from_secs(3_600);
-/// How often it is looked for idle connections.
+/// Interval of the check for idle connections.
 const IDLE_CHECK: Duration = Duration::from_secs(60);
-/// How often a change is tried that others got in the way of.
-const TRIES: u32 = 5;
+/// Attempts of a change that meets a deadlock or serialization failure.
+const ATTEMPTS: u32 = 5;
 /// The longest lifetime that a time of the server can end, in milliseconds. What lives longer lives for ever.
 const LIFETIME_MAX: i64 = 7_000 * 365 * 24 * 3_600_000;
 
 /// A state store.
 pub struct StateStore {
     inner: Arc<Inner>,
-    upkeep: Option<TaskHandle>,
+    maintain: Option<TaskHandle>,
 }
 
 struct Inner {
@@ -103,7 +103,7 @@ impl StateStore {
         let version = if &*means.version == "v2" { Version::Two } else { Version::One };
         let tables = Tables::read(settings, version)?;
         let every = time(settings, &["cleanupInterval", "cleanupIntervalInSeconds"]);
-        // Anything below zero says that other means remove them.
+        // A negative interval turns the cleanup off.
         let negative =
             settings.text("cleanupInterval").or(settings.text("cleanupIntervalInSeconds"));
         let every = match negative {
@@ -117,22 +117,22 @@ impl StateStore {
             prepared: AtomicBool::new(false),
             preparing: Mutex::default(),
         });
-        let upkeep = upkeep(Arc::clone(&inner), every);
-        let upkeep = means.world.spawn("PostgreSQL upkeep", Box::pin(upkeep));
-        Ok(Self { inner, upkeep: Some(upkeep) })
+        let maintain = maintain(Arc::clone(&inner), every);
+        let maintain = means.world.spawn("PostgreSQL upkeep", Box::pin(maintain));
+        Ok(Self { inner, maintain: Some(maintain) })
     }
 }
 
 impl Drop for StateStore {
     fn drop(&mut self) {
-        if let Some(upkeep) = self.upkeep.take() {
-            upkeep.abort();
+        if let Some(maintain) = self.maintain.take() {
+            maintain.abort();
         }
     }
 }
 
 /// Removes expired rows, and closes idle connections.
-async fn upkeep(inner: Arc<Inner>, every: Duration) {
+async fn maintain(inner: Arc<Inner>, every: Duration) {
     let world = Arc::clone(&inner.client.means().world);
     let mut cleaned = world.mono();
     loop {
@@ -194,7 +194,7 @@ impl Inner {
         let mut tries = 1;
         loop {
             match self.attempt(&steps, due).await {
-                Err(fault) if fault.is_contended() && tries < TRIES => tries += 1,
+                Err(fault) if fault.is_contended() && tries < ATTEMPTS => tries += 1,
                 Err(fault) => return Err(self.seen(fault).into()),
                 Ok(outcome) => return outcome,
             }

@@ -1,7 +1,7 @@
 //! The tables of a state store, as Dapr makes them, so that both runtimes can use them side by side.
 //!
-//! A table of settings (`dapr_metadata`) says how far the others have been made. Each step is taken once, by the process
-//! that has the lock on a row of it.
+//! The metadata table (`dapr_metadata`) records the migration level. Each migration runs once, in the process that holds
+//! the lock on its row.
 
 use super::client::{Lease, Sql};
 use super::fault::Fault;
@@ -17,7 +17,7 @@ pub(super) enum Version {
     Two,
 }
 
-/// The names of a store's tables, and of its entries in the table of settings.
+/// The names of a store's tables, and of its keys in the metadata table.
 #[derive(Clone, Debug)]
 pub(super) struct Tables {
     pub(super) version: Version,
@@ -27,8 +27,8 @@ pub(super) struct Tables {
     cleaned: String,
 }
 
-/// How often the making of the table of settings is tried: others may be making it at this moment.
-const TRIES: u32 = 3;
+/// Attempts at creating the metadata table: other processes may be creating it too.
+const ATTEMPTS: u32 = 3;
 
 impl Tables {
     pub(super) fn read(settings: &Settings<'_>, version: Version) -> Result<Self, Issue> {
@@ -67,7 +67,7 @@ impl Tables {
         );
         let mut tries = 1;
         while let Err(fault) = lease.batch(&shared).await {
-            if fault.code() != Some(&SqlState::UNIQUE_VIOLATION) || tries == TRIES {
+            if fault.code() != Some(&SqlState::UNIQUE_VIOLATION) || tries == ATTEMPTS {
                 return Err(fault);
             }
             tries += 1;
@@ -83,14 +83,14 @@ impl Tables {
         lease.batch(&text).await
     }
 
-    /// How many steps have been taken.
+    /// The migration level.
     async fn made(&self, lease: &mut Lease) -> Result<usize, Fault> {
         let there = Sql::new(
             "SELECT to_regclass($1) IS NOT NULL AND to_regclass($2) IS NOT NULL",
             [Type::TEXT, Type::TEXT],
         );
         let rows = lease.read(&there, &[&self.settings, &self.state]).await?;
-        // Several stores can share the table of settings, where layout 1 has one entry for all.
+        // Several stores can share the metadata table, where layout 1 has one key for all.
         if !rows.first().is_some_and(|row| row.get(0)) {
             return Ok(0);
         }
@@ -138,7 +138,7 @@ impl Tables {
         }
     }
 
-    /// Says that expired rows are removed now, unless that was said less than `$1` milliseconds ago.
+    /// Records a cleanup, unless the last one was less than `$1` milliseconds ago.
     pub(super) fn clean(&self) -> Sql {
         let Self { settings, cleaned, .. } = self;
         let text = format!(

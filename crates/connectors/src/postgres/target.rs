@@ -1,6 +1,6 @@
-//! Which server a component means, and how to connect to it: its settings, read once.
+//! The connection settings of a PostgreSQL component.
 //!
-//! A connection string is a URL or a list of `key=value`; entries of their own, such as `host`, hold over what it says.
+//! A connection string is a URL or a list of `key=value`; separate entries, such as `host`, override it.
 
 use super::tls::{self, Check, Files};
 use crate::CONNECT_WITHIN;
@@ -10,17 +10,17 @@ use rustls::ClientConfig;
 use std::{collections::BTreeMap, time::Duration};
 use tokio_postgres::Config;
 
-/// How long an answer may take, unless the component says otherwise.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// How long a connection may be idle, unless the component says otherwise.
-const IDLE: Duration = Duration::from_secs(30 * 60);
-/// Connections at once, unless the component says otherwise.
+/// Default statement timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Default idle timeout of a connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Default pool size.
 const CONNECTIONS: i64 = 8;
-/// The longest time that can be set for anything.
+/// Upper bound of all durations.
 const TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// Keys of a connection string that the driver itself reads.
-const DRIVERS: [&str; 15] = [
+const DRIVER_KEYS: [&str; 15] = [
     "application_name",
     "channel_binding",
     "connect_timeout",
@@ -40,7 +40,7 @@ const DRIVERS: [&str; 15] = [
 
 /// Keys that mean something to other drivers, and nothing here. All that is in none of these lists is a setting of the session,
 /// such as `search_path`.
-const OTHERS: [&str; 14] = [
+const IGNORED_KEYS: [&str; 14] = [
     "default_query_exec_mode",
     "description_cache_capacity",
     "fallback_application_name",
@@ -57,12 +57,12 @@ const OTHERS: [&str; 14] = [
     "statement_cache_capacity",
 ];
 
-/// A server, or several of which one is used, and who we are there.
+/// The addresses and credentials of a server, or of several of which one is used.
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) config: Config,
     pub(super) tls: ClientConfig,
-    /// The addresses as people write them.
+    /// The addresses, for messages.
     pub(super) place: String,
     /// See [`Means::origin`](crate::Means::origin).
     pub(super) origin: String,
@@ -70,7 +70,7 @@ pub(super) struct Target {
     pub(super) database: String,
     pub(super) connections: usize,
     pub(super) idle: Duration,
-    pub(super) answer_within: Duration,
+    pub(super) request_timeout: Duration,
     /// Whether statements are prepared once for each connection. Some proxies hand out another connection for each transaction,
     /// which does not know them.
     pub(super) prepares: bool,
@@ -128,12 +128,13 @@ impl Target {
             config,
             tls,
             connections: usize::try_from(connections).unwrap_or(1).clamp(1, 1_000),
-            idle: time(settings, &["connectionMaxIdleTime", "connMaxIdleTime"])?.unwrap_or(IDLE),
-            answer_within: match time(settings, &["timeout", "timeoutInSeconds"])? {
+            idle: time(settings, &["connectionMaxIdleTime", "connMaxIdleTime"])?
+                .unwrap_or(IDLE_TIMEOUT),
+            request_timeout: match time(settings, &["timeout", "timeoutInSeconds"])? {
                 Some(short) if short < Duration::from_secs(1) => {
                     return Err(settings.malformed("timeout", "a second or more"));
                 }
-                said => said.unwrap_or(ANSWER_WITHIN),
+                said => said.unwrap_or(REQUEST_TIMEOUT),
             },
             prepares,
         })
@@ -156,7 +157,7 @@ pub(super) fn time(
     Ok(None)
 }
 
-/// What the driver is told: its own keys, and all others as settings of the session.
+/// The driver's configuration: its own keys, and all others as session settings.
 pub(super) fn driver(
     said: &mut BTreeMap<String, String>,
 ) -> Result<(Config, ClientConfig), String> {
@@ -180,10 +181,10 @@ pub(super) fn driver(
     let mut text = format!("sslmode={mode}");
     let mut session = said.get("options").cloned().unwrap_or_default();
     for (key, value) in said.iter() {
-        let known = DRIVERS.contains(&&**key) || key == "user";
+        let known = DRIVER_KEYS.contains(&&**key) || key == "user";
         if known && key != "options" {
             text.push_str(&format!(" {key}='{}'", value.replace('\\', r"\\").replace('\'', r"\'")));
-        } else if !known && !OTHERS.contains(&&**key) {
+        } else if !known && !IGNORED_KEYS.contains(&&**key) {
             let value = value.replace('\\', r"\\").replace(' ', r"\ ");
             session.push_str(&format!(" -c {key}={value}"));
         }
@@ -199,7 +200,7 @@ pub(super) fn driver(
     if config.get_connect_timeout().is_none() {
         config.connect_timeout(CONNECT_WITHIN);
     }
-    // A server that is gone without a word is noticed by the system, not only by a call.
+    // TCP keep-alive detects a dead server between calls.
     config.keepalives_idle(Duration::from_secs(30)).tcp_user_timeout(Duration::from_secs(30));
     Ok((config, tls::config(check, &files)?))
 }

@@ -1,4 +1,4 @@
-//! How a server has to show who it is: the levels of `sslmode`, as the drivers of PostgreSQL have them.
+//! Verification of the server's certificate, by the levels of libpq's `sslmode`.
 
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -97,7 +97,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
         match chain.verify_server_cert(own, others, name, ocsp, now) {
-            // The name is looked at last, so all else is right.
+            // The name is checked last, so the chain is valid.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if self.check != Check::Name => Ok(ServerCertVerified::assertion()),

@@ -86,7 +86,7 @@ impl Output for RedisBinding {
 
 impl From<Fault> for BindingError {
     fn from(fault: Fault) -> Self {
-        let told = fault.to_string();
-        if fault.is_passing() { Self::Unavailable(told) } else { Self::Failed(told) }
+        let message = fault.to_string();
+        if fault.is_transient() { Self::Unavailable(message) } else { Self::Failed(message) }
     }
 }

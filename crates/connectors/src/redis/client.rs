@@ -1,4 +1,4 @@
-//! One connection to a Redis for all commands of a component, made when it is first needed and again when it is lost.
+//! One multiplexed connection for all commands of a component, made lazily and again when it is lost.
 //!
 //! | for | use |
 //! |---|---|
@@ -7,8 +7,8 @@
 //! | commands that wait, such as `XREADGROUP ... BLOCK` | a connection of their own: [`Client::dedicated`] |
 //! | channels and key space notifications | [`Client::pubsub`] |
 //!
-//! Many commands are on their way on the connection at once. Nothing runs in the background: a server that is away is asked for by the next command, and
-//! then for a moment all commands fail with what was found.
+//! Commands are pipelined. There is no background task: the next command reconnects, and a failed connect is cached for a
+//! moment.
 
 use super::{
     fault::Fault,
@@ -35,8 +35,8 @@ use std::{
 };
 use tokio::sync::Mutex;
 
-/// For how long all commands fail after the server was found away, before it is asked for again.
-const PAUSE: Duration = Duration::from_millis(250);
+/// How long a failed connect is cached.
+const FAILURE_TTL: Duration = Duration::from_millis(250);
 /// Commands that wait to be written to the connection.
 const QUEUE: usize = 1_024;
 
@@ -48,7 +48,7 @@ struct Inner {
     target: Target,
     means: Means,
     shared: ArcSwapOption<Shared>,
-    /// One connects while the others wait. What it found holds for them too, until then.
+    /// Single flight for connecting, with the cached failure and its expiry.
     connecting: Mutex<Option<(Mono, Fault)>>,
     connections: AtomicU64,
 }
@@ -226,29 +226,30 @@ impl Client {
         }
         *found = None;
         let number = inner.connections.fetch_add(1, Ordering::Relaxed);
-        match self.connect_patiently(number).await {
+        match self.connect_with_retries(number).await {
             Ok(connection) => {
                 let shared = Arc::new(Shared { number, connection });
                 inner.shared.store(Some(Arc::clone(&shared)));
                 Ok(shared)
             }
             Err(fault) => {
-                *found = Some((world.mono().plus(PAUSE), fault.clone()));
+                *found = Some((world.mono().plus(FAILURE_TTL), fault.clone()));
                 Err(fault)
             }
         }
     }
 
-    /// Connects, with more tries where waiting may help: a server that restarts is back soon.
-    async fn connect_patiently(&self, number: u64) -> Result<Connection, Fault> {
+    /// Connects, and retries transient failures.
+    async fn connect_with_retries(&self, number: u64) -> Result<Connection, Fault> {
         let Inner { target, means, .. } = &*self.0;
         let mut pause = target.pauses.0;
         let (mut tries, due) = (0, self.due());
         loop {
             let connecting = self.0.connect(target.answer_within, Some((self, number)));
             let outcome = self.in_time(due, connecting).await;
-            let is_passing = outcome.as_ref().is_err_and(Fault::is_passing);
-            if !is_passing || tries == target.retries || due.remaining(means.world.mono()) < pause {
+            let is_transient = outcome.as_ref().is_err_and(Fault::is_transient);
+            if !is_transient || tries == target.retries || due.remaining(means.world.mono()) < pause
+            {
                 return outcome;
             }
             tries += 1;

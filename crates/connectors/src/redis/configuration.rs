@@ -1,7 +1,7 @@
-//! Configuration in Redis, stored as the reference's component does: plain strings, `VALUE` or `VALUE||VERSION`.
+//! Configuration in Redis, stored as by Dapr's component: plain strings, `VALUE` or `VALUE||VERSION`.
 //!
-//! Changes are heard of by Redis's key space notifications, which are switched on when they are first needed. The servers of a
-//! cluster tell of their own keys only, so there the values are read again every now and then.
+//! Changes arrive as keyspace notifications, which are enabled on first use. A cluster node notifies only of its own
+//! keys, so a cluster is polled.
 
 use super::{Client, Fault, state::literal};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -19,9 +19,9 @@ const SEPARATOR: &str = "||";
 const READS_AT_ONCE: usize = 64;
 /// Most keys of a store whose values are asked for all at once.
 const KEYS_MAX: usize = 100_000;
-/// How often a silent connection is asked whether it is still there, and a cluster for its values.
-const EVERY: Duration = Duration::from_secs(10);
-const CLUSTER_EVERY: Duration = Duration::from_secs(1);
+/// Ping interval of an idle connection, and poll interval of a cluster.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const CLUSTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Which notifications are needed: of keys (K), generic commands, strings, expired and evicted keys.
 const NOTIFICATIONS: &str = "Kg$xe";
 
@@ -38,7 +38,7 @@ impl RedisConfiguration {
 
     async fn value(&self, key: &str) -> Result<Option<Version>, Fault> {
         let found: Option<Vec<u8>> = match self.client.read(cmd("GET").arg(key)).await {
-            // The keys of other uses are none of ours.
+            // Keys of other types are skipped.
             Err(fault) if fault.code() == Some("WRONGTYPE") => return Ok(None),
             found => found?,
         };
@@ -88,8 +88,8 @@ impl RedisConfiguration {
         Ok(found)
     }
 
-    /// Has the server tell of changes, beside what it tells of already. Where that is not allowed, it may have been done by hand.
-    async fn switch_on(&self) {
+    /// Adds our flags to `notify-keyspace-events`. Where `CONFIG` is denied, an operator may have set them.
+    async fn enable_notifications(&self) {
         let asked = self.client.read(cmd("CONFIG").arg("GET").arg("notify-keyspace-events")).await;
         let told = asked.map(|(_, flags): (String, String)| flags);
         let has = |flags: &str, flag| flags.contains(flag) || (flag != 'K' && flags.contains('A'));
@@ -110,8 +110,8 @@ impl RedisConfiguration {
         }
     }
 
-    async fn listen(&self, keys: &[String]) -> Result<Listening, Fault> {
-        self.switch_on().await;
+    async fn listen(&self, keys: &[String]) -> Result<Listener, Fault> {
+        self.enable_notifications().await;
         let start = format!("__keyspace@{}__:", self.client.database());
         let (mut sink, stream) = self.client.pubsub().await?.split();
         let subscribed = if keys.is_empty() {
@@ -122,7 +122,7 @@ impl RedisConfiguration {
         };
         subscribed.map_err(|error| self.client.explain(&error))?;
         let (client, world) = (self.client.clone(), Arc::clone(&self.world));
-        Ok(Listening { sink, stream, start, client, world })
+        Ok(Listener { sink, stream, start, client, world })
     }
 }
 
@@ -140,7 +140,7 @@ impl OutsideStore for RedisConfiguration {
     ) -> BoxFuture<'a, Result<Box<dyn OutsideWatch>, GetError>> {
         Box::pin(async move {
             Ok::<Box<dyn OutsideWatch>, _>(if self.client.is_cluster() {
-                Box::new(Looking(Arc::clone(&self.world)))
+                Box::new(Poller(Arc::clone(&self.world)))
             } else {
                 Box::new(self.listen(keys).await?)
             })
@@ -152,8 +152,8 @@ impl OutsideStore for RedisConfiguration {
     }
 }
 
-/// Hears of changes.
-struct Listening {
+/// Watches by keyspace notifications.
+struct Listener {
     sink: PubSubSink,
     stream: PubSubStream,
     /// What the names of all channels begin with.
@@ -162,11 +162,11 @@ struct Listening {
     world: Arc<dyn World>,
 }
 
-impl OutsideWatch for Listening {
+impl OutsideWatch for Listener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
             loop {
-                let due = Deadline::after(&*self.world, EVERY);
+                let due = Deadline::after(&*self.world, PING_INTERVAL);
                 match within(&*self.world, due, self.stream.next()).await {
                     Ok(Some(message)) => {
                         let key = message.get_channel_name().strip_prefix(&self.start);
@@ -176,7 +176,7 @@ impl OutsideWatch for Listening {
                     }
                     Ok(None) => return Err(self.client.lost().into()),
                     Err(_) => {
-                        let due = Deadline::after(&*self.world, EVERY);
+                        let due = Deadline::after(&*self.world, PING_INTERVAL);
                         let asked = within(&*self.world, due, self.sink.ping::<redis::Value>());
                         if !matches!(asked.await, Ok(Ok(_))) {
                             return Err(self.client.lost().into());
@@ -188,13 +188,13 @@ impl OutsideWatch for Listening {
     }
 }
 
-/// Looks again every now and then.
-struct Looking(Arc<dyn World>);
+/// Watches by polling.
+struct Poller(Arc<dyn World>);
 
-impl OutsideWatch for Looking {
+impl OutsideWatch for Poller {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async {
-            self.0.sleep(CLUSTER_EVERY).await;
+            self.0.sleep(CLUSTER_POLL_INTERVAL).await;
             Ok(Vec::new())
         })
     }

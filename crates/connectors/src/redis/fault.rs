@@ -1,4 +1,4 @@
-//! What went wrong at a Redis server, in words: the cause, and what to do about it.
+//! Redis errors as messages with cause and remedy.
 
 use super::target::{Kind, Target};
 use outrigger_keyspace::StoreFault;
@@ -8,12 +8,12 @@ const CLOSED: &str = "closed the connection";
 
 /// A command that failed. Its text names the server, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{words}")]
+#[error("{message}")]
 pub struct Fault {
-    words: String,
+    message: String,
     code: Option<String>,
     effect: Effect,
-    passing: bool,
+    transient: bool,
 }
 
 /// What the command may have done.
@@ -40,9 +40,9 @@ impl Fault {
         self.effect == Effect::Unknown
     }
 
-    /// Whether the server may be there in a moment.
-    pub(super) fn is_passing(&self) -> bool {
-        self.passing
+    /// Whether a retry may succeed.
+    pub(super) fn is_transient(&self) -> bool {
+        self.transient
     }
 
     /// The same fault of a command that changes nothing.
@@ -57,8 +57,8 @@ impl Fault {
     /// Of a connection that could not be made.
     pub(super) fn connecting(target: &Target, error: &RedisError) -> Self {
         let mut fault = Self { effect: Effect::Nothing, ..Self::of(target, error) };
-        if fault.words.contains(CLOSED) && target.tls.is_none() {
-            fault.words.push_str("; does it want TLS (enableTLS)?");
+        if fault.message.contains(CLOSED) && target.tls.is_none() {
+            fault.message.push_str("; does it want TLS (enableTLS)?");
         }
         fault
     }
@@ -68,48 +68,54 @@ impl Fault {
         // Of several commands, the first that failed says why.
         let first = error.clone().into_server_errors().and_then(|all| all.first().cloned());
         let error = &first.map_or_else(|| error.clone(), |(_, first)| RedisError::from(first));
-        let told = error.to_string();
+        let text = error.to_string();
         let code = error.code().map(str::to_owned);
         let effect = match code.as_deref() {
             // A script's error has that of the command inside.
             Some("OOM" | "MISCONF") => Effect::Full,
-            _ if told.contains("OOM command") || told.contains("MISCONF Redis") => Effect::Full,
+            _ if text.contains("OOM command") || text.contains("MISCONF Redis") => Effect::Full,
             Some(_) => Effect::Nothing,
             None if matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse) => Effect::Unknown,
             None => Effect::Nothing,
         };
         let place = target.place();
-        let why = why(target, error, code.as_deref(), &told);
-        let passing = match code.as_deref() {
+        let describe = describe(target, error, code.as_deref(), &text);
+        let transient = match code.as_deref() {
             Some(code) => matches!(code, "LOADING" | "CLUSTERDOWN" | "MASTERDOWN" | "TRYAGAIN"),
-            // A name that is not known will not be in a moment, nor will a certificate be another one.
+            // An unknown host and a bad certificate are permanent.
             None => {
-                let lasting = ["failed to lookup", "certificate", "InvalidContentType"];
-                let worth = [
+                let permanent = ["failed to lookup", "certificate", "InvalidContentType"];
+                let retriable = [
                     ErrorKind::Io,
                     ErrorKind::MasterNameNotFoundBySentinel,
                     ErrorKind::ClusterConnectionNotFound,
                 ];
-                worth.contains(&error.kind()) && !lasting.iter().any(|part| told.contains(part))
+                retriable.contains(&error.kind())
+                    && !permanent.iter().any(|part| text.contains(part))
             }
         };
-        Self { words: format!("Redis at {place} {why} {}", target.origin), code, effect, passing }
+        Self {
+            message: format!("Redis at {place} {describe} {}", target.origin),
+            code,
+            effect,
+            transient,
+        }
     }
 }
 
 impl From<Fault> for StoreFault {
     fn from(fault: Fault) -> Self {
         match fault.effect {
-            Effect::Nothing => Self::Unavailable(fault.words),
-            Effect::Full => Self::Full(fault.words),
-            Effect::Unknown => Self::Unknown(fault.words),
+            Effect::Nothing => Self::Unavailable(fault.message),
+            Effect::Full => Self::Full(fault.message),
+            Effect::Unknown => Self::Unknown(fault.message),
         }
     }
 }
 
 /// The rest of a sentence that begins with the server.
-fn why(target: &Target, error: &RedisError, code: Option<&str>, told: &str) -> String {
-    let has = |part: &str| told.contains(part);
+fn describe(target: &Target, error: &RedisError, code: Option<&str>, text: &str) -> String {
+    let has = |part: &str| text.contains(part);
     if error.kind() == ErrorKind::AuthenticationFailed || code == Some("WRONGPASS") {
         return "refuses the login: check redisUsername and redisPassword".to_owned();
     }
@@ -140,7 +146,7 @@ fn why(target: &Target, error: &RedisError, code: Option<&str>, told: &str) -> S
         }
         _ if has("CertNotValidForName") || has("not valid for name") => {
             return format!(
-                "shows a certificate for another name: {told}; set redisHost to a name that it has"
+                "shows a certificate for another name: {text}; set redisHost to a name that it has"
             );
         }
         _ if has("UnknownIssuer") || has("BadSignature") => {
@@ -162,8 +168,8 @@ fn why(target: &Target, error: &RedisError, code: Option<&str>, told: &str) -> S
         _ if error.kind() == ErrorKind::MasterNameNotFoundBySentinel => {
             "knows no primary of that name that answers: check sentinelMasterName"
         }
-        _ if error.kind() == ErrorKind::Io => return format!("{CLOSED} ({told})"),
-        _ => return format!("answered: {told}"),
+        _ if error.kind() == ErrorKind::Io => return format!("{CLOSED} ({text})"),
+        _ => return format!("answered: {text}"),
     };
     known.to_owned()
 }

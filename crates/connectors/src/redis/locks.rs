@@ -1,4 +1,4 @@
-//! Locks in Redis, stored as the reference's component does: the key `lock||RESOURCE` has the owner as its value, and the lock's
+//! Locks in Redis, stored as by Dapr's component: the key `lock||RESOURCE` has the owner as its value, and the lock's
 //! lifetime.
 
 use super::Client;

@@ -1,6 +1,6 @@
-//! Redis, Valkey and what speaks their protocol: one server, Sentinel or Cluster.
+//! Redis, Valkey and compatible servers: one server, Sentinel or Cluster.
 //!
-//! What is stored, and under which keys, is as the reference's components have it, so that both runtimes can share data.
+//! Keys and values are stored as by Dapr's components, so that both runtimes can share data.
 
 mod binding;
 pub mod client;

@@ -1,11 +1,11 @@
 //! Topics as Redis streams: `pubsub.redis`.
 //!
 //! A topic is a stream of its name, each message an entry with the fields `data` and, where there is metadata, `metadata`
-//! (JSON), as the reference writes them. `expires` (milliseconds since 1970) is ours, and others pass over it. A group of
+//! (JSON), as Dapr writes them. `expires` (milliseconds since 1970) is an addition that Dapr ignores. A group of
 //! subscribers is a consumer group of the stream, and begins at its first entry.
 //!
-//! An entry that was read and not acknowledged stays with its consumer. Others claim it once it was left alone for
-//! `processingTimeout`, which they look for every `redeliverInterval`.
+//! An unacknowledged entry stays pending with its consumer. Others claim it once it has been idle for `processingTimeout`;
+//! they check every `redeliverInterval`.
 
 use super::{Client, Connection, Fault};
 use crate::Means;
@@ -22,14 +22,14 @@ use tokio::sync::Mutex;
 /// How long one command waits for messages.
 const BLOCK: Duration = Duration::from_secs(5);
 /// Most entries named in one command.
-const PIECE: usize = 1_000;
+const BATCH_MAX: usize = 1_000;
 /// Before the first entry.
 const START: &str = "0-0";
-/// The longest time that can be set for anything.
+/// Upper bound of all durations.
 const TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
 
-/// Takes a consumer away. Its entries, also those that were on their way to it, go to the consumer that all runtimes of the
-/// reference share, as if that had left them alone for long enough. One that has too many for that stays.
+/// Deletes a consumer. Its pending entries move to the consumer that all Dapr runtimes share, with an idle time that lets
+/// others claim them at once. A consumer with too many pending entries stays.
 const REMOVE: &str = r"
     local topic, group, consumer, idle = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
     for _ = 1, 100 do
@@ -48,13 +48,13 @@ const REMOVE: &str = r"
 pub(crate) struct Streams {
     client: Client,
     world: Arc<dyn World>,
-    terms: Terms,
+    options: Options,
 }
 
-/// What a component says about them.
+/// The component's stream settings.
 #[derive(Clone, Debug)]
-struct Terms {
-    /// After how long entries that are left alone are claimed, and how often they are looked for.
+struct Options {
+    /// Idle time after which entries are claimed, and the interval of that check.
     redelivery: Option<(Duration, Duration)>,
     /// Most entries read at once.
     queue_depth: usize,
@@ -78,27 +78,27 @@ impl Streams {
         let after = time("processingTimeout", Duration::from_secs(60))?;
         let depth = settings.integer("queueDepth", 1..=100_000)?.unwrap_or(100);
         let concurrency = settings.integer("concurrency", 1..=10_000)?.unwrap_or(10);
-        let terms = Terms {
+        let options = Options {
             redelivery: (!every.is_zero() && !after.is_zero()).then_some((after, every)),
             queue_depth: usize::try_from(depth).unwrap_or(usize::MAX),
             concurrency: u32::try_from(concurrency).unwrap_or(u32::MAX),
             max_len: settings.integer("maxLenApprox", 0..=i64::MAX)?.filter(|length| *length > 0),
             stream_ttl: Some(time("streamTTL", Duration::ZERO)?).filter(|ttl| !ttl.is_zero()),
         };
-        if terms.max_len.is_some() && terms.stream_ttl.is_some() {
+        if options.max_len.is_some() && options.stream_ttl.is_some() {
             let wanted = "to be left out where maxLenApprox is set: a stream is cut by one of them";
             return Err(settings.malformed("streamTTL", wanted));
         }
         let client = Client::open(settings, means)?;
-        Ok(Self { client, world: Arc::clone(&means.world), terms })
+        Ok(Self { client, world: Arc::clone(&means.world), options })
     }
 
     fn append(&self, topic: &str, message: &NewMessage) -> Cmd {
         let mut add = cmd("XADD");
         add.arg(topic);
-        if let Some(length) = self.terms.max_len {
+        if let Some(length) = self.options.max_len {
             add.arg("MAXLEN").arg("~").arg(length);
-        } else if let Some(ttl) = self.terms.stream_ttl {
+        } else if let Some(ttl) = self.options.stream_ttl {
             let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
             add.arg("MINID").arg("~").arg(self.world.wall().0.saturating_sub(ttl));
         }
@@ -157,7 +157,7 @@ impl OutsideBroker for Streams {
             Ok(Arc::new(Member {
                 client: self.client.clone(),
                 world: Arc::clone(&self.world),
-                terms: self.terms.clone(),
+                options: self.options.clone(),
                 topic: topic.to_owned(),
                 group: group.to_owned(),
                 name: member.to_owned(),
@@ -167,7 +167,7 @@ impl OutsideBroker for Streams {
     }
 
     fn in_flight(&self) -> Option<u32> {
-        Some(self.terms.concurrency)
+        Some(self.options.concurrency)
     }
 
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
@@ -184,7 +184,7 @@ impl OutsideBroker for Streams {
 struct Member {
     client: Client,
     world: Arc<dyn World>,
-    terms: Terms,
+    options: Options,
     topic: String,
     group: String,
     name: String,
@@ -196,9 +196,9 @@ struct Member {
 struct Position {
     /// For commands that wait.
     connection: Connection,
-    /// After which of its own entries to go on, while it reads again what it was given before the connection was lost.
+    /// Cursor in its own pending entries, which it reads again after a reconnect.
     own: Option<Receipt>,
-    /// When to look for entries that others have left alone.
+    /// When to claim idle entries next.
     claim_at: Mono,
 }
 
@@ -237,7 +237,7 @@ impl Member {
         Ok(messages(entries))
     }
 
-    /// Takes over what others were given and left alone; nothing, once all was looked through.
+    /// Claims idle entries of other consumers; returns none once the scan is complete.
     async fn claim(
         &self,
         connection: &mut Connection,
@@ -261,17 +261,17 @@ impl Member {
         }
     }
 
-    /// `command`, with the stream and the group, for each piece of `receipts`.
-    async fn tell(
+    /// Runs `command`, with the stream and the group, for each chunk of `receipts`.
+    async fn for_entries(
         &self,
         receipts: &[Receipt],
         command: impl Fn(&mut Cmd),
         end: impl Fn(&mut Cmd),
     ) -> Result<(), String> {
-        for piece in receipts.chunks(PIECE) {
+        for chunk in receipts.chunks(BATCH_MAX) {
             let mut told = Cmd::new();
             command(&mut told);
-            told.arg(piece.iter().map(|receipt| id(*receipt)).collect::<Vec<_>>());
+            told.arg(chunk.iter().map(|receipt| id(*receipt)).collect::<Vec<_>>());
             end(&mut told);
             let answer = self.client.write::<Value>(&told).await;
             answer.map_err(|fault| fault.to_string())?;
@@ -283,7 +283,7 @@ impl Member {
 impl Reader for Member {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
-            let max = max.min(self.terms.queue_depth);
+            let max = max.min(self.options.queue_depth);
             let mut state = self.state.lock().await;
             let Some(position) = &mut *state else { return std::future::pending().await };
             let Position { connection, own, claim_at } = position;
@@ -294,7 +294,7 @@ impl Reader for Member {
                     return Ok(again);
                 }
             }
-            if let Some((after, every)) = self.terms.redelivery
+            if let Some((after, every)) = self.options.redelivery
                 && *claim_at <= self.world.mono()
             {
                 let claimed = self.claim(connection, after, max).await?;
@@ -312,7 +312,7 @@ impl Reader for Member {
             let command = |told: &mut Cmd| {
                 told.arg("XACK").arg(&self.topic).arg(&self.group);
             };
-            self.tell(&receipts, command, |_| {}).await
+            self.for_entries(&receipts, command, |_| {}).await
         })
     }
 
@@ -324,18 +324,18 @@ impl Reader for Member {
             let end = |told: &mut Cmd| {
                 told.arg("JUSTID");
             };
-            self.tell(&receipts, command, end).await
+            self.for_entries(&receipts, command, end).await
         })
     }
 
     fn lease(&self) -> Option<Duration> {
-        self.terms.redelivery.map(|(after, _)| after / 3)
+        self.options.redelivery.map(|(after, _)| after / 3)
     }
 
     fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             *self.state.lock().await = None;
-            let idle = self.terms.redelivery.map_or(Duration::ZERO, |(after, _)| after);
+            let idle = self.options.redelivery.map_or(Duration::ZERO, |(after, _)| after);
             let remove = Script::new(REMOVE);
             let mut remove = remove.key(&self.topic);
             remove.arg(&self.group).arg(&self.name).arg(idle.as_millis().to_string());

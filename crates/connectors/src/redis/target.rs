@@ -1,4 +1,4 @@
-//! Which server a component means, and how to connect to it: its settings, read once.
+//! The connection settings of a Redis component.
 
 use crate::CONNECT_WITHIN;
 use outrigger_resources::{Issue, Settings, spellings, type_catalog};
@@ -11,13 +11,13 @@ use redis::{
 };
 use std::{fmt, time::Duration};
 
-/// How long an answer may take, unless the component says otherwise.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// Default response timeout.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a connection is tried again before a call fails.
 const RETRIES: u32 = 3;
-/// The waits between these tries double from the first to the second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
-/// The longest time that can be set for anything.
+/// First and longest delay between these attempts.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+/// Upper bound of all durations.
 const TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// How the servers are arranged.
@@ -31,7 +31,7 @@ pub(super) enum Kind {
     Cluster,
 }
 
-/// A server, or several, and who we are there.
+/// The addresses and credentials of a server, or of several.
 #[derive(Clone)]
 pub(super) struct Target {
     /// See [`Means::origin`](crate::Means::origin).
@@ -71,7 +71,7 @@ impl Target {
             let wanted = "to be left out: this build signs in with redisUsername and redisPassword";
             return Err(settings.malformed("useEntraID", wanted));
         }
-        crate::choose_cryptography();
+        crate::install_crypto_provider();
         let tls = match (settings.switch("enableTLS")?, settings.switch("insecureSkipTLSVerify")?) {
             (Some(true), Some(true)) => Some(TlsMode::Insecure),
             (Some(true), _) => Some(TlsMode::Secure),
@@ -97,8 +97,8 @@ impl Target {
             }),
             connect_within: pause("dialTimeout", CONNECT_WITHIN)?,
             answer_within: match (time(settings, "readTimeout")?, time(settings, "writeTimeout")?) {
-                (None, None) => Some(ANSWER_WITHIN),
-                // Both are on their way on one connection: the longer one counts.
+                (None, None) => Some(RESPONSE_TIMEOUT),
+                // Reads and writes share a connection, so the longer timeout applies.
                 (read, write) => read.or(Some(Some(Duration::ZERO))).flatten().max(write.flatten()),
             },
             retries: match settings.integer("redisMaxRetries", -1..=100)? {
@@ -107,8 +107,8 @@ impl Target {
                 Some(count) => u32::try_from(count).unwrap_or(RETRIES),
             },
             pauses: (
-                pause("redisMinRetryInterval", PAUSES.0)?,
-                pause("redisMaxRetryInterval", PAUSES.1)?,
+                pause("redisMinRetryInterval", BACKOFF.0)?,
+                pause("redisMaxRetryInterval", BACKOFF.1)?,
             ),
         };
         if target.identity.is_some() && target.tls.is_some() && target.client().is_err() {
@@ -118,7 +118,7 @@ impl Target {
         Ok(target)
     }
 
-    /// The addresses as people write them.
+    /// The addresses, for messages.
     pub(super) fn place(&self) -> String {
         let written = self.addresses.iter().map(|(host, port)| format!("{host}:{port}"));
         written.collect::<Vec<_>>().join(", ")
@@ -228,7 +228,7 @@ impl fmt::Debug for Target {
     }
 }
 
-/// The same server, spoken to in the older form of the protocol.
+/// The same server with RESP2.
 pub(super) fn older(client: &Client) -> RedisResult<Client> {
     let info: ConnectionInfo = client.get_connection_info().clone();
     let login = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);

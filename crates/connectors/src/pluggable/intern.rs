@@ -1,6 +1,6 @@
-//! Features and operations that a component tells at run time, as texts that live as long as the program.
+//! Interning of the feature and operation names that a component reports at run time.
 //!
-//! The blocks know what a store can do as fixed words. There are few such lists, so each is kept once and for ever.
+//! The blocks take these as `&'static str`. There are few distinct lists, so each is leaked once.
 
 use std::{
     collections::BTreeSet,
@@ -10,11 +10,11 @@ use std::{
 /// Most words of one list, and most bytes of a word; more are left out.
 const WORDS_MAX: usize = 64;
 const WORD_BYTES_MAX: usize = 64;
-/// Most lists. A component that says something else every time is not listened to for ever.
+/// Most lists: bounds the leak if a component reports other names every time.
 const LISTS_MAX: usize = 4096;
 
-/// The list `words`, the same one each time.
-pub(super) fn lasting(words: Vec<String>) -> &'static [&'static str] {
+/// The interned copy of `words`.
+pub(super) fn intern(words: Vec<String>) -> &'static [&'static str] {
     static KNOWN: Mutex<BTreeSet<&'static [&'static str]>> = Mutex::new(BTreeSet::new());
     let words = words.into_iter().filter(|word| word.len() <= WORD_BYTES_MAX);
     let words: Vec<String> = words.take(WORDS_MAX).collect();
@@ -33,11 +33,11 @@ pub(super) fn lasting(words: Vec<String>) -> &'static [&'static str] {
 
 #[cfg(test)]
 mod tests {
-    use super::lasting;
+    use super::intern;
 
     #[test]
     fn a_list_is_kept_once() {
-        let list = || lasting(vec!["ETAG".to_owned(), "x".repeat(65), "TTL".to_owned()]);
+        let list = || intern(vec!["ETAG".to_owned(), "x".repeat(65), "TTL".to_owned()]);
         assert_eq!(list(), ["ETAG", "TTL"]);
         assert!(std::ptr::eq(list(), list()));
     }
