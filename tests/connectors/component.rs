@@ -51,6 +51,11 @@ pub(crate) fn world() -> Arc<TokioWorld> {
     Arc::clone(&WORLD.1)
 }
 
+/// A host that does not exist. No label may have more than 63 letters, so no name server is asked.
+pub(crate) fn unknown_host() -> String {
+    "a".repeat(64)
+}
+
 /// Ten seconds from now.
 pub(crate) fn due() -> Deadline {
     Deadline::after(&*world(), Duration::from_secs(10))

@@ -1,12 +1,16 @@
 //! Tests specific to NATS. The conformance tests of brokers are in `pubsub.rs`.
 
-use crate::{component::due, pubsub::open};
-use outrigger_events::NewMessage;
+use crate::{
+    component::{component, due, unknown_host},
+    pubsub::open,
+};
+use outrigger_events::{NewMessage, OutsideBroker, PublishError};
 use outrigger_tests::{
     Folder, Start,
     servers::{Nats, make_certificate},
 };
 use serde_json::json;
+use std::sync::Arc;
 
 /// The error for a topic without a stream, which shows that the login succeeded.
 const LOGGED_IN: &str = "nats stream add";
@@ -30,6 +34,7 @@ async fn logins_are_accepted_or_refused() {
         (url("", &by_token), "", REFUSED),
         (url("shop:open-sesame@", &by_name), "", LOGGED_IN),
         (url("shop:abracadabra@", &by_name), "", REFUSED),
+        (format!("nats://shop:open-sesame@{}:4222", unknown_host()), "", "no host of that name"),
     ] {
         let failure = failure(&[("natsURL", &url), ("token", token)]).await;
         assert!(
@@ -51,12 +56,95 @@ async fn certificates_are_checked() {
     let strange = failure(&[("natsURL", &url)]).await;
     assert!(strange.contains("does not trust") && strange.contains("SSL_CERT_FILE"), "{strange}");
     // A process reads once which authorities it trusts.
-    let component = json!({
-        "apiVersion": "dapr.io/v1alpha1", "kind": "Component", "metadata": { "name": "pubsub" },
-        "spec": { "type": "pubsub.jetstream", "metadata": [{ "name": "natsURL", "value": url }] },
+    let by_address = url.replace("localhost", "127.0.0.1");
+    let mut start = Start::sidecar("shop").environment("SSL_CERT_FILE", certificate);
+    for (name, url) in [("named", &url), ("misnamed", &by_address)] {
+        let text = crate::postgres_node::component(name, "pubsub.jetstream", &[("natsURL", url)]);
+        start = start.resource(&format!("{name}.yaml"), &text);
+    }
+    let node = start.ready().unwrap();
+    for (name, expected) in [("named", LOGGED_IN), ("misnamed", "certificate for another name")] {
+        let answer = node.post(&format!("/v1.0/publish/{name}/nowhere"), &json!({})).unwrap();
+        assert!(answer.text().contains(expected), "{answer:?}");
+    }
+}
+
+/// A server with a configuration file.
+fn configured(settings: &str) -> Nats {
+    let folder = Folder::new("nats-settings").unwrap();
+    let file = folder.write("nats.conf", settings).unwrap();
+    Nats::start(&["-c", &file.to_string_lossy()]).unwrap()
+}
+
+fn connector(url: &str) -> Arc<dyn OutsideBroker> {
+    let opened = component("pubsub.jetstream", &[("natsURL", url)], |settings, means| {
+        outrigger_connectors::pubsub::open("pubsub.jetstream", settings, means)
     });
-    let node = Start::sidecar("shop").environment("SSL_CERT_FILE", certificate);
-    let node = node.resource("pubsub.yaml", &component.to_string()).ready().unwrap();
-    let answer = node.post("/v1.0/publish/pubsub/nowhere", &json!({})).unwrap();
-    assert!(answer.text().contains(LOGGED_IN), "{answer:?}");
+    opened.unwrap().unwrap()
+}
+
+/// A timeout has another message, so each of these comes from the server's report.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_permission_is_reported_without_a_timeout() {
+    let server = configured(
+        r#"no_auth_user: admin
+        authorization { users = [
+            { user: admin, password: sesame }
+            { user: topic, password: sesame, permissions: { publish: { deny: "shop.closed" } } }
+            { user: inbox, password: sesame, permissions: { subscribe: { deny: ">" } } }
+            { user: api, password: sesame, permissions: { publish: { deny: "$JS.API.>" } } }
+            { user: pull, password: sesame, permissions: { publish: { deny: "$JS.API.CONSUMER.MSG.>" } } }
+            { user: ack, password: sesame, permissions: { publish: { deny: "$JS.ACK.>" } } }
+        ] }"#,
+    );
+    server.make_stream("shop").unwrap();
+    let user = |name: &str| connector(&format!("nats://{name}:sesame@127.0.0.1:{}", server.port));
+    let one = || vec![NewMessage::default()];
+    let denies = |error: &str, what: &str| {
+        assert!(error.contains(&format!("does not let this user {what}")), "{error}");
+        assert!(!error.contains("sesame"), "{error}");
+    };
+
+    let topic = user("topic");
+    let (closed, open) = tokio::join!(
+        topic.publish("shop.closed", one(), due()),
+        topic.publish("shop.open", one(), due())
+    );
+    open.unwrap();
+    let Err(PublishError::Outside(closed)) = closed else { panic!("{closed:?}") };
+    denies(&closed, "publish to shop.closed");
+    assert!(closed.contains("tried.yaml:1"), "{closed}");
+
+    // The server reports this once for each connection.
+    let inbox = user("inbox");
+    for _ in 0..3 {
+        let error = inbox.publish("shop.other", one(), due()).await.unwrap_err();
+        denies(&error.to_string(), "subscribe to _INBOX.>");
+    }
+
+    let error = user("api").read("shop.open", "api", "m").await.err().unwrap();
+    denies(&error.to_string(), "publish to $JS.API.STREAM.NAMES");
+    let (pull, ack) = (user("pull"), user("ack"));
+    let reader = pull.read("shop.open", "pull", "m").await.unwrap();
+    denies(&reader.next(1).await.err().unwrap(), "publish to $JS.API.CONSUMER.MSG.NEXT.shop");
+    let reader = ack.read("shop.open", "ack", "m").await.unwrap();
+    let receipt = reader.next(1).await.unwrap()[0].receipt;
+    denies(&reader.settle(vec![receipt]).await.unwrap_err(), "publish to $JS.ACK.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storage_limit_is_reported_as_full() {
+    let server = configured("jetstream { max_file_store: 1MB }");
+    server.make_limited_stream("small", 1_000).unwrap();
+    server.make_stream("large").unwrap();
+    let broker = connector(&server.address());
+    let message = NewMessage { data: vec![0; 300_000].into(), ..NewMessage::default() };
+    for (topic, remedy) in [("small.a", "nats stream edit"), ("large.a", "max_file_store")] {
+        let mut outcome = Ok(());
+        for _ in 0..10 {
+            outcome = broker.publish(topic, vec![message.clone()], due()).await;
+        }
+        let Err(PublishError::Full(error)) = outcome else { panic!("{topic}: {outcome:?}") };
+        assert!(error.contains(remedy) && error.contains("tried.yaml:1"), "{error}");
+    }
 }

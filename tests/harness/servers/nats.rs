@@ -75,8 +75,18 @@ impl Nats {
     /// # Errors
     /// When the server refuses.
     pub fn make_stream(&self, name: &str) -> Result<()> {
-        let stream =
-            format!("{{\"name\":\"{name}\",\"subjects\":[\"{name}.>\"],\"storage\":\"file\"}}");
+        self.make_limited_stream(name, -1)
+    }
+
+    /// The same for a stream that refuses messages beyond `bytes_max`; -1 is no limit.
+    ///
+    /// # Errors
+    /// When the server refuses.
+    pub fn make_limited_stream(&self, name: &str, bytes_max: i64) -> Result<()> {
+        let stream = serde_json::json!({
+            "name": name, "subjects": [format!("{name}.>")], "storage": "file", "max_bytes": bytes_max, "discard": "new",
+        });
+        let stream = stream.to_string();
         let mut connection = TcpStream::connect(("127.0.0.1", self.port))?;
         connection.set_read_timeout(Some(Duration::from_secs(10)))?;
         let mut lines = BufReader::new(connection.try_clone()?).lines();

@@ -1,5 +1,6 @@
 //! NATS with JetStream.
 
+mod permissions;
 mod pubsub;
 mod reader;
 mod server;

@@ -5,6 +5,7 @@
 //! that name, as Dapr creates them, is read as it is.
 
 use super::{
+    permissions::{Violation, concerns_consumer},
     reader::{Member, Source},
     server::{Connection, Server},
 };
@@ -105,6 +106,34 @@ impl JetStream {
         }
     }
 
+    /// Why a publish failed, with the remedy.
+    fn not_published(&self, topic: &str, error: &jetstream::context::PublishError) -> PublishError {
+        let text = error_text(error);
+        let with = |remedy: &str| self.server.located(&format!("{text}; {remedy}"));
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<jetstream::Error>());
+        match (error.kind(), cause.map(jetstream::Error::error_code)) {
+            (PublishErrorKind::StreamNotFound, _) => {
+                PublishError::Outside(self.server.located(&no_stream(topic)))
+            }
+            (PublishErrorKind::TimedOut, _) => PublishError::Unknown(with(
+                "a server stops acknowledging when its disk is full: check its log, free space, and restart it",
+            )),
+            (PublishErrorKind::BrokenPipe, _) => PublishError::Unknown(self.server.located(&text)),
+            (
+                _,
+                Some(ErrorCode::INSUFFICIENT_RESOURCES | ErrorCode::ACCOUNT_RESOURCES_EXCEEDED),
+            ) => PublishError::Full(with(
+                "JetStream has reached its storage limit: purge streams, or raise max_file_store or the account's limit",
+            )),
+            (_, Some(ErrorCode::STREAM_STORE_FAILED)) if text.contains("maximum") => {
+                PublishError::Full(with(
+                    "purge the stream, or raise its limits with `nats stream edit`",
+                ))
+            }
+            _ => PublishError::Outside(self.server.located(&text)),
+        }
+    }
+
     /// The name of the stream that keeps `topic`.
     async fn stream(&self, connection: &Connection, topic: &str) -> Result<String, String> {
         if let Some(name) = &self.stream {
@@ -178,35 +207,33 @@ impl OutsideBroker for JetStream {
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
             let connection = self.server.connection().await.map_err(PublishError::Unavailable)?;
-            let refused = |error: jetstream::context::PublishError| match error.kind() {
-                PublishErrorKind::StreamNotFound => {
-                    PublishError::Outside(self.server.located(&no_stream(topic)))
+            let refused = |error| self.not_published(topic, &error);
+            let publishing = async {
+                let mut messages = messages.into_iter().peekable();
+                while messages.peek().is_some() {
+                    let mut answers = Vec::new();
+                    for message in messages.by_ref().take(BATCH_MAX) {
+                        let sent = connection
+                            .jetstream
+                            .send_publish(topic.to_owned(), outbound(topic, message))
+                            .await;
+                        answers.push(sent.map_err(refused)?);
+                    }
+                    for answer in answers {
+                        answer.await.map_err(refused)?;
+                    }
                 }
-                // The server does not answer a publish that the user has no permission for.
-                PublishErrorKind::TimedOut => PublishError::Unknown(self.server.located(&format!(
-                    "{}; check that the user may publish to {topic} and subscribe to _INBOX.>",
-                    error_text(&error)
-                ))),
-                PublishErrorKind::BrokenPipe => {
-                    PublishError::Unknown(self.server.located(&error_text(&error)))
-                }
-                _ => PublishError::Outside(self.server.located(&error_text(&error))),
+                Ok(())
             };
-            let mut messages = messages.into_iter().peekable();
-            while messages.peek().is_some() {
-                let mut answers = Vec::new();
-                for message in messages.by_ref().take(BATCH_MAX) {
-                    let sent = connection
-                        .jetstream
-                        .send_publish(topic.to_owned(), outbound(topic, message))
-                        .await;
-                    answers.push(sent.map_err(refused)?);
-                }
-                for answer in answers {
-                    answer.await.map_err(refused)?;
-                }
-            }
-            Ok(())
+            let published =
+                connection.permissions.guard(|subject| subject == topic, publishing).await;
+            published.unwrap_or_else(|violation| {
+                let message = self.server.located(&violation.to_string());
+                Err(match violation {
+                    Violation::Publish(_) => PublishError::Outside(message),
+                    Violation::Inbox => PublishError::Unknown(message),
+                })
+            })
         })
     }
 
@@ -220,10 +247,17 @@ impl OutsideBroker for JetStream {
             let connection = self.server.connection().await.map_err(SubscribeError::Outside)?;
             let mut disconnects = connection.disconnects.clone();
             disconnects.mark_unchanged();
-            let source = self.source(connection, topic, group).await;
+            let (name, permissions) = (self.name(topic, group), connection.permissions.clone());
+            let publishes_to = |subject: &str| {
+                concerns_consumer(subject, &name) || subject.ends_with(".STREAM.NAMES")
+            };
+            let source =
+                permissions.guard(publishes_to, self.source(connection, topic, group)).await;
+            let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
             let (source, wait) =
                 source.map_err(|why| SubscribeError::Outside(self.server.located(&why)))?;
-            Ok(Arc::new(Member::new(source, disconnects, wait)) as Arc<dyn Reader>)
+            Ok(Arc::new(Member::new(source, disconnects, wait, name, permissions))
+                as Arc<dyn Reader>)
         })
     }
 

@@ -1,6 +1,9 @@
 //! A member of a group: reads from a JetStream consumer and acknowledges messages.
 
-use super::pubsub::{EXPIRES, error_text};
+use super::{
+    permissions::{Permissions, concerns_consumer},
+    pubsub::{EXPIRES, error_text},
+};
 use async_nats::jetstream::{
     self, AckKind,
     consumer::{Consumer, pull, push},
@@ -82,14 +85,30 @@ pub(super) struct Member {
     /// Acknowledgement handles of delivered messages.
     ackers: Mutex<HashMap<Receipt, Arc<Acker>>>,
     lease: Duration,
+    /// The consumer's name.
+    name: String,
+    permissions: Permissions,
 }
 
 impl Member {
     /// Reads from `source` until the next disconnect. The server redelivers messages that are not acknowledged within `wait`.
-    pub(super) fn new(source: Source, disconnects: watch::Receiver<u64>, wait: Duration) -> Self {
+    pub(super) fn new(
+        source: Source,
+        disconnects: watch::Receiver<u64>,
+        wait: Duration,
+        name: String,
+        permissions: Permissions,
+    ) -> Self {
         let wait = if wait.is_zero() { ACK_WAIT } else { wait };
         let source = tokio::sync::Mutex::new((source, disconnects));
-        Self { source, ackers: Mutex::default(), lease: wait / 3 }
+        Self { source, ackers: Mutex::default(), lease: wait / 3, name, permissions }
+    }
+
+    /// Runs a request to the consumer, unless the server denies it.
+    async fn permitted<T>(&self, request: impl Future<Output = T>) -> Result<T, String> {
+        let guarded =
+            self.permissions.guard(|subject| concerns_consumer(subject, &self.name), request);
+        guarded.await.map_err(|violation| violation.to_string())
     }
 
     fn ackers(&self) -> MutexGuard<'_, HashMap<Receipt, Arc<Acker>>> {
@@ -138,7 +157,7 @@ impl Member {
                 chunk.iter().filter_map(acker).collect()
             };
             let answers = handles.iter().map(|acker| acker.double_ack_with(kind));
-            for answer in join_all(answers).await {
+            for answer in self.permitted(join_all(answers)).await? {
                 answer.map_err(|error| error_text(&*error))?;
             }
         }
@@ -154,7 +173,7 @@ impl Reader for Member {
                 biased;
                 // The server drops pull requests with the connection.
                 _ = disconnects.changed() => return Err("the connection was lost".to_owned()),
-                next = source.next(max) => next,
+                next = self.permitted(source.next(max)) => next?,
             };
             let mut received = Vec::new();
             let mut next = first;

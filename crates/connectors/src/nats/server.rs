@@ -1,5 +1,6 @@
 //! The lazy connection to a NATS server or cluster. The client library reconnects by itself.
 
+use super::permissions::Permissions;
 use crate::{CONNECT_WITHIN, Means};
 use async_nats::{
     Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerAddr,
@@ -21,8 +22,8 @@ const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
 const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 /// How long a failed connect is cached.
 const FAILURE_TTL: Duration = Duration::from_millis(250);
-/// Request timeout.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Request timeout. Below five seconds, within which a failure is to be reported.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// The addresses and credentials of a server or cluster.
 pub(super) struct Server {
@@ -43,6 +44,7 @@ pub(super) struct Connection {
     pub(super) jetstream: Context,
     /// Counts disconnects.
     pub(super) disconnects: watch::Receiver<u64>,
+    pub(super) permissions: Permissions,
 }
 
 impl Server {
@@ -120,9 +122,19 @@ impl Server {
     pub(super) async fn connection(&self) -> Result<&Connection, String> {
         if let Some(connection) = self.connection.get() {
             let until = Deadline::after(&*self.world, RECONNECT_WAIT);
+            if connection.permissions.is_inbox_denied() {
+                // Only a new connection subscribes again, and so finds out that the permission has been granted.
+                let mut disconnects = connection.disconnects.clone();
+                disconnects.mark_unchanged();
+                drop(connection.client.force_reconnect().await);
+                drop(within(&*self.world, until, disconnects.changed()).await);
+            }
             while connection.client.connection_state() != State::Connected {
                 if until.expired(self.world.mono()) {
-                    return Err(self.located(&format!("NATS at {} is not there", self.endpoints())));
+                    return Err(self.located(&format!(
+                        "NATS at {} is not there: start it, or check natsURL",
+                        self.endpoints()
+                    )));
                 }
                 self.world.sleep(Duration::from_millis(20)).await;
             }
@@ -150,7 +162,10 @@ impl Server {
 
     async fn connect(&self) -> Result<Connection, String> {
         let (lost, disconnects) = watch::channel(0);
+        let permissions = Permissions::new();
+        let observer = permissions.clone();
         let options = self.options.clone().event_callback(move |event| {
+            observer.observe(&event);
             if matches!(event, Event::Disconnected | Event::Closed) {
                 lost.send_modify(|count| *count += 1);
             }
@@ -165,7 +180,12 @@ impl Server {
             }
             Err(_) => return Err(format!("NATS at {} did not answer in time", self.endpoints())),
         };
-        Ok(Connection { jetstream: self.jetstream(client.clone()), client, disconnects })
+        Ok(Connection {
+            jetstream: self.jetstream(client.clone()),
+            client,
+            disconnects,
+            permissions,
+        })
     }
 
     fn jetstream(&self, client: Client) -> Context {
@@ -193,7 +213,7 @@ fn describe(error: &ConnectError) -> String {
         }
         ConnectErrorKind::Dns => "is not found: there is no host of that name; check natsURL".to_owned(),
         ConnectErrorKind::TimedOut => "did not answer in time".to_owned(),
-        _ if cause.contains("refused") => "is not there: nothing listens at that address".to_owned(),
+        _ if cause.contains("refused") => "is not there: nothing listens at that address; start it, or check natsURL".to_owned(),
         // The second where another authority has the same name.
         _ if cause.contains("UnknownIssuer") || cause.contains("BadSignature") => {
             "shows a certificate from an authority that this machine does not trust: add it to the system's, or name its file \
