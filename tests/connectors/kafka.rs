@@ -1,6 +1,6 @@
 //! Tests specific to Kafka. The conformance tests of brokers are in `pubsub.rs`.
 
-use crate::component::{component, due, world};
+use crate::component::{component, due, unknown_host, world};
 use bytes::Bytes;
 use krafka::consumer::{AutoOffsetReset, ConsumerRecord};
 use outrigger_bindings::{Event, Handler, Request};
@@ -10,9 +10,10 @@ use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_tests::{
     App as HttpApp, Start, eventually,
     patience::{SOON, Stopwatch},
+    ports,
     servers::{
         Kafka,
-        kafka::{Listener, USER},
+        kafka::{GUEST, Listener, USER},
     },
 };
 use serde_json::json;
@@ -25,12 +26,15 @@ use std::{
     time::Duration,
 };
 
+/// On a busy machine a broker that has just started takes longer than the default allows.
+pub(crate) const SLOW_BROKER: (&str, &str) = ("deliveryTimeout", "30s");
+
 fn server() -> &'static Kafka {
     Kafka::shared().unwrap()
 }
 
 fn broker(entries: &[(&str, &str)]) -> Result<KafkaBroker, String> {
-    component("pubsub.kafka", entries, |settings, means| {
+    component("pubsub.kafka", &[entries, &[SLOW_BROKER]].concat(), |settings, means| {
         KafkaBroker::new(settings, means).map_err(|issue| issue.to_string())
     })
 }
@@ -216,10 +220,24 @@ async fn outage(brokers: usize) {
     };
     let breaking = async {
         world().sleep(Duration::from_secs(1)).await;
+        // A broker whose only disk is full stops, and clients see the same as here.
+        let addresses = server.addresses(Listener::Open);
+        let entries = [("brokers", &*addresses), ("deliveryTimeout", "2s")];
+        let brief = component("pubsub.kafka", &entries, KafkaBroker::new).unwrap();
+        let probe = || brief.publish("outage", vec![message("probe", &[])], due());
+        soon("a publish", async {
+            while probe().await.is_err() {
+                world().sleep(Duration::from_millis(100)).await;
+            }
+        })
+        .await;
+        server.kill(0);
+        if brokers == 1 {
+            let error = probe().await.unwrap_err().to_string();
+            assert!(error.contains("log.dirs") && error.contains("tried.yaml:1"), "{error}");
+        }
         let killed = tokio::task::spawn_blocking(move || {
-            server.kill(0);
             if brokers == 1 {
-                std::thread::sleep(Duration::from_secs(2));
                 server.restart(0).unwrap();
             }
             server
@@ -307,13 +325,22 @@ async fn errors_name_cause_and_remedy() {
     };
     let certificate =
         |at| vec![("brokers", at), ("authType", "certificate"), ("caCert", &*trusted)];
+    let guest = vec![
+        ("brokers", &*login),
+        ("saslUsername", GUEST),
+        ("saslPassword", USER.1),
+        ("disableTls", "true"),
+    ];
+    let unknown = format!("{}:9092", unknown_host());
+    let closed = format!("127.0.0.1:{}", ports::free());
     let wrong = [
+        (guest, "kafka-acls --topic"),
         (password("PLAIN"), "check saslUsername"),
         (password("SHA-256"), "check saslUsername"),
         (certificate(&other_name), "another name"),
         (certificate(&open), "speaks no TLS"),
-        (vec![("brokers", "no-such-host.invalid:9092")], "no host of that name"),
-        (vec![("brokers", "127.0.0.1:9")], "nothing listens"),
+        (vec![("brokers", &*unknown)], "no host of that name"),
+        (vec![("brokers", &*closed)], "nothing listens"),
         (vec![("brokers", &*open)], "no such topic"),
     ];
     for (entries, remedy) in wrong {
@@ -322,6 +349,7 @@ async fn errors_name_cause_and_remedy() {
         let error = broker.publish("missing", vec![message("hello", &[])], due()).await;
         let (error, took) = (error.unwrap_err().to_string(), started.elapsed());
         assert!(error.contains(remedy) && !error.contains("secret word"), "{remedy}: {error}");
+        assert!(error.contains("tried.yaml:1") && !error.contains(USER.1), "{error}");
         assert!(took < SOON, "{error}: {took:?}");
         let Err(error) = broker.read("missing", "shop", "m").await else { panic!("{remedy}") };
         assert!(error.to_string().contains(remedy), "{remedy}: {error}");
@@ -350,6 +378,7 @@ async fn a_binding_writes_and_reads() {
         ("brokers", &*addresses),
         ("topics", "bound"),
         ("publishTopic", "bound"),
+        SLOW_BROKER,
         ("initialOffset", "oldest"),
     ];
     let binding = component("bindings.kafka", &entries, |settings, means| {
@@ -388,8 +417,12 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
     )?;
     let url = format!("http://127.0.0.1:{}/v1.0-alpha1/schema-registry", registry.ports.http);
     let brokers = server.addresses(Listener::Open);
-    let entries =
-        [("brokers", &*brokers), ("schemaRegistryURL", &url), ("initialOffset", "oldest")];
+    let entries = [
+        ("brokers", &*brokers),
+        ("schemaRegistryURL", &url),
+        ("initialOffset", "oldest"),
+        SLOW_BROKER,
+    ];
     // The route does not exist, so every event becomes a dead letter.
     let subscription = json!({
         "apiVersion": "dapr.io/v2alpha1", "kind": "Subscription", "metadata": {"name": "avro"},

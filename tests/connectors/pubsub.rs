@@ -82,7 +82,12 @@ async fn kafka() -> AnyBroker {
     let brokers = server.addresses(Listener::Open);
     open(
         "pubsub.kafka",
-        &[("brokers", &brokers), ("initialOffset", "oldest"), ("heartbeatInterval", "200ms")],
+        &[
+            ("brokers", &brokers),
+            ("initialOffset", "oldest"),
+            ("heartbeatInterval", "200ms"),
+            crate::kafka::SLOW_BROKER,
+        ],
     )
 }
 

@@ -18,6 +18,9 @@ use std::{
 /// The user and its password.
 pub const USER: (&str, &str) = ("shop", "open sesame");
 
+/// A user without any permission. It has the password of [`USER`], and logs in by PLAIN.
+pub const GUEST: &str = "guest";
+
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 /// Starting takes the longer the more the machine has to do.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -197,6 +200,9 @@ impl Kafka {
             "broker.session.timeout.ms=3000".to_owned(),
             "broker.heartbeat.interval.ms=500".to_owned(),
             "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned(),
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+                .to_owned(),
+            format!("super.users=User:ANONYMOUS;User:{user};User:CN=localhost"),
             "ssl.client.auth=requested".to_owned(),
             "ssl.keystore.type=PEM".to_owned(),
             "ssl.truststore.type=PEM".to_owned(),
@@ -212,7 +218,7 @@ impl Kafka {
         for listener in ["login", "both"] {
             let module = "org.apache.kafka.common.security";
             lines.push(format!(
-                "listener.name.{listener}.plain.sasl.jaas.config={module}.plain.PlainLoginModule required user_{user}=\"{password}\";"
+                "listener.name.{listener}.plain.sasl.jaas.config={module}.plain.PlainLoginModule required user_{user}=\"{password}\" user_{GUEST}=\"{password}\";"
             ));
             for hash in ["256", "512"] {
                 lines.push(format!(

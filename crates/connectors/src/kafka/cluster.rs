@@ -21,8 +21,8 @@ use tokio::sync::Mutex;
 const BROKER_CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how long a message is tried again while brokers are away.
-const DELIVER_WITHIN: Duration = Duration::from_secs(30);
+/// How long a publish waits for the metadata of its topic, or for room in the buffer.
+const BLOCK_MAX: Duration = Duration::from_secs(4);
 
 /// A Kafka cluster.
 pub(super) struct Cluster {
@@ -58,12 +58,16 @@ impl Cluster {
 
     /// A new client.
     pub(super) async fn connect(&self) -> Result<Kafka, Fault> {
+        self.connect_with(REQUEST_TIMEOUT).await
+    }
+
+    async fn connect_with(&self, request_timeout: Duration) -> Result<Kafka, Fault> {
         let Options { brokers, client_id, security, metadata_age_max, .. } = &self.options;
         let connecting = Kafka::builder(brokers)
             .client_id(client_id)
             .security(security.clone())
-            .connect_timeout(BROKER_CONNECT_TIMEOUT)
-            .request_timeout(REQUEST_TIMEOUT)
+            .connect_timeout(BROKER_CONNECT_TIMEOUT.min(request_timeout))
+            .request_timeout(request_timeout)
             .metadata_max_age(*metadata_age_max)
             .allow_auto_create_topics(true)
             .connect();
@@ -121,15 +125,17 @@ impl Cluster {
     }
 
     async fn new_producer(&self) -> Result<Producer, Fault> {
-        let kafka = self.connect().await?;
+        let delivery_timeout = self.options.delivery_timeout;
+        // The client requires that one request fits into the delivery timeout.
+        let kafka = self.connect_with(REQUEST_TIMEOUT.min(delivery_timeout)).await?;
         let producer = kafka
             .producer()
             .acks(Acks::All)
             .compression(self.options.compression)
             .linger(Duration::ZERO)
             .batch_size(64 * 1024)
-            .delivery_timeout(DELIVER_WITHIN)
-            .max_block(CONNECT_WITHIN)
+            .delivery_timeout(delivery_timeout)
+            .max_block(BLOCK_MAX)
             .partitioner(ByKey::default())
             .metrics_push(false);
         producer.build().await.map_err(|error| self.fault(&error))

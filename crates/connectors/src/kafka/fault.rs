@@ -54,22 +54,33 @@ fn describe(error: &KrafkaError) -> String {
     let known = match error {
         KrafkaError::Broker { code, .. } => match code {
             ErrorCode::SaslAuthenticationFailed => LOGIN,
-            ErrorCode::TopicAuthorizationFailed => {
+            // The second: a user that may write to no topic gets no producer id.
+            ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
                 "does not let this user use the topic: grant it with kafka-acls --topic"
             }
             ErrorCode::GroupAuthorizationFailed => {
                 "does not let this user read as this group: grant it with kafka-acls --group"
             }
             ErrorCode::UnknownTopicOrPartition => TOPIC,
-            ErrorCode::KafkaStorageException => {
-                "cannot write to its disk: free space in its log.dirs"
-            }
             ErrorCode::MessageTooLarge => {
                 "takes no message of that size: see max.message.bytes of the topic"
             }
             _ => return format!("answered: {text}"),
         },
         KrafkaError::UnknownTopic { .. } => TOPIC,
+        // The client retries these, and has the last error as text only.
+        KrafkaError::DeliveryTimeout { .. } if has("KafkaStorageException") => {
+            "cannot write to its disk: free space in its log.dirs, and restart it"
+        }
+        KrafkaError::DeliveryTimeout { .. } if has("NotEnoughReplicas") => {
+            "takes no writes while too few replicas are in sync: bring the missing brokers back, or lower min.insync.replicas"
+        }
+        KrafkaError::DeliveryTimeout { .. } => {
+            return format!(
+                "has no working leader for the partition ({text}): a broker is down, overloaded, or has a full disk; check \
+                 its log and the space in its log.dirs, or raise deliveryTimeout"
+            );
+        }
         _ if has("NotValidForName") || has("not valid for name") => {
             return format!(
                 "shows a certificate for another name: {text}; set brokers to names that it has"
@@ -85,8 +96,12 @@ fn describe(error: &KrafkaError) -> String {
         _ if has("failed to lookup") || has("resolve") => {
             "is not found: there is no host of that name; check brokers"
         }
-        _ if has("refused") => "is not there: nothing listens at that address",
-        KrafkaError::Timeout { .. } => "did not answer in time",
+        _ if has("refused") => {
+            "is not there: nothing listens at that address; start it, or check brokers"
+        }
+        KrafkaError::Timeout { .. } => {
+            "did not answer in time: check that the brokers run, and have space in their log.dirs"
+        }
         _ => return format!("failed: {text}"),
     };
     known.to_owned()
@@ -95,3 +110,24 @@ fn describe(error: &KrafkaError) -> String {
 const LOGIN: &str = "refuses the login: check saslUsername, saslPassword and saslMechanism";
 const TOPIC: &str =
     "has no such topic: create it, or let the brokers do so (auto.create.topics.enable)";
+
+#[cfg(test)]
+mod tests {
+    use super::describe;
+    use krafka::{KrafkaError, error::ErrorCode};
+
+    #[test]
+    fn a_delivery_timeout_names_the_remedy_for_its_last_error() {
+        for (code, remedy) in [
+            (ErrorCode::KafkaStorageException, "free space in its log.dirs"),
+            (ErrorCode::NotEnoughReplicas, "min.insync.replicas"),
+            (ErrorCode::NotEnoughReplicasAfterAppend, "min.insync.replicas"),
+            (ErrorCode::LeaderNotAvailable, "full disk"),
+        ] {
+            let last = KrafkaError::Broker { code, message: String::new() };
+            let message = format!("not acknowledged; last error: {last}");
+            let text = describe(&KrafkaError::DeliveryTimeout { possibly_written: false, message });
+            assert!(text.contains(remedy), "{text}");
+        }
+    }
+}

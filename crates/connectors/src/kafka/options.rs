@@ -24,6 +24,8 @@ pub(super) struct Options {
     /// Largest message that is sent, in bytes.
     pub(super) message_bytes_max: usize,
     pub(super) compression: Compression,
+    /// How long a message is retried before its publish fails.
+    pub(super) delivery_timeout: Duration,
     pub(super) fetch_bytes_min: i32,
     pub(super) partition_bytes_max: i32,
     pub(super) session_timeout: Duration,
@@ -72,6 +74,7 @@ impl Options {
             message_bytes_max: usize::try_from(size("maxMessageBytes", 1024 * 1024)?)
                 .unwrap_or(usize::MAX),
             compression,
+            delivery_timeout: time(settings, "deliveryTimeout", SECOND)?.unwrap_or(SECOND * 4),
             fetch_bytes_min: size("consumerFetchMin", 1)?,
             partition_bytes_max: size("consumerFetchDefault", 1024 * 1024)?,
             session_timeout: time(settings, "sessionTimeout", SECOND)?.unwrap_or(SECOND * 10),

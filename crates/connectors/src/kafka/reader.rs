@@ -6,11 +6,12 @@
 use super::{cluster::Cluster, fault::Fault, offsets::OffsetTracker, record, registry::Registry};
 use krafka::{
     CloseOptions, Kafka, KrafkaError, Offset, PartitionId,
-    admin::DescribeClusterOptions,
+    admin::{DescribeClusterOptions, DescribeTopicsOptions},
     consumer::{
         AutoOffsetReset, Consumer, ConsumerRebalanceListener, ConsumerRecord, OffsetAndMetadata,
         TopicPartition,
     },
+    error::ErrorCode,
 };
 use outrigger_events::{Reader, Receipt, Received};
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, World, within};
@@ -85,7 +86,13 @@ pub(super) async fn open(
     let _first = assignment.consumer.set(Arc::downgrade(&consumer));
     let world = &cluster.means.world;
     let made = Deadline::after(&**world, NEW_TOPIC_TIMEOUT);
-    let found = within(&**world, made, find(&consumer, topic, &**world)).await;
+    let finding = async {
+        tokio::select! {
+            found = find(&consumer, topic, &**world) => found,
+            Some(error) = denied(&kafka, topic) => Err(error),
+        }
+    };
+    let found = within(&**world, made, finding).await;
     found.unwrap_or_else(|_| Err(KrafkaError::unknown_topic(topic))).map_err(fault)?;
     consumer.subscribe([topic]).await.map_err(fault)?;
 
@@ -130,6 +137,14 @@ async fn find(consumer: &Consumer, topic: &str, world: &dyn World) -> Result<(),
             Err(error) => return Err(error),
         }
     }
+}
+
+/// The error if the user may not see `topic`: in a consumer's metadata such a topic is merely absent.
+async fn denied(kafka: &Kafka, topic: &str) -> Option<KrafkaError> {
+    let described = kafka.admin().describe_topics([topic], DescribeTopicsOptions::default()).await;
+    let error = described.ok()?.remove(topic)?.err()?;
+    matches!(error, KrafkaError::Broker { code: ErrorCode::TopicAuthorizationFailed, .. })
+        .then_some(error)
 }
 
 /// A member's assignment and its offsets.
