@@ -1,6 +1,6 @@
 //! Tests specific to PostgreSQL. The conformance tests of state stores are in `state.rs`.
 
-use crate::component::{component, due, world};
+use crate::component::{component, due, unknown_host, world};
 use outrigger_connectors::postgres::StateStore;
 use outrigger_kernel::World;
 use outrigger_state::{ApplyError, Change, Delete, GetError, Item, OutsideStore, Set, Ttl};
@@ -132,14 +132,14 @@ async fn errors_name_cause_and_remedy() {
         (with(&[("password", "wrongpw")]), "check the password"),
         (with(&[]), "set password"),
         (with(&[right, ("database", "nowhere")]), "createdb nowhere"),
-        (with(&[right, ("host", "no-such-host.invalid")]), "no host of that name"),
+        (with(&[right, ("host", &unknown_host())]), "no host of that name"),
         (with(&[right, ("port", &closed)]), "nothing listens"),
         (with(&[right]), "permission denied for schema"),
         (with(&[right, ("connectionString", &full(&certificate))]), "certificate for another name"),
         (with(&[right, ("connectionString", &full("system"))]), "sslRootCert"),
     ] {
         let failure = failure(&store).await;
-        assert!(failure.contains(words), "{words}: {failure}");
+        assert!(failure.contains(words) && failure.contains("tried.yaml:1"), "{words}: {failure}");
         assert!(!failure.contains("wrongpw") && !failure.contains("s3cret"), "{failure}");
     }
     // By its name, the certificate is good; and tables that are there need no right to make some.
@@ -150,6 +150,11 @@ async fn errors_name_cause_and_remedy() {
     assert_eq!(get(&by_name, "a").await.unwrap().data, "1");
     let refused = set(&by_name, json("a", "2")).await.unwrap_err().to_string();
     assert!(refused.contains("permission denied for table"), "{refused}");
+    // The error of a full disk, without filling one.
+    sql("create function no_space() returns trigger language plpgsql as $$ begin raise disk_full; end $$;
+         create trigger no_space before insert on state for each row execute function no_space()");
+    let full = set(&owner, json("b", "1")).await.unwrap_err().to_string();
+    assert!(full.contains("free space") && full.contains("tried.yaml:1"), "{full}");
     sql(&format!("alter database {name} set default_transaction_read_only = on"));
     let replica = opened("v2", &[("connectionString", &url)]).unwrap();
     assert_eq!(get(&replica, "a").await.unwrap().data, "1");

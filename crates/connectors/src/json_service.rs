@@ -65,11 +65,23 @@ impl JsonService {
         let due = Deadline::after(&*self.world, REQUEST_TIMEOUT);
         let timeouts = Timeouts::until(due).end_by(due);
         let answer = self.client.send(&self.base, self.tls.as_ref(), request, timeouts).await;
-        let answer = answer.map_err(|error| error.to_string())?;
+        let answer = answer.map_err(|error| with_remedy(&error.to_string()))?;
         let status = answer.status();
         let content = body::collect(answer.into_body(), RESPONSE_BYTES_MAX).await;
         Ok((status, content.map_err(|error| format!("{}: {error}", self.url()))?))
     }
+}
+
+/// A connection error with its remedy, where one is known.
+fn with_remedy(error: &str) -> String {
+    let remedy = if error.contains("not valid for name") {
+        "; use an address with a name that the certificate has"
+    } else if error.starts_with("cannot connect") {
+        "; check the address, and that the server runs"
+    } else {
+        ""
+    };
+    format!("{error}{remedy}")
 }
 
 /// `text` as part of a path: everything but letters, digits, slashes and `-._~` is escaped. `None` for one that would lead

@@ -3,7 +3,10 @@
 use super::target::Target;
 use outrigger_keyspace::StoreFault;
 use std::{error::Error as _, io};
-use tokio_postgres::{Error, error::SqlState};
+use tokio_postgres::{
+    Error,
+    error::{DbError, Severity, SqlState},
+};
 
 /// A statement that failed. Its text names the server, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +70,10 @@ impl Fault {
     /// Of a statement that was sent.
     pub(super) fn of(target: &Target, error: &Error) -> Self {
         let code = error.code().cloned();
+        let severity = error.as_db_error().and_then(DbError::parsed_severity);
         let effect = match &code {
+            // The server crashes, as it does without space for its write-ahead log; recovery may find the commit.
+            _ if severity == Some(Severity::Panic) => Effect::Unknown,
             Some(code) if *code == SqlState::DISK_FULL => Effect::Full,
             Some(code) if is_contention(code) => Effect::Contended,
             // The server ends the connection, perhaps after it has done the work.
@@ -139,7 +145,7 @@ fn describe_transport(error: &Error) -> String {
         if let Some(error) = cause.downcast_ref::<io::Error>() {
             match error.kind() {
                 io::ErrorKind::ConnectionRefused => {
-                    return "is not there: nothing listens at that address".to_owned();
+                    return "is not there: nothing listens at that address; start it, or check the host and port".to_owned();
                 }
                 io::ErrorKind::TimedOut => return "did not answer in time".to_owned(),
                 _ => {}

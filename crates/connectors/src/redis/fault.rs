@@ -129,8 +129,8 @@ fn describe(target: &Target, error: &RedisError, code: Option<&str>, text: &str)
         Some("MOVED" | "ASK") if target.kind != Kind::Cluster => {
             "is part of a cluster: set redisType: cluster"
         }
-        // The second is what scripts are told.
-        _ if code == Some("NOPERM") || has("can't run this command") => {
+        // The others come from scripts, before and since Redis 7.2.
+        _ if code == Some("NOPERM") || has("can't run this command") || has("ACL failure") => {
             let user = target.user.as_deref().unwrap_or("default");
             return format!(
                 "does not let the user {user} do this: {}; grant it with ACL SETUSER",
@@ -160,7 +160,9 @@ fn describe(target: &Target, error: &RedisError, code: Option<&str>, text: &str)
         _ if has("failed to lookup") => {
             "is not found: there is no host of that name; check redisHost"
         }
-        _ if error.is_connection_refusal() => "is not there: nothing listens at that address",
+        _ if error.is_connection_refusal() => {
+            "is not there: nothing listens at that address; start it, or check redisHost"
+        }
         _ if error.is_timeout() && target.tls.is_some() => {
             "did not answer in time: is that its TLS port?"
         }
