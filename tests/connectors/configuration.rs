@@ -26,19 +26,22 @@ const CASES: &[(&str, Case)] = &[
     ("following keys", |fixture| Box::pin(following(fixture, &["followed"]))),
     ("following all keys", |fixture| Box::pin(following(fixture, &[]))),
     ("changing values over the API", |fixture| Box::pin(changing(fixture))),
-    ("history", |fixture| Box::pin(async { Ok(fixture.store.history("read", 1).await.map(drop)?) })),
+    ("history", |fixture| {
+        Box::pin(async { Ok(fixture.store.history("read", 1).await.map(drop)?) })
+    }),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_table() {
     let embedded = Store::new(Space::new(Memory::new(world()), world()), "settings");
-    let address = Redis::shared().unwrap().address();
-    // A database of its own: asked for all keys, it answers all there are.
-    let entries = [("redisHost", &*address), ("redisDB", "5")];
-    let opened = component("configuration.redis", &entries, |settings, means| {
-        outrigger_connectors::configuration::open("configuration.redis", settings, means)
-    });
-    let redis = AnyStore::Outside { store: opened.unwrap().unwrap(), world: world() };
+    let redis = |server: &Redis| {
+        // A database of its own: asked for all keys, it answers all there are.
+        let entries = [("redisHost", &*server.address()), ("redisDB", "5")];
+        let opened = component("configuration.redis", &entries, |settings, means| {
+            outrigger_connectors::configuration::open("configuration.redis", settings, means)
+        });
+        AnyStore::Outside { store: opened.unwrap().unwrap(), world: world() }
+    };
     let entries =
         [("connectionString", &*DATABASE.1), ("table", "settings"), ("notifyChannel", "changes")];
     let opened = component("configuration.postgresql", &entries, |settings, means| {
@@ -48,7 +51,8 @@ async fn the_table() {
     Postgres::shared().unwrap().sql(&DATABASE.0, TABLE).unwrap();
     let systems = [
         ("embedded", Fixture { store: embedded.into(), change: by_itself }),
-        ("Redis", Fixture { store: redis, change: by_redis }),
+        ("Redis", Fixture { store: redis(Redis::shared().unwrap()), change: by_redis }),
+        ("Valkey", Fixture { store: redis(&VALKEY), change: by_valkey }),
         ("PostgreSQL", Fixture { store: postgres, change: by_postgres }),
     ];
     let mut table = Table::of("Configuration");
@@ -73,7 +77,16 @@ fn by_itself(store: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'sta
 }
 
 fn by_redis(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
-    let server = Redis::shared().unwrap();
+    by_cli(Redis::shared().unwrap(), key, value)
+}
+
+static VALKEY: LazyLock<Redis> = LazyLock::new(|| Redis::valkey().unwrap());
+
+fn by_valkey(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
+    by_cli(&VALKEY, key, value)
+}
+
+fn by_cli(server: &Redis, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
     let done = match value {
         Some(value) => server.cli(&["-n", "5", "SET", key, &format!("{value}||1")]),
         None => server.cli(&["-n", "5", "DEL", key]),

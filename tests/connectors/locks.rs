@@ -27,13 +27,21 @@ const CASES: &[(&str, Case)] = &[
 #[tokio::test(flavor = "multi_thread")]
 async fn the_table() {
     let embedded = Locks::new(Space::new(Memory::new(world()), world()), "locks");
-    let address = Redis::shared().unwrap().address();
-    let opened = component("lock.redis", &[("redisHost", &address)], |settings, means| {
-        outrigger_connectors::locks::open("lock.redis", settings, means)
-    });
-    let redis = AnyLocks::Outside { locks: opened.unwrap().unwrap(), world: world() };
+    let valkey = Redis::valkey().unwrap();
+    let redis = |server: &Redis| {
+        let opened =
+            component("lock.redis", &[("redisHost", &server.address())], |settings, means| {
+                outrigger_connectors::locks::open("lock.redis", settings, means)
+            });
+        AnyLocks::Outside { locks: opened.unwrap().unwrap(), world: world() }
+    };
+    let systems = [
+        ("embedded", AnyLocks::Embedded(embedded)),
+        ("Redis", redis(Redis::shared().unwrap())),
+        ("Valkey", redis(&valkey)),
+    ];
     let mut table = Table::of("Locks");
-    for (system, locks) in [("embedded", AnyLocks::Embedded(embedded)), ("Redis", redis)] {
+    for (system, locks) in systems {
         let outcomes = join_all(CASES.iter().map(|(_, attempt)| attempt(&locks))).await;
         for ((what, _), outcome) in CASES.iter().zip(outcomes) {
             table.note(system, what, outcome);

@@ -51,9 +51,11 @@ async fn the_table() {
     let embedded = Broker::open(embedded, "broker", BrokerSettings::default());
     let nats = Nats::shared().unwrap();
     nats.make_stream("tried").unwrap();
+    let valkey = Redis::valkey().unwrap();
     let systems = [
         ("embedded", embedded.into()),
         ("Redis", redis(Redis::shared().unwrap())),
+        ("Valkey", redis(&valkey)),
         ("NATS JetStream", jetstream(nats)),
         ("Kafka", kafka().await),
     ];

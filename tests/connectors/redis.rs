@@ -1,7 +1,7 @@
 //! Tests specific to Redis. The conformance tests are in the file of each block.
 
 use crate::{
-    component::{component, due, world},
+    component::{component, due, unknown_host, world},
     state::{dapr, open, set, there},
 };
 use futures_util::future::{join, join_all};
@@ -139,17 +139,27 @@ async fn errors_name_cause_and_remedy() {
     assert!(full.contains("no memory left"), "{full}");
     store.apply(vec![Change::Delete(Delete::new("b"))], Vec::new(), due()).await.unwrap();
     cli(&["CONFIG", "SET", "maxmemory", "0"]);
-    cli(&["REPLICAOF", "127.0.0.1", "1"]);
+    let closed = ports::free().to_string();
+    cli(&["REPLICAOF", "127.0.0.1", &closed]);
     let replica = failure(&store).await;
     assert!(replica.contains("read-only replica"), "{replica}");
     let tls = failure(&with(&[("enableTLS", "true"), ("dialTimeout", "2s")])).await;
     assert!(tls.contains("TLS port"), "{tls}");
 
-    let away = failure(&open("state.redis", &[("redisHost", "127.0.0.1:1")])).await;
-    assert!(away.contains("127.0.0.1:1") && away.contains("nothing listens"), "{away}");
-    // No name has parts of more than 63 letters, so no name server is asked.
-    let unknown = failure(&open("state.redis", &[("redisHost", &"a".repeat(64))])).await;
+    let closed = format!("127.0.0.1:{closed}");
+    let away = failure(&open("state.redis", &[("redisHost", &closed)])).await;
+    assert!(away.contains(&closed) && away.contains("nothing listens"), "{away}");
+    let unknown = failure(&open("state.redis", &[("redisHost", &unknown_host())])).await;
     assert!(unknown.contains("no host of that name"), "{unknown}");
+}
+
+/// Valkey words this differently when a script runs the command.
+#[tokio::test]
+async fn a_missing_permission_in_valkey_names_the_remedy() {
+    let server = Redis::valkey().unwrap();
+    server.cli(&["ACL", "SETUSER", "default", "-@write"]).unwrap();
+    let error = failure(&open("state.redis", &[("redisHost", &server.address())])).await;
+    assert!(error.contains("ACL SETUSER"), "{error}");
 }
 
 #[tokio::test]

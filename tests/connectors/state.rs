@@ -32,11 +32,13 @@ const CASES: &[(&str, Case)] = &[
 #[tokio::test(flavor = "multi_thread")]
 async fn the_table() {
     let cluster = Redis::cluster().unwrap();
+    let valkey = Redis::valkey().unwrap();
     let embedded = Space::new(Memory::new(world()), world());
     let systems = [
         ("embedded", AnyStore::Embedded(Store::new(embedded, "state"))),
         ("Redis", redis(&Redis::shared().unwrap().address(), "node")),
         ("Redis Cluster", redis(&cluster[0].address(), "cluster")),
+        ("Valkey", redis(&valkey.address(), "node")),
         ("PostgreSQL v1", postgres("v1")),
         ("PostgreSQL v2", postgres("v2")),
     ];

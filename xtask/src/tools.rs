@@ -40,6 +40,7 @@ pub(crate) fn install() -> Result<()> {
     go_program("dapr-state", "tests/apps/go", "state")?;
     go_program("dapr-workflow", "tests/apps/go/client", "workflow")?;
     kafka::install()?;
+    conda("valkey", &["valkey-server=9.1.0"])?;
     conda("vault", &["vault=2.0.1"])?;
     conda("kubernetes", &["kubernetes-server=1.34.3", "etcd=3.4.16"])?;
     conda("helm", &["kubernetes-helm=4.2.0"])?;

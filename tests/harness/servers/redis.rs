@@ -1,10 +1,11 @@
-//! Redis for tests: one server, one with Sentinels, or a cluster.
+//! Redis and Valkey for tests: one server, one with Sentinels, or a cluster.
 
 use super::Process;
-use crate::{Folder, patience, ports};
+use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, ensure};
 use std::{
     net::TcpStream,
+    path::PathBuf,
     process::{Command, Stdio},
     sync::OnceLock,
 };
@@ -16,6 +17,7 @@ const INSTALL: &str = "sudo apt-get install --no-install-recommends redis-server
 pub struct Redis {
     /// Where it listens, on 127.0.0.1.
     pub port: u16,
+    program: PathBuf,
     options: Vec<String>,
     process: Option<Process>,
     folder: Folder,
@@ -37,9 +39,23 @@ impl Redis {
     /// # Errors
     /// When it cannot be started.
     pub fn start(options: &[&str]) -> Result<Self> {
+        Self::start_program("redis-server".into(), options)
+    }
+
+    /// A Valkey server of the caller's own.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn valkey() -> Result<Self> {
+        let program = tools::root().join(".tools/valkey/bin/valkey-server");
+        ensure!(program.exists(), "{} is missing; run `cargo xtask tools`", program.display());
+        Self::start_program(program, &[])
+    }
+
+    fn start_program(program: PathBuf, options: &[&str]) -> Result<Self> {
         let options = options.iter().map(|option| (*option).to_owned()).collect();
         let folder = Folder::new("redis")?;
-        let mut server = Self { port: ports::free(), options, process: None, folder };
+        let mut server = Self { port: ports::free(), program, options, process: None, folder };
         server.restart()?;
         Ok(server)
     }
@@ -50,7 +66,7 @@ impl Redis {
     /// When it cannot be started.
     pub fn restart(&mut self) -> Result<()> {
         let port = self.port.to_string();
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(&self.program);
         command.args(["--port", &port, "--bind", "127.0.0.1", "--save", ""]);
         command.arg("--dir").arg(self.folder.path()).args(&self.options);
         self.process = Some(run(&command, &self.folder, self.port)?);
