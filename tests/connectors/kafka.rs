@@ -57,6 +57,16 @@ async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
     answer.unwrap_or_else(|_| panic!("waited in vain for {what}"))
 }
 
+/// Publishes a message, as often as it takes.
+async fn publishes_soon(broker: &KafkaBroker, topic: &str) {
+    soon("a publish", async {
+        while broker.publish(topic, vec![message("probe", &[])], due()).await.is_err() {
+            world().sleep(Duration::from_millis(100)).await;
+        }
+    })
+    .await;
+}
+
 /// Reads `count` messages and settles them.
 async fn read(reader: &dyn Reader, count: usize) -> Vec<Received> {
     let mut all = Vec::new();
@@ -224,16 +234,11 @@ async fn outage(brokers: usize) {
         let addresses = server.addresses(Listener::Open);
         let entries = [("brokers", &*addresses), ("deliveryTimeout", "2s")];
         let brief = component("pubsub.kafka", &entries, KafkaBroker::new).unwrap();
-        let probe = || brief.publish("outage", vec![message("probe", &[])], due());
-        soon("a publish", async {
-            while probe().await.is_err() {
-                world().sleep(Duration::from_millis(100)).await;
-            }
-        })
-        .await;
+        publishes_soon(&brief, "outage").await;
         server.kill(0);
         if brokers == 1 {
-            let error = probe().await.unwrap_err().to_string();
+            let published = brief.publish("outage", vec![message("probe", &[])], due()).await;
+            let error = published.unwrap_err().to_string();
             assert!(error.contains("log.dirs") && error.contains("tried.yaml:1"), "{error}");
         }
         let killed = tokio::task::spawn_blocking(move || {
@@ -334,7 +339,7 @@ async fn errors_name_cause_and_remedy() {
     let unknown = format!("{}:9092", unknown_host());
     let closed = format!("127.0.0.1:{}", ports::free());
     let wrong = [
-        (guest, "kafka-acls --topic"),
+        (guest.clone(), "kafka-acls --topic"),
         (password("PLAIN"), "check saslUsername"),
         (password("SHA-256"), "check saslUsername"),
         (certificate(&other_name), "another name"),
@@ -354,6 +359,13 @@ async fn errors_name_cause_and_remedy() {
         let Err(error) = broker.read("missing", "shop", "m").await else { panic!("{remedy}") };
         assert!(error.to_string().contains(remedy), "{remedy}: {error}");
     }
+    // A topic that the user sees, and may not read.
+    server.topic("write-only", 1).await.unwrap();
+    server.let_guest_write("write-only").await.unwrap();
+    let writer = broker(&guest).unwrap();
+    publishes_soon(&writer, "write-only").await;
+    let Err(error) = writer.read("write-only", "shop", "m").await else { panic!("it reads") };
+    assert!(error.to_string().contains("kafka-acls --topic"), "{error}");
 }
 
 /// An app that fails once.

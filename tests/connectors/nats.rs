@@ -102,7 +102,7 @@ async fn a_missing_permission_is_reported_without_a_timeout() {
     let one = || vec![NewMessage::default()];
     let denies = |error: &str, what: &str| {
         assert!(error.contains(&format!("does not let this user {what}")), "{error}");
-        assert!(!error.contains("sesame"), "{error}");
+        assert!(error.contains("tried.yaml:1") && !error.contains("sesame"), "{error}");
     };
 
     let topic = user("topic");
@@ -113,7 +113,6 @@ async fn a_missing_permission_is_reported_without_a_timeout() {
     open.unwrap();
     let Err(PublishError::Outside(closed)) = closed else { panic!("{closed:?}") };
     denies(&closed, "publish to shop.closed");
-    assert!(closed.contains("tried.yaml:1"), "{closed}");
 
     // The server reports this once for each connection.
     let inbox = user("inbox");

@@ -6,7 +6,7 @@
 use super::Process;
 use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, ensure};
-use krafka::admin::{CreateTopicsOptions, NewTopic};
+use krafka::admin::{AclBinding, CreateAclsOptions, CreateTopicsOptions, NewTopic};
 use std::{
     fs,
     path::PathBuf,
@@ -129,6 +129,17 @@ impl Kafka {
         let topic = NewTopic::new(name, partitions, copies)?;
         let made = client.admin().create_topics([topic], CreateTopicsOptions::default()).await?;
         Ok(made.into_values().collect::<krafka::Result<()>>()?)
+    }
+
+    /// Lets [`GUEST`] write to `topic`.
+    ///
+    /// # Errors
+    /// What the brokers say.
+    pub async fn let_guest_write(&self, topic: &str) -> Result<()> {
+        let client = krafka::Kafka::builder(self.addresses(Listener::Open)).connect().await?;
+        let acl = AclBinding::allow_write_topic(topic, format!("User:{GUEST}"));
+        let made = client.admin().create_acls(vec![acl], CreateAclsOptions::default()).await?;
+        Ok(made.into_iter().try_for_each(|(_, outcome)| outcome)?)
     }
 
     /// The certificate by which clients know the first broker, in PEM form.

@@ -94,6 +94,9 @@ pub(super) async fn open(
     };
     let found = within(&**world, made, finding).await;
     found.unwrap_or_else(|_| Err(KrafkaError::unknown_topic(topic))).map_err(fault)?;
+    if let Ok(Some(error)) = within(&**world, made, denied(&kafka, topic)).await {
+        return Err(fault(error));
+    }
     consumer.subscribe([topic]).await.map_err(fault)?;
 
     let mut first = Vec::new();
@@ -139,12 +142,18 @@ async fn find(consumer: &Consumer, topic: &str, world: &dyn World) -> Result<(),
     }
 }
 
-/// The error if the user may not see `topic`: in a consumer's metadata such a topic is merely absent.
+/// The error if the user may not read `topic`. A consumer does not report that: the topic is merely absent, or empty.
 async fn denied(kafka: &Kafka, topic: &str) -> Option<KrafkaError> {
+    // Bits of the authorized operations. Servers that do not compute them leave `DESCRIBE` unset too.
+    const READ: i32 = 1 << 3;
+    const DESCRIBE: i32 = 1 << 8;
+    const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
     let described = kafka.admin().describe_topics([topic], DescribeTopicsOptions::default()).await;
-    let error = described.ok()?.remove(topic)?.err()?;
-    matches!(error, KrafkaError::Broker { code: ErrorCode::TopicAuthorizationFailed, .. })
-        .then_some(error)
+    let is_denied = match described.ok()?.remove(topic)? {
+        Ok(found) => found.authorized_operations? & (READ | DESCRIBE) == DESCRIBE,
+        Err(error) => matches!(error, KrafkaError::Broker { code: DENIED, .. }),
+    };
+    is_denied.then(|| KrafkaError::Broker { code: DENIED, message: topic.to_owned() })
 }
 
 /// A member's assignment and its offsets.
@@ -234,7 +243,7 @@ struct RebalanceListener(Arc<Assignment>);
 impl ConsumerRebalanceListener for RebalanceListener {
     async fn on_partitions_assigned(&self, partitions: &[TopicPartition]) {
         if let Err(error) = self.0.commit_initial(partitions).await {
-            tracing::warn!(topic = &*self.0.topic, %error, "a new group has no place in the topic yet");
+            tracing::warn!(topic = &*self.0.topic, %error, "the initial offsets of a new group are not committed");
         }
         self.0.has_joined.store(true, Ordering::Release);
     }
@@ -322,7 +331,7 @@ impl Poller {
                     return Ok(records);
                 }
                 Err(error) if error.is_retriable() => {
-                    tracing::debug!(topic = &*self.assignment.topic, %error, "asking Kafka again");
+                    tracing::debug!(topic = &*self.assignment.topic, %error, "polling Kafka again");
                     self.world().sleep(pause).await;
                     pause = (pause * 2).min(BACKOFF.1);
                 }
@@ -361,7 +370,7 @@ impl Poller {
         loop {
             self.assignment.settled.notified().await;
             if let Err(error) = self.assignment.commit(&self.consumer).await {
-                tracing::debug!(topic = &*self.assignment.topic, %error, "telling Kafka again what is done");
+                tracing::debug!(topic = &*self.assignment.topic, %error, "committing offsets again");
                 self.assignment.settled.notify_one();
             }
             self.world().sleep(COMMIT_INTERVAL).await;

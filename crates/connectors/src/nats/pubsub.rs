@@ -256,8 +256,9 @@ impl OutsideBroker for JetStream {
             let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
             let (source, wait) =
                 source.map_err(|why| SubscribeError::Outside(self.server.located(&why)))?;
-            Ok(Arc::new(Member::new(source, disconnects, wait, name, permissions))
-                as Arc<dyn Reader>)
+            let origin = self.server.origin.clone();
+            let member = Member::new(source, disconnects, wait, name, permissions, origin);
+            Ok(Arc::new(member) as Arc<dyn Reader>)
         })
     }
 

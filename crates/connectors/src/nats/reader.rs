@@ -88,6 +88,8 @@ pub(super) struct Member {
     /// The consumer's name.
     name: String,
     permissions: Permissions,
+    /// The component, for messages.
+    origin: String,
 }
 
 impl Member {
@@ -98,17 +100,18 @@ impl Member {
         wait: Duration,
         name: String,
         permissions: Permissions,
+        origin: String,
     ) -> Self {
         let wait = if wait.is_zero() { ACK_WAIT } else { wait };
         let source = tokio::sync::Mutex::new((source, disconnects));
-        Self { source, ackers: Mutex::default(), lease: wait / 3, name, permissions }
+        Self { source, ackers: Mutex::default(), lease: wait / 3, name, permissions, origin }
     }
 
     /// Runs a request to the consumer, unless the server denies it.
     async fn permitted<T>(&self, request: impl Future<Output = T>) -> Result<T, String> {
         let guarded =
             self.permissions.guard(|subject| concerns_consumer(subject, &self.name), request);
-        guarded.await.map_err(|violation| violation.to_string())
+        guarded.await.map_err(|violation| format!("{violation} {}", self.origin))
     }
 
     fn ackers(&self) -> MutexGuard<'_, HashMap<Receipt, Arc<Acker>>> {

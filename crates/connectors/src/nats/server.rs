@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// The addresses and credentials of a server or cluster.
 pub(super) struct Server {
     world: Arc<dyn World>,
-    origin: String,
+    pub(super) origin: String,
     addresses: Vec<ServerAddr>,
     options: ConnectOptions,
     prefix: Option<String>,
