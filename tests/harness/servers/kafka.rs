@@ -6,7 +6,7 @@
 use super::Process;
 use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, ensure};
-use krafka::admin::{AclBinding, CreateAclsOptions, CreateTopicsOptions, NewTopic};
+use krafka::admin::{AclBinding, AclPatternType, CreateAclsOptions, CreateTopicsOptions, NewTopic};
 use std::{
     fs,
     path::PathBuf,
@@ -137,7 +137,9 @@ impl Kafka {
     /// What the brokers say.
     pub async fn let_guest_write(&self, topic: &str) -> Result<()> {
         let client = krafka::Kafka::builder(self.addresses(Listener::Open)).connect().await?;
-        let acl = AclBinding::allow_write_topic(topic, format!("User:{GUEST}"));
+        let mut acl = AclBinding::allow_write_topic(topic, format!("User:{GUEST}"));
+        // The protocol's `LITERAL`: the client's own has the number of `MATCH`.
+        acl.pattern_type = AclPatternType::from_i8(3);
         let made = client.admin().create_acls(vec![acl], CreateAclsOptions::default()).await?;
         Ok(made.into_iter().try_for_each(|(_, outcome)| outcome)?)
     }
