@@ -96,14 +96,14 @@ impl KubernetesSecrets {
             }),
             StatusCode::NOT_FOUND => Ok(None),
             status => {
-                let said: ErrorBody = serde_json::from_slice(&content).unwrap_or_default();
+                let body: ErrorBody = serde_json::from_slice(&content).unwrap_or_default();
                 let remedy = match status {
                     StatusCode::FORBIDDEN => {
                         "; the service account needs a role that may get and list secrets"
                     }
                     _ => "",
                 };
-                Err(format!("Kubernetes at {url} answered {status}: {}{remedy}", said.message))
+                Err(format!("Kubernetes at {url} answered {status}: {}{remedy}", body.message))
             }
         }
     }

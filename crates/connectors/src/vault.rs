@@ -130,10 +130,10 @@ impl Vault {
         let url = self.service.url();
         if status != StatusCode::OK {
             let refusal: ErrorBody = serde_json::from_slice(&content).unwrap_or_default();
-            let said = refusal.errors.join(" ");
-            let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+            let errors = refusal.errors.join(" ");
+            let errors = errors.split_whitespace().collect::<Vec<_>>().join(" ");
             // A missing secret has an empty error list; a missing engine does not.
-            if status == StatusCode::NOT_FOUND && said.is_empty() {
+            if status == StatusCode::NOT_FOUND && errors.is_empty() {
                 return Ok(None);
             }
             let remedy = match status {
@@ -142,7 +142,7 @@ impl Vault {
                 }
                 _ => "",
             };
-            return Err(format!("Vault at {url} answered {status} for {target}: {said}{remedy}"));
+            return Err(format!("Vault at {url} answered {status} for {target}: {errors}{remedy}"));
         }
         let answer = serde_json::from_slice::<Answer<T>>(&content);
         let answer = answer.map_err(|error| {

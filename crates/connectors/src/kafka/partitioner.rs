@@ -34,7 +34,7 @@ mod tests {
     use krafka::producer::Partitioner;
 
     #[test]
-    fn a_key_has_the_partition_that_the_reference_gives_it() {
+    fn a_key_has_the_same_partition_as_in_dapr() {
         // Test vectors of the algorithm's authors.
         assert_eq!(hash(b""), 0x811c_9dc5);
         assert_eq!(hash(b"a"), 0xe40c_292c);

@@ -101,10 +101,10 @@ pub(super) fn incoming(record: ConsumerRecord, options: &Options) -> Received {
     metadata.retain(|name, _| !name.eq_ignore_ascii_case(SCHEMA_TYPE));
     let lane = u64::from(partition.unsigned_abs());
     let published_at = u64::try_from(timestamp).ok().map(Wall);
-    let said = metadata.remove(EXPIRES).and_then(|at| at.parse().ok()).map(Wall);
+    let explicit = metadata.remove(EXPIRES).and_then(|at| at.parse().ok()).map(Wall);
     let lifetime = entry(&metadata, LIFETIME).and_then(|seconds| seconds.parse().ok());
     let lasts = lifetime.map(Duration::from_secs).zip(published_at);
-    let expires_at = said.or_else(|| lasts.map(|(lifetime, at)| at.plus(lifetime)));
+    let expires_at = explicit.or_else(|| lasts.map(|(lifetime, at)| at.plus(lifetime)));
     Received {
         receipt: Receipt { group: lane, number: offset.unsigned_abs() },
         id: format!("{partition}-{offset}"),

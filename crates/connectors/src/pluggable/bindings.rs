@@ -51,11 +51,11 @@ impl Output for PluggableBinding {
                 client.max_decoding_message_size(MESSAGE_BYTES_MAX).invoke(asked).await
             };
             let answer = self.0.call(due, work).await.map_err(|failed| {
-                let said = failed.to_string();
+                let message = failed.to_string();
                 if failed.did_nothing() {
-                    BindingError::Unavailable(said)
+                    BindingError::Unavailable(message)
                 } else {
-                    BindingError::Failed(said)
+                    BindingError::Failed(message)
                 }
             })?;
             let data = Some(answer.data).filter(|data| !data.is_empty());

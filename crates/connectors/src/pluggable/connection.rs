@@ -223,17 +223,17 @@ impl Link {
         for service in self.offer.services.iter().filter(|one| **one != TRANSACTIONS) {
             let metadata = MetadataRequest { properties: self.settings.clone() };
             let settings = InitRequest { metadata: Some(metadata) };
-            let said = call::<_, InitResponse>(&channel, service, "Init", settings).await;
-            said.map_err(|status| format!("refuses its settings: {}", status.message()))?;
+            let response = call::<_, InitResponse>(&channel, service, "Init", settings).await;
+            response.map_err(|status| format!("refuses its settings: {}", status.message()))?;
             let question = match *service {
                 super::INPUT => continue,
                 super::OUTPUT => "ListOperations",
                 _ => "Features",
             };
-            let said =
+            let response =
                 call::<_, FeaturesResponse>(&channel, service, question, FeaturesRequest {}).await;
-            match said {
-                Ok(said) => features.extend(said.features),
+            match response {
+                Ok(response) => features.extend(response.features),
                 Err(status) if status.code() == Code::Unimplemented => {}
                 Err(status) => {
                     return Err(format!("does not say what it can do: {}", status.message()));

@@ -68,16 +68,16 @@ impl Outbox {
 
     async fn publish_all(&self, publisher: &dyn Handler) -> String {
         let Means { world, component, .. } = self.client.means();
-        let (mut pause, mut told) = (BACKOFF.0, String::new());
+        let (mut pause, mut logged) = (BACKOFF.0, String::new());
         loop {
             let why = match self.follow(publisher, &mut pause).await {
                 Ok(why) => why,
                 Err(fault) => fault.to_string(),
             };
             // Log each cause once.
-            if why != told {
+            if why != logged {
                 tracing::warn!("the outbox {} of {component} waits: {why}", self.table);
-                told = why;
+                logged = why;
             }
             world.sleep(pause).await;
             pause = (pause * 2).min(BACKOFF.1);

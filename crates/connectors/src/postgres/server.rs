@@ -20,12 +20,12 @@ impl Server {
     /// # Errors
     /// What is wrong with it, without its password.
     pub fn read(text: &str) -> Result<Self, String> {
-        let mut said = pairs(text)?;
+        let mut params = pairs(text)?;
         // Of several hosts the primary is wanted.
-        said.entry("target_session_attrs".to_owned()).or_insert_with(|| "read-write".to_owned());
-        let (config, tls) = driver(&mut said)?;
+        params.entry("target_session_attrs".to_owned()).or_insert_with(|| "read-write".to_owned());
+        let (config, tls) = driver(&mut params)?;
         let database = config.get_dbname().or(config.get_user()).unwrap_or_default();
-        let place = format!("{}/{database}", place(&said));
+        let place = format!("{}/{database}", place(&params));
         Ok(Self { config, tls: MakeRustlsConnect::new(tls), place })
     }
 

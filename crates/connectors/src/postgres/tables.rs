@@ -96,8 +96,8 @@ impl Tables {
         }
         let text = format!("SELECT value FROM {} WHERE key = $1", self.settings);
         let rows = lease.read(&Sql::new(text, [Type::TEXT]), &[&self.progress]).await?;
-        let said = rows.first().and_then(|row| row.get::<_, String>(0).parse().ok());
-        Ok(said.unwrap_or_default())
+        let level = rows.first().and_then(|row| row.get::<_, String>(0).parse().ok());
+        Ok(level.unwrap_or_default())
     }
 
     fn steps(&self) -> Vec<String> {

@@ -82,7 +82,7 @@ impl Target {
         let named = settings.text("connectionString").map(|text| ("connectionString", text));
         let named = named.or_else(|| settings.text("url").map(|text| ("url", text)));
         let (name, text) = named.unwrap_or(("connectionString", ""));
-        let mut said = pairs(text).map_err(|why| settings.unusable(name, &why))?;
+        let mut params = pairs(text).map_err(|why| settings.unusable(name, &why))?;
         for (own, key) in [
             ("host", "host"),
             ("hostaddr", "hostaddr"),
@@ -93,10 +93,10 @@ impl Target {
             ("sslRootCert", "sslrootcert"),
         ] {
             if let Some(value) = settings.text(own) {
-                said.insert(key.to_owned(), value.to_owned());
+                params.insert(key.to_owned(), value.to_owned());
             }
         }
-        if said.is_empty() {
+        if params.is_empty() {
             settings.required("connectionString")?;
         }
         for other in ["useAzureAD", "useAWSIAM"] {
@@ -106,7 +106,7 @@ impl Target {
             }
         }
         let mode =
-            settings.text("queryExecMode").or(said.get("default_query_exec_mode").map(|s| &**s));
+            settings.text("queryExecMode").or(params.get("default_query_exec_mode").map(|s| &**s));
         let prepares = match mode {
             None | Some("cache_statement") => true,
             Some("cache_describe" | "describe_exec" | "exec" | "simple_protocol") => false,
@@ -116,12 +116,12 @@ impl Target {
                 return Err(settings.malformed("queryExecMode", wanted));
             }
         };
-        let in_string = said.get("pool_max_conns").and_then(|count| count.parse().ok());
+        let in_string = params.get("pool_max_conns").and_then(|count| count.parse().ok());
         let connections = settings.integer("maxConns", 0..=1_000)?.filter(|count| *count > 0);
         let connections = connections.or(in_string).unwrap_or(CONNECTIONS);
-        let (config, tls) = driver(&mut said).map_err(|why| settings.unusable(name, &why))?;
+        let (config, tls) = driver(&mut params).map_err(|why| settings.unusable(name, &why))?;
         Ok(Self {
-            place: place(&said),
+            place: place(&params),
             origin,
             user: config.get_user().unwrap_or_default().to_owned(),
             database: config.get_dbname().or(config.get_user()).unwrap_or_default().to_owned(),
@@ -134,7 +134,7 @@ impl Target {
                 Some(short) if short < Duration::from_secs(1) => {
                     return Err(settings.malformed("timeout", "a second or more"));
                 }
-                said => said.unwrap_or(REQUEST_TIMEOUT),
+                timeout => timeout.unwrap_or(REQUEST_TIMEOUT),
             },
             prepares,
         })
@@ -159,14 +159,14 @@ pub(super) fn time(
 
 /// The driver's configuration: its own keys, and all others as session settings.
 pub(super) fn driver(
-    said: &mut BTreeMap<String, String>,
+    params: &mut BTreeMap<String, String>,
 ) -> Result<(Config, ClientConfig), String> {
     let files = Files {
-        authorities: said.remove("sslrootcert"),
-        certificate: said.remove("sslcert"),
-        key: said.remove("sslkey"),
+        authorities: params.remove("sslrootcert"),
+        certificate: params.remove("sslcert"),
+        key: params.remove("sslkey"),
     };
-    let mode = said.remove("sslmode").unwrap_or_default().to_ascii_lowercase();
+    let mode = params.remove("sslmode").unwrap_or_default().to_ascii_lowercase();
     let (mode, check) = match (&*mode, &files.authorities) {
         ("disable", _) => ("disable", Check::Nothing),
         ("" | "allow" | "prefer", _) => ("prefer", Check::Nothing),
@@ -175,12 +175,12 @@ pub(super) fn driver(
         ("verify-full", _) => ("require", Check::Name),
         _ => return Err("sslmode is disable, prefer, require, verify-ca or verify-full".to_owned()),
     };
-    if !said.contains_key("hostaddr") {
-        said.entry("host".to_owned()).or_insert_with(|| "localhost".to_owned());
+    if !params.contains_key("hostaddr") {
+        params.entry("host".to_owned()).or_insert_with(|| "localhost".to_owned());
     }
     let mut text = format!("sslmode={mode}");
-    let mut session = said.get("options").cloned().unwrap_or_default();
-    for (key, value) in said.iter() {
+    let mut session = params.get("options").cloned().unwrap_or_default();
+    for (key, value) in params.iter() {
         let known = DRIVER_KEYS.contains(&&**key) || key == "user";
         if known && key != "options" {
             text.push_str(&format!(" {key}='{}'", value.replace('\\', r"\\").replace('\'', r"\'")));
@@ -209,10 +209,10 @@ fn reason(error: &tokio_postgres::Error) -> String {
     std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
-pub(super) fn place(said: &BTreeMap<String, String>) -> String {
-    let said = |key: &str| said.get(key).map(String::as_str).unwrap_or_default();
-    let hosts = if said("host").is_empty() { said("hostaddr") } else { said("host") };
-    let mut ports = said("port").split(',');
+pub(super) fn place(params: &BTreeMap<String, String>) -> String {
+    let params = |key: &str| params.get(key).map(String::as_str).unwrap_or_default();
+    let hosts = if params("host").is_empty() { params("hostaddr") } else { params("host") };
+    let mut ports = params("port").split(',');
     let mut port = "5432";
     let written = hosts.split(',').map(|host| {
         port = ports.next().filter(|port| !port.is_empty()).unwrap_or(port);
@@ -319,8 +319,8 @@ mod tests {
             r"host=db port=6432 user=me password='p@ss w' dbname=shop sslmode=disable search_path=app",
             " host = db  database=shop port=6432 user=me password=p@ss\\ w sslmode=disable search_path=app ",
         ] {
-            let mut said = pairs(text).unwrap();
-            let (config, _) = driver(&mut said).unwrap();
+            let mut params = pairs(text).unwrap();
+            let (config, _) = driver(&mut params).unwrap();
             assert_eq!(config.get_hosts(), [Host::Tcp("db".to_owned())], "{text}");
             assert_eq!((config.get_user(), config.get_dbname()), (Some("me"), Some("shop")));
             assert_eq!(config.get_password(), Some(&b"p@ss w"[..]), "{text}");
@@ -330,35 +330,35 @@ mod tests {
             );
             assert_eq!(config.get_options(), Some("-c search_path=app"));
             assert_eq!(config.get_connect_timeout(), Some(&Duration::from_secs(5)));
-            assert_eq!(place(&said), "db:6432");
+            assert_eq!(place(&params), "db:6432");
         }
     }
 
     #[test]
     fn several_hosts_sockets_and_what_is_left_out() {
-        let mut said =
+        let mut params =
             pairs("postgresql://a:1,[::1]:2,c/x?target_session_attrs=read-write").unwrap();
-        let (config, _) = driver(&mut said).unwrap();
+        let (config, _) = driver(&mut params).unwrap();
         assert_eq!((config.get_hosts().len(), config.get_ports()), (3, &[1, 2, 5432][..]));
-        assert_eq!(place(&said), "a:1, ::1:2, c:5432");
-        let mut said = pairs("user=postgres pool_max_conns=3").unwrap();
-        let (config, _) = driver(&mut said).unwrap();
-        assert_eq!((place(&said).as_str(), config.get_options()), ("localhost:5432", None));
-        let mut said = pairs("postgres://me@%2Fvar%2Frun%2Fpostgresql/x").unwrap();
-        driver(&mut said).unwrap();
-        assert_eq!(place(&said), "/var/run/postgresql");
+        assert_eq!(place(&params), "a:1, ::1:2, c:5432");
+        let mut params = pairs("user=postgres pool_max_conns=3").unwrap();
+        let (config, _) = driver(&mut params).unwrap();
+        assert_eq!((place(&params).as_str(), config.get_options()), ("localhost:5432", None));
+        let mut params = pairs("postgres://me@%2Fvar%2Frun%2Fpostgresql/x").unwrap();
+        driver(&mut params).unwrap();
+        assert_eq!(place(&params), "/var/run/postgresql");
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_the_password() {
+    fn errors_leave_out_the_password() {
         assert!(pairs("localhost").unwrap_err().contains("postgres://"));
-        for (text, told) in [
+        for (text, expected) in [
             ("host=a password=secret sslmode=on", "verify-full"),
             ("host=a password=secret port=x", "port"),
             ("host=a password=secret sslmode=verify-full sslrootcert=/none.pem", "/none.pem"),
         ] {
             let why = driver(&mut pairs(text).unwrap()).err().unwrap();
-            assert!(why.contains(told) && !why.contains("secret"), "{why}");
+            assert!(why.contains(expected) && !why.contains("secret"), "{why}");
         }
     }
 }

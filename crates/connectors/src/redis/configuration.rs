@@ -91,9 +91,9 @@ impl RedisConfiguration {
     /// Adds our flags to `notify-keyspace-events`. Where `CONFIG` is denied, an operator may have set them.
     async fn enable_notifications(&self) {
         let asked = self.client.read(cmd("CONFIG").arg("GET").arg("notify-keyspace-events")).await;
-        let told = asked.map(|(_, flags): (String, String)| flags);
+        let current = asked.map(|(_, flags): (String, String)| flags);
         let has = |flags: &str, flag| flags.contains(flag) || (flag != 'K' && flags.contains('A'));
-        let outcome = match told {
+        let outcome = match current {
             Ok(flags) if NOTIFICATIONS.chars().all(|flag| has(&flags, flag)) => Ok(()),
             Ok(flags) => {
                 let mut set = cmd("CONFIG");

@@ -269,11 +269,11 @@ impl Member {
         end: impl Fn(&mut Cmd),
     ) -> Result<(), String> {
         for chunk in receipts.chunks(BATCH_MAX) {
-            let mut told = Cmd::new();
-            command(&mut told);
-            told.arg(chunk.iter().map(|receipt| id(*receipt)).collect::<Vec<_>>());
-            end(&mut told);
-            let answer = self.client.write::<Value>(&told).await;
+            let mut cmd = Cmd::new();
+            command(&mut cmd);
+            cmd.arg(chunk.iter().map(|receipt| id(*receipt)).collect::<Vec<_>>());
+            end(&mut cmd);
+            let answer = self.client.write::<Value>(&cmd).await;
             answer.map_err(|fault| fault.to_string())?;
         }
         Ok(())
@@ -309,8 +309,8 @@ impl Reader for Member {
 
     fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let command = |told: &mut Cmd| {
-                told.arg("XACK").arg(&self.topic).arg(&self.group);
+            let command = |cmd: &mut Cmd| {
+                cmd.arg("XACK").arg(&self.topic).arg(&self.group);
             };
             self.for_entries(&receipts, command, |_| {}).await
         })
@@ -318,11 +318,11 @@ impl Reader for Member {
 
     fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let command = |told: &mut Cmd| {
-                told.arg("XCLAIM").arg(&self.topic).arg(&self.group).arg(&self.name).arg(0);
+            let command = |cmd: &mut Cmd| {
+                cmd.arg("XCLAIM").arg(&self.topic).arg(&self.group).arg(&self.name).arg(0);
             };
-            let end = |told: &mut Cmd| {
-                told.arg("JUSTID");
+            let end = |cmd: &mut Cmd| {
+                cmd.arg("JUSTID");
             };
             self.for_entries(&receipts, command, end).await
         })
