@@ -1,6 +1,6 @@
-//! Kafka: what is particular to it. What every broker can do is tested for all of them together.
+//! Tests specific to Kafka. The conformance tests of brokers are in `pubsub.rs`.
 
-use crate::component::{component, due, world};
+use crate::component::{component, due, unknown_host, world};
 use bytes::Bytes;
 use krafka::consumer::{AutoOffsetReset, ConsumerRecord};
 use outrigger_bindings::{Event, Handler, Request};
@@ -10,9 +10,10 @@ use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_tests::{
     App as HttpApp, Start, eventually,
     patience::{SOON, Stopwatch},
+    ports,
     servers::{
         Kafka,
-        kafka::{Door, USER},
+        kafka::{GUEST, Listener, USER},
     },
 };
 use serde_json::json;
@@ -25,18 +26,23 @@ use std::{
     time::Duration,
 };
 
+/// On a busy machine a broker that has just started takes longer than the default allows.
+pub(crate) const SLOW_BROKER: (&str, &str) = ("deliveryTimeout", "30s");
+
 fn server() -> &'static Kafka {
     Kafka::shared().unwrap()
 }
 
 fn broker(entries: &[(&str, &str)]) -> Result<KafkaBroker, String> {
-    component("pubsub.kafka", entries, |settings, means| {
+    component("pubsub.kafka", &[entries, &[SLOW_BROKER]].concat(), |settings, means| {
         KafkaBroker::new(settings, means).map_err(|issue| issue.to_string())
     })
 }
 
 fn open_broker(server: &Kafka) -> Arc<KafkaBroker> {
-    Arc::new(broker(&[("brokers", &server.addresses(Door::Open)), ("authType", "none")]).unwrap())
+    Arc::new(
+        broker(&[("brokers", &server.addresses(Listener::Open)), ("authType", "none")]).unwrap(),
+    )
 }
 
 fn message(text: impl Into<Bytes>, metadata: &[(&str, &str)]) -> NewMessage {
@@ -49,6 +55,16 @@ async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
     let deadline = Deadline::after(&*world(), Duration::from_secs(60));
     let answer = within(&*world(), deadline, work).await;
     answer.unwrap_or_else(|_| panic!("waited in vain for {what}"))
+}
+
+/// Publishes a message, as often as it takes.
+async fn publishes_soon(broker: &KafkaBroker, topic: &str) {
+    soon("a publish", async {
+        while broker.publish(topic, vec![message("probe", &[])], due()).await.is_err() {
+            world().sleep(Duration::from_millis(100)).await;
+        }
+    })
+    .await;
 }
 
 /// Reads `count` messages and settles them.
@@ -64,7 +80,7 @@ async fn read(reader: &dyn Reader, count: usize) -> Vec<Received> {
 
 /// What a client of another program sees.
 async fn seen(server: &Kafka, topic: &str, count: usize) -> Vec<ConsumerRecord> {
-    let client = krafka::Kafka::builder(server.addresses(Door::Open)).connect().await.unwrap();
+    let client = krafka::Kafka::builder(server.addresses(Listener::Open)).connect().await.unwrap();
     let consumer = client.consumer_without_group().auto_offset_reset(AutoOffsetReset::Earliest);
     let consumer = consumer.build().await.unwrap();
     consumer.subscribe([topic]).await.unwrap();
@@ -76,7 +92,7 @@ async fn seen(server: &Kafka, topic: &str, count: usize) -> Vec<ConsumerRecord> 
 }
 
 #[tokio::test]
-async fn keys_and_headers_are_those_of_the_reference() {
+async fn keys_and_headers_match_dapr() {
     let server = server();
     server.topic("headers", 4).await.unwrap();
     let broker = open_broker(server);
@@ -214,10 +230,19 @@ async fn outage(brokers: usize) {
     };
     let breaking = async {
         world().sleep(Duration::from_secs(1)).await;
+        // A broker whose only disk is full stops, and clients see the same as here.
+        let addresses = server.addresses(Listener::Open);
+        let entries = [("brokers", &*addresses), ("deliveryTimeout", "2s")];
+        let brief = component("pubsub.kafka", &entries, KafkaBroker::new).unwrap();
+        publishes_soon(&brief, "outage").await;
+        server.kill(0);
+        if brokers == 1 {
+            let published = brief.publish("outage", vec![message("probe", &[])], due()).await;
+            let error = published.unwrap_err().to_string();
+            assert!(error.contains("log.dirs") && error.contains("tried.yaml:1"), "{error}");
+        }
         let killed = tokio::task::spawn_blocking(move || {
-            server.kill(0);
             if brokers == 1 {
-                std::thread::sleep(Duration::from_secs(2));
                 server.restart(0).unwrap();
             }
             server
@@ -260,13 +285,13 @@ async fn every_login_and_certificate_is_served() {
         ]
     };
     let ways = [
-        (Door::Login, [login("PLAIN"), vec![("disableTls", "true")]].concat()),
-        (Door::Login, [login("SHA-256"), vec![("disableTls", "true")]].concat()),
-        (Door::Both, [login("SHA-512"), vec![("caCert", &*trusted)]].concat()),
-        (Door::Both, [login("PLAIN"), vec![("skipVerify", "true")]].concat()),
-        (Door::Tls, vec![("authType", "certificate"), ("caCert", &*trusted)]),
+        (Listener::Login, [login("PLAIN"), vec![("disableTls", "true")]].concat()),
+        (Listener::Login, [login("SHA-256"), vec![("disableTls", "true")]].concat()),
+        (Listener::Both, [login("SHA-512"), vec![("caCert", &*trusted)]].concat()),
+        (Listener::Both, [login("PLAIN"), vec![("skipVerify", "true")]].concat()),
+        (Listener::Tls, vec![("authType", "certificate"), ("caCert", &*trusted)]),
         (
-            Door::Tls,
+            Listener::Tls,
             vec![
                 ("authType", "mtls"),
                 ("caCert", &*trusted),
@@ -275,21 +300,24 @@ async fn every_login_and_certificate_is_served() {
             ],
         ),
     ];
-    for (door, mut entries) in ways {
-        let addresses = server.addresses(door);
+    for (listener, mut entries) in ways {
+        let addresses = server.addresses(listener);
         entries.push(("brokers", &addresses));
         let broker = broker(&entries).unwrap();
         let published = broker.publish("logins", vec![message("hello", &[])], due()).await;
-        published.unwrap_or_else(|error| panic!("{door:?}, {}: {error}", entries[0].1));
+        published.unwrap_or_else(|error| panic!("{listener:?}, {}: {error}", entries[0].1));
     }
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_soon_with_the_remedy() {
+async fn errors_name_cause_and_remedy() {
     let server = server();
     let trusted = server.certificate().unwrap();
-    let (login, tls, open) =
-        (server.addresses(Door::Login), server.addresses(Door::Tls), server.addresses(Door::Open));
+    let (login, tls, open) = (
+        server.addresses(Listener::Login),
+        server.addresses(Listener::Tls),
+        server.addresses(Listener::Open),
+    );
     let other_name = tls.replace("localhost", "127.0.0.1");
     let password = |mechanism| {
         vec![
@@ -302,25 +330,42 @@ async fn what_is_wrong_is_said_soon_with_the_remedy() {
     };
     let certificate =
         |at| vec![("brokers", at), ("authType", "certificate"), ("caCert", &*trusted)];
+    let guest = vec![
+        ("brokers", &*login),
+        ("saslUsername", GUEST),
+        ("saslPassword", USER.1),
+        ("disableTls", "true"),
+    ];
+    let unknown = format!("{}:9092", unknown_host());
+    let closed = format!("127.0.0.1:{}", ports::free());
     let wrong = [
+        (guest.clone(), "kafka-acls --topic"),
         (password("PLAIN"), "check saslUsername"),
         (password("SHA-256"), "check saslUsername"),
         (certificate(&other_name), "another name"),
         (certificate(&open), "speaks no TLS"),
-        (vec![("brokers", "no-such-host.invalid:9092")], "no host of that name"),
-        (vec![("brokers", "127.0.0.1:9")], "nothing listens"),
+        (vec![("brokers", &*unknown)], "no host of that name"),
+        (vec![("brokers", &*closed)], "nothing listens"),
         (vec![("brokers", &*open)], "no such topic"),
     ];
     for (entries, remedy) in wrong {
         let broker = broker(&entries).unwrap();
         let started = Stopwatch::start();
-        let told = broker.publish("missing", vec![message("hello", &[])], due()).await;
-        let (told, took) = (told.unwrap_err().to_string(), started.elapsed());
-        assert!(told.contains(remedy) && !told.contains("secret word"), "{remedy}: {told}");
-        assert!(took < SOON, "{told}: {took:?}");
-        let Err(told) = broker.read("missing", "shop", "m").await else { panic!("{remedy}") };
-        assert!(told.to_string().contains(remedy), "{remedy}: {told}");
+        let error = broker.publish("missing", vec![message("hello", &[])], due()).await;
+        let (error, took) = (error.unwrap_err().to_string(), started.elapsed());
+        assert!(error.contains(remedy) && !error.contains("secret word"), "{remedy}: {error}");
+        assert!(error.contains("tried.yaml:1") && !error.contains(USER.1), "{error}");
+        assert!(took < SOON, "{error}: {took:?}");
+        let Err(error) = broker.read("missing", "shop", "m").await else { panic!("{remedy}") };
+        assert!(error.to_string().contains(remedy), "{remedy}: {error}");
     }
+    // A topic that the user sees, and may not read.
+    server.topic("write-only", 1).await.unwrap();
+    server.let_guest_write("write-only").await.unwrap();
+    let writer = broker(&guest).unwrap();
+    publishes_soon(&writer, "write-only").await;
+    let Err(error) = writer.read("write-only", "shop", "m").await else { panic!("it reads") };
+    assert!(error.to_string().contains("kafka-acls --topic"), "{error}");
 }
 
 /// An app that fails once.
@@ -340,11 +385,12 @@ impl Handler for App {
 async fn a_binding_writes_and_reads() {
     let server = server();
     server.topic("bound", 1).await.unwrap();
-    let addresses = server.addresses(Door::Open);
+    let addresses = server.addresses(Listener::Open);
     let entries = [
         ("brokers", &*addresses),
         ("topics", "bound"),
         ("publishTopic", "bound"),
+        SLOW_BROKER,
         ("initialOffset", "oldest"),
     ];
     let binding = component("bindings.kafka", &entries, |settings, means| {
@@ -382,9 +428,13 @@ async fn values_are_avro_in_the_topic_and_json_in_the_app() -> anyhow::Result<()
         &json!({"schema": schema}),
     )?;
     let url = format!("http://127.0.0.1:{}/v1.0-alpha1/schema-registry", registry.ports.http);
-    let brokers = server.addresses(Door::Open);
-    let entries =
-        [("brokers", &*brokers), ("schemaRegistryURL", &url), ("initialOffset", "oldest")];
+    let brokers = server.addresses(Listener::Open);
+    let entries = [
+        ("brokers", &*brokers),
+        ("schemaRegistryURL", &url),
+        ("initialOffset", "oldest"),
+        SLOW_BROKER,
+    ];
     // The route does not exist, so every event becomes a dead letter.
     let subscription = json!({
         "apiVersion": "dapr.io/v2alpha1", "kind": "Subscription", "metadata": {"name": "avro"},

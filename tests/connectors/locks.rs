@@ -1,5 +1,5 @@
-//! What every lock store can do, tried on the embedded store and on each system. The table under "Locks" in
-//! `docs/reference/connectors.md` says what came of it.
+//! Conformance tests of lock stores: the embedded store and each system. They write the table under "Locks" in
+//! `docs/reference/connectors.md`.
 
 use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
@@ -10,9 +10,9 @@ use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_tests::{servers::Redis, table::Table};
 use std::time::Duration;
 
-type Try = for<'a> fn(&'a AnyLocks) -> BoxFuture<'a, Result<()>>;
+type Case = for<'a> fn(&'a AnyLocks) -> BoxFuture<'a, Result<()>>;
 
-const TRIES: &[(&str, Try)] = &[
+const CASES: &[(&str, Case)] = &[
     ("one owner at a time", |locks| Box::pin(one_owner(locks))),
     ("a lock ends with its lifetime", |locks| Box::pin(lifetime(locks))),
     ("renewing", |locks| Box::pin(renewing(locks))),
@@ -27,15 +27,23 @@ const TRIES: &[(&str, Try)] = &[
 #[tokio::test(flavor = "multi_thread")]
 async fn the_table() {
     let embedded = Locks::new(Space::new(Memory::new(world()), world()), "locks");
-    let address = Redis::shared().unwrap().address();
-    let opened = component("lock.redis", &[("redisHost", &address)], |settings, means| {
-        outrigger_connectors::locks::open("lock.redis", settings, means)
-    });
-    let redis = AnyLocks::Outside { locks: opened.unwrap().unwrap(), world: world() };
+    let valkey = Redis::valkey().unwrap();
+    let redis = |server: &Redis| {
+        let opened =
+            component("lock.redis", &[("redisHost", &server.address())], |settings, means| {
+                outrigger_connectors::locks::open("lock.redis", settings, means)
+            });
+        AnyLocks::Outside { locks: opened.unwrap().unwrap(), world: world() }
+    };
+    let systems = [
+        ("embedded", AnyLocks::Embedded(embedded)),
+        ("Redis", redis(Redis::shared().unwrap())),
+        ("Valkey", redis(&valkey)),
+    ];
     let mut table = Table::of("Locks");
-    for (system, locks) in [("embedded", AnyLocks::Embedded(embedded)), ("Redis", redis)] {
-        let outcomes = join_all(TRIES.iter().map(|(_, attempt)| attempt(&locks))).await;
-        for ((what, _), outcome) in TRIES.iter().zip(outcomes) {
+    for (system, locks) in systems {
+        let outcomes = join_all(CASES.iter().map(|(_, attempt)| attempt(&locks))).await;
+        for ((what, _), outcome) in CASES.iter().zip(outcomes) {
             table.note(system, what, outcome);
         }
     }

@@ -1,6 +1,6 @@
-//! PostgreSQL: what is particular to it. What every store can do is tested for all of them together.
+//! Tests specific to PostgreSQL. The conformance tests of state stores are in `state.rs`.
 
-use crate::component::{component, due, world};
+use crate::component::{component, due, unknown_host, world};
 use outrigger_connectors::postgres::StateStore;
 use outrigger_kernel::World;
 use outrigger_state::{ApplyError, Change, Delete, GetError, Item, OutsideStore, Set, Ttl};
@@ -29,7 +29,7 @@ async fn get(store: &StateStore, key: &str) -> Option<Item> {
 }
 
 /// What a failed call says.
-async fn told(store: &StateStore) -> String {
+async fn failure(store: &StateStore) -> String {
     let started = outrigger_tests::patience::Stopwatch::start();
     let error: GetError = store.get_many(&["a".to_owned()]).await.unwrap_err();
     assert!(started.elapsed() < outrigger_tests::patience::SOON, "{error}");
@@ -109,7 +109,7 @@ async fn many_writers_and_transactions_in_each_others_way() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_with_the_remedy() {
+async fn errors_name_cause_and_remedy() {
     let (name, url) = server().database().unwrap();
     let sql = |text: &str| server().sql(&name, text).unwrap();
     sql(&format!("create role ann{name} login password 's3cret'"));
@@ -132,15 +132,15 @@ async fn what_is_wrong_is_said_with_the_remedy() {
         (with(&[("password", "wrongpw")]), "check the password"),
         (with(&[]), "set password"),
         (with(&[right, ("database", "nowhere")]), "createdb nowhere"),
-        (with(&[right, ("host", "no-such-host.invalid")]), "no host of that name"),
+        (with(&[right, ("host", &unknown_host())]), "no host of that name"),
         (with(&[right, ("port", &closed)]), "nothing listens"),
         (with(&[right]), "permission denied for schema"),
         (with(&[right, ("connectionString", &full(&certificate))]), "certificate for another name"),
         (with(&[right, ("connectionString", &full("system"))]), "sslRootCert"),
     ] {
-        let told = told(&store).await;
-        assert!(told.contains(words), "{words}: {told}");
-        assert!(!told.contains("wrongpw") && !told.contains("s3cret"), "{told}");
+        let failure = failure(&store).await;
+        assert!(failure.contains(words) && failure.contains("tried.yaml:1"), "{words}: {failure}");
+        assert!(!failure.contains("wrongpw") && !failure.contains("s3cret"), "{failure}");
     }
     // By its name, the certificate is good; and tables that are there need no right to make some.
     let owner = opened("v2", &[("connectionString", &url)]).unwrap();
@@ -150,6 +150,11 @@ async fn what_is_wrong_is_said_with_the_remedy() {
     assert_eq!(get(&by_name, "a").await.unwrap().data, "1");
     let refused = set(&by_name, json("a", "2")).await.unwrap_err().to_string();
     assert!(refused.contains("permission denied for table"), "{refused}");
+    // The error of a full disk, without filling one.
+    sql("create function no_space() returns trigger language plpgsql as $$ begin raise disk_full; end $$;
+         create trigger no_space before insert on state for each row execute function no_space()");
+    let full = set(&owner, json("b", "1")).await.unwrap_err().to_string();
+    assert!(full.contains("free space") && full.contains("tried.yaml:1"), "{full}");
     sql(&format!("alter database {name} set default_transaction_read_only = on"));
     let replica = opened("v2", &[("connectionString", &url)]).unwrap();
     assert_eq!(get(&replica, "a").await.unwrap().data, "1");
@@ -172,7 +177,7 @@ fn settings_that_cannot_be_used_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn data_is_shared_with_the_reference() {
+async fn data_is_shared_with_dapr() {
     for (version, we_create_tables) in [("v1", true), ("v1", false), ("v2", true), ("v2", false)] {
         let (_, url) = server().database().unwrap();
         let store = opened(version, &[("connectionString", &url)]).unwrap();

@@ -1,6 +1,6 @@
 //! A NATS server with JetStream for tests.
 
-use super::Kept;
+use super::Process;
 use crate::{Folder, patience, ports, tools};
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -17,7 +17,7 @@ pub struct Nats {
     /// Where it listens, on 127.0.0.1.
     pub port: u16,
     options: Vec<String>,
-    process: Option<Kept>,
+    process: Option<Process>,
     folder: Folder,
 }
 
@@ -52,7 +52,7 @@ impl Nats {
         let mut command = Command::new(tools::nats_server()?);
         command.args(["-js", "-a", "127.0.0.1", "-p", &self.port.to_string(), "-sd"]);
         command.arg(self.folder.path()).args(&self.options);
-        self.process = Some(Kept::spawn(&command, self.folder.path())?);
+        self.process = Some(Process::spawn(&command, self.folder.path())?);
         patience::eventually("NATS listens", || TcpStream::connect(("127.0.0.1", self.port)).ok());
         Ok(())
     }
@@ -75,8 +75,18 @@ impl Nats {
     /// # Errors
     /// When the server refuses.
     pub fn make_stream(&self, name: &str) -> Result<()> {
-        let stream =
-            format!("{{\"name\":\"{name}\",\"subjects\":[\"{name}.>\"],\"storage\":\"file\"}}");
+        self.make_limited_stream(name, -1)
+    }
+
+    /// The same for a stream that refuses messages beyond `bytes_max`; -1 is no limit.
+    ///
+    /// # Errors
+    /// When the server refuses.
+    pub fn make_limited_stream(&self, name: &str, bytes_max: i64) -> Result<()> {
+        let stream = serde_json::json!({
+            "name": name, "subjects": [format!("{name}.>")], "storage": "file", "max_bytes": bytes_max, "discard": "new",
+        });
+        let stream = stream.to_string();
         let mut connection = TcpStream::connect(("127.0.0.1", self.port))?;
         connection.set_read_timeout(Some(Duration::from_secs(10)))?;
         let mut lines = BufReader::new(connection.try_clone()?).lines();

@@ -1,14 +1,14 @@
-//! What went wrong at Kafka, in words: the cause, and what to do about it.
+//! Kafka errors as messages with cause and remedy.
 
 use krafka::{KrafkaError, error::ErrorCode};
 use outrigger_events::PublishError;
 
 /// A request that failed. Its text names the brokers, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{words}")]
+#[error("{message}")]
 pub(super) struct Fault {
-    words: String,
-    /// Whether the client can go on after it, or another one has to be made.
+    message: String,
+    /// Whether the client has to be replaced.
     pub(super) is_fatal: bool,
     /// Whether a message may have been written all the same.
     is_uncertain: bool,
@@ -24,51 +24,66 @@ impl Fault {
                 | KrafkaError::Closed { .. }
         );
         Self {
-            words: format!("Kafka at {brokers} {} {origin}", why(error)),
+            message: format!("Kafka at {brokers} {} {origin}", describe(error)),
             is_fatal: error.is_fatal(),
             is_uncertain,
         }
     }
 
     /// The brokers did not answer in time.
-    pub(super) fn late(brokers: &str, origin: &str) -> Self {
-        let words = format!("Kafka at {brokers} did not answer in time {origin}");
-        Self { words, is_fatal: false, is_uncertain: false }
+    pub(super) fn timeout(brokers: &str, origin: &str) -> Self {
+        let message = format!("Kafka at {brokers} did not answer in time {origin}");
+        Self { message, is_fatal: false, is_uncertain: false }
     }
 }
 
 impl From<Fault> for PublishError {
     fn from(fault: Fault) -> Self {
-        if fault.is_uncertain { Self::Unknown(fault.words) } else { Self::Unavailable(fault.words) }
+        if fault.is_uncertain {
+            Self::Unknown(fault.message)
+        } else {
+            Self::Unavailable(fault.message)
+        }
     }
 }
 
 /// The rest of a sentence that begins with the brokers.
-fn why(error: &KrafkaError) -> String {
-    let told = error.to_string();
-    let has = |part: &str| told.contains(part);
+fn describe(error: &KrafkaError) -> String {
+    let text = error.to_string();
+    let has = |part: &str| text.contains(part);
     let known = match error {
         KrafkaError::Broker { code, .. } => match code {
             ErrorCode::SaslAuthenticationFailed => LOGIN,
-            ErrorCode::TopicAuthorizationFailed => {
+            // The second: a user that may write to no topic gets no producer id.
+            ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
                 "does not let this user use the topic: grant it with kafka-acls --topic"
             }
             ErrorCode::GroupAuthorizationFailed => {
                 "does not let this user read as this group: grant it with kafka-acls --group"
             }
             ErrorCode::UnknownTopicOrPartition => TOPIC,
-            ErrorCode::KafkaStorageException => {
-                "cannot write to its disk: free space in its log.dirs"
-            }
             ErrorCode::MessageTooLarge => {
                 "takes no message of that size: see max.message.bytes of the topic"
             }
-            _ => return format!("answered: {told}"),
+            _ => return format!("answered: {text}"),
         },
         KrafkaError::UnknownTopic { .. } => TOPIC,
+        // The client retries these, and has the last error as text only.
+        KrafkaError::DeliveryTimeout { .. } if has("KafkaStorageException") => {
+            "cannot write to its disk: free space in its log.dirs, and restart it"
+        }
+        KrafkaError::DeliveryTimeout { .. } if has("NotEnoughReplicas") => {
+            "takes no writes while too few replicas are in sync: bring the missing brokers back, or lower min.insync.replicas"
+        }
+        KrafkaError::DeliveryTimeout { .. } => {
+            return format!(
+                "has no working leader for the partition ({text}): a broker is down, overloaded, or has a full disk; check \
+                 its log and the space in its log.dirs, or raise deliveryTimeout"
+            );
+        }
         _ if has("NotValidForName") || has("not valid for name") => {
             return format!(
-                "shows a certificate for another name: {told}; set brokers to names that it has"
+                "shows a certificate for another name: {text}; set brokers to names that it has"
             );
         }
         _ if has("UnknownIssuer") || has("BadSignature") => {
@@ -81,9 +96,13 @@ fn why(error: &KrafkaError) -> String {
         _ if has("failed to lookup") || has("resolve") => {
             "is not found: there is no host of that name; check brokers"
         }
-        _ if has("refused") => "is not there: nothing listens at that address",
-        KrafkaError::Timeout { .. } => "did not answer in time",
-        _ => return format!("failed: {told}"),
+        _ if has("refused") => {
+            "is not there: nothing listens at that address; start it, or check brokers"
+        }
+        KrafkaError::Timeout { .. } => {
+            "did not answer in time: check that the brokers run, and have space in their log.dirs"
+        }
+        _ => return format!("failed: {text}"),
     };
     known.to_owned()
 }
@@ -91,3 +110,24 @@ fn why(error: &KrafkaError) -> String {
 const LOGIN: &str = "refuses the login: check saslUsername, saslPassword and saslMechanism";
 const TOPIC: &str =
     "has no such topic: create it, or let the brokers do so (auto.create.topics.enable)";
+
+#[cfg(test)]
+mod tests {
+    use super::describe;
+    use krafka::{KrafkaError, error::ErrorCode};
+
+    #[test]
+    fn a_delivery_timeout_names_the_remedy_for_its_last_error() {
+        for (code, remedy) in [
+            (ErrorCode::KafkaStorageException, "free space in its log.dirs"),
+            (ErrorCode::NotEnoughReplicas, "min.insync.replicas"),
+            (ErrorCode::NotEnoughReplicasAfterAppend, "min.insync.replicas"),
+            (ErrorCode::LeaderNotAvailable, "full disk"),
+        ] {
+            let last = KrafkaError::Broker { code, message: String::new() };
+            let message = format!("not acknowledged; last error: {last}");
+            let text = describe(&KrafkaError::DeliveryTimeout { possibly_written: false, message });
+            assert!(text.contains(remedy), "{text}");
+        }
+    }
+}

@@ -1,10 +1,10 @@
-//! Which partition a message goes to: the one where the reference puts it, so that messages of one key stay in order when
+//! Dapr's partitioner, so that messages of one key stay in order when
 //! both runtimes publish.
 
 use krafka::{PartitionId, producer::Partitioner};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// By the key's hash; messages without a key take turns.
+/// By the key's hash; round robin for messages without a key.
 #[derive(Debug, Default)]
 pub(super) struct ByKey {
     turn: AtomicUsize,
@@ -34,7 +34,7 @@ mod tests {
     use krafka::producer::Partitioner;
 
     #[test]
-    fn a_key_has_the_partition_that_the_reference_gives_it() {
+    fn a_key_has_the_same_partition_as_in_dapr() {
         // Test vectors of the algorithm's authors.
         assert_eq!(hash(b""), 0x811c_9dc5);
         assert_eq!(hash(b"a"), 0xe40c_292c);

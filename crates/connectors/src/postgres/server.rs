@@ -1,4 +1,4 @@
-//! Connections to a server that no component names, for who looks after them without us.
+//! Unpooled connections from a connection string, for the key space engine in PostgreSQL.
 
 use super::target::{driver, pairs, place};
 use outrigger_kernel::BoxFuture;
@@ -20,16 +20,16 @@ impl Server {
     /// # Errors
     /// What is wrong with it, without its password.
     pub fn read(text: &str) -> Result<Self, String> {
-        let mut said = pairs(text)?;
+        let mut params = pairs(text)?;
         // Of several hosts the primary is wanted.
-        said.entry("target_session_attrs".to_owned()).or_insert_with(|| "read-write".to_owned());
-        let (config, tls) = driver(&mut said)?;
+        params.entry("target_session_attrs".to_owned()).or_insert_with(|| "read-write".to_owned());
+        let (config, tls) = driver(&mut params)?;
         let database = config.get_dbname().or(config.get_user()).unwrap_or_default();
-        let place = format!("{}/{database}", place(&said));
+        let place = format!("{}/{database}", place(&params));
         Ok(Self { config, tls: MakeRustlsConnect::new(tls), place })
     }
 
-    /// Its address and database, as people write them.
+    /// Its address and database, for messages.
     #[must_use]
     pub fn place(&self) -> &str {
         &self.place
