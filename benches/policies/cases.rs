@@ -362,7 +362,7 @@ fn hedges(bench: &mut Bench<'_>) {
 
 fn sharing(bench: &mut Bench<'_>) {
     let world = Arc::clone(&bench.world);
-    bench.group = "coalescing, nobody else asks";
+    bench.group = "coalescing, one caller";
     let flights: SingleFlight<u64, Result<u16, Broken>> =
         SingleFlight::new(SingleFlightSettings::default());
     let layer = SingleFlightLayer::new(world, flights, |request: &u64| Some(*request & 1_023));

@@ -1,6 +1,6 @@
 //! The least a durable log can do: write into a file that was filled before, and flush it once per batch.
 //!
-//! What the disk gives to whoever does nothing else; no engine can be faster on the same path.
+//! What the disk gives to a program that does nothing else; no engine can be faster on the same path.
 
 use anyhow::Result;
 use std::{
@@ -63,7 +63,7 @@ impl BareLog {
     }
 
     /// Commits per second, for `time`, of `callers` tasks that each hand over `bytes` and wait until they are flushed. A
-    /// batch is whoever came while the one before was flushed.
+    /// batch is the commits that came while the one before was flushed.
     pub(crate) async fn asked(self, callers: usize, bytes: usize, time: Duration) -> Result<f64> {
         let counter = Arc::new(Counter::default());
         let served = Arc::clone(&counter);

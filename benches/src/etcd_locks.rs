@@ -20,7 +20,7 @@ const LEASE_SECONDS: i64 = 300;
 /// Which way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// As the client library does it; for locks that nobody else wants.
+    /// As the client library does it; for locks without contention.
     Recipe,
     /// `v3lockpb.Lock`.
     Service,

@@ -1,5 +1,5 @@
 //! A store in a process of its own, which can be looked at from outside and killed: `inside large FOLDER` has the engine
-//! open, `inside share FOLDER` shares the folder with whoever else does.
+//! open, `inside share FOLDER` shares the folder with other processes.
 //!
 //! Asked with a line, it answers with a line of JSON. It ends with its standard input.
 
@@ -44,7 +44,7 @@ fn number<T: FromStr>(words: &[&str], at: usize) -> Result<T> {
     words.get(at).and_then(|word| word.parse().ok()).context("a number is missing")
 }
 
-/// The side of whoever asks.
+/// The client's side.
 pub(crate) struct Inside {
     child: Child,
     input: ChildStdin,

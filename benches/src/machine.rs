@@ -46,7 +46,7 @@ pub(crate) fn sync_price() -> Result<SyncPrice> {
     })
 }
 
-/// What a sync costs a program that has done nothing for `pause`, nor anybody else: disk and processor have to wake up.
+/// What a sync costs a program that has done nothing for `pause`, on an idle machine: disk and processor have to wake up.
 pub(crate) fn sync_price_after(pause: Duration) -> Result<f64> {
     median_sync(16 << 20, pause)
 }

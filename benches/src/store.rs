@@ -90,9 +90,9 @@ impl Store {
         Ok(Sample::new(all, begun.elapsed().as_secs_f64()))
     }
 
-    /// Waits until what was committed is in the index and the index rests; at most `patience`. How it fares then.
-    pub(crate) fn settled(&self, patience: Duration) -> Figures {
-        settled(&self.engine, patience)
+    /// Waits until what was committed is in the index and the index rests; at most `limit`. How it fares then.
+    pub(crate) fn settled(&self, limit: Duration) -> Figures {
+        settled(&self.engine, limit)
     }
 
     pub(crate) fn close(self) -> Result<()> {
@@ -107,12 +107,12 @@ impl Store {
 /// A task under way.
 pub(crate) struct Started<T>(tokio::task::JoinHandle<Result<T>>);
 
-/// Waits until nothing is in memory alone and no more is written for a second; at most `patience`.
-pub(crate) fn settled(engine: &Local, patience: Duration) -> Figures {
+/// Waits until nothing is in memory alone and no more is written for a second; at most `limit`.
+pub(crate) fn settled(engine: &Local, limit: Duration) -> Figures {
     let begun = Instant::now();
     let mut quiet_since = Instant::now();
     let mut last = engine.figures();
-    while begun.elapsed() < patience && quiet_since.elapsed() < Duration::from_secs(1) {
+    while begun.elapsed() < limit && quiet_since.elapsed() < Duration::from_secs(1) {
         thread::sleep(Duration::from_millis(50));
         let figures = engine.figures();
         let still = figures.layer_bytes + figures.sealed_bytes == 0
@@ -135,7 +135,7 @@ pub(crate) fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Bytes this process has caused to be written to disks, by the kernel's count: whole pages, whoever wrote into them.
+/// Bytes this process has caused to be written to disks, by the kernel's count: whole pages, also those that others wrote into.
 pub(crate) fn io_write_bytes() -> Result<u64> {
     let text = fs::read_to_string("/proc/self/io")?;
     let line = text.lines().find_map(|line| line.strip_prefix("write_bytes:"));

@@ -37,7 +37,7 @@ pub(crate) fn closed(
                     stream.set_nonblocking(true)?;
                     Ok(TcpStream::from_std(stream))
                 })
-                .with_context(|| format!("nobody listens on {port}"))?;
+                .with_context(|| format!("nothing listens on {port}"))?;
         poll.registry().register(&mut stream, Token(number), Interest::READABLE)?;
         lines.push(Line { stream, sent: Instant::now(), next: 0, buffer: [0; 4096], filled: 0 });
     }

@@ -29,7 +29,7 @@ pub(crate) struct Wire {
 impl Wire {
     pub(crate) fn open(port: u16, protocol: Protocol) -> Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port))
-            .with_context(|| format!("nobody listens on {port}"))?;
+            .with_context(|| format!("nothing listens on {port}"))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(30)))?;
         Ok(Self { stream, protocol, buffer: vec![0; 64 * 1024], filled: 0 })

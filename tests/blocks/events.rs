@@ -173,14 +173,14 @@ fn a_killed_process_loses_nothing_it_acknowledged() {
     assert_eq!(lost, Vec::<&String>::new());
 }
 
-/// Less than the reserve is free, but more than half of it: nobody can publish any more, and whoever consumes makes room.
+/// Less than the reserve is free, but more than half of it: publishing is refused, and consuming makes room.
 #[tokio::test]
 async fn a_full_store_is_drained() {
     let folder = Folder::new("full");
     let node = Node::open(&folder.0);
-    let nobody = Arc::new(Teller(|_: &[Delivery]| {}));
+    let ignoring = Arc::new(Teller(|_: &[Delivery]| {}));
     let options = SubscribeOptions::new("t", "g");
-    let handle = node.broker.subscribe(options.clone(), nobody).await.unwrap();
+    let handle = node.broker.subscribe(options.clone(), ignoring).await.unwrap();
     handle.stop(MINUTE).await;
     node.publish((0..50).map(|n| message(n.to_string())).collect()).await;
     node.close().await;

@@ -1,6 +1,6 @@
 //! Components as users write them, for the connectors that are tested.
 
-use outrigger_connectors::Means;
+use outrigger_connectors::ConnectorContext;
 use outrigger_kernel::{Deadline, TokioWorld};
 use outrigger_resources::{Body, Settings};
 use std::{
@@ -15,7 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 pub(crate) fn component<T>(
     kind: &str,
     entries: &[(&str, &str)],
-    open: impl FnOnce(&Settings<'_>, &Means) -> T,
+    open: impl FnOnce(&Settings<'_>, &ConnectorContext) -> T,
 ) -> T {
     let (kind, version) = kind.split_once('/').unwrap_or((kind, "v1"));
     let mut text = format!(
@@ -28,7 +28,7 @@ pub(crate) fn component<T>(
     let Body::Component(component) = found.remove(0).body else { panic!("{text}") };
     let values: BTreeMap<String, String> =
         entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let means = Means {
+    let means = ConnectorContext {
         world: world(),
         component: "tried".into(),
         version: version.into(),

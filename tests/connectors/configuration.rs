@@ -40,14 +40,14 @@ async fn the_table() {
         let opened = component("configuration.redis", &entries, |settings, means| {
             outrigger_connectors::configuration::open("configuration.redis", settings, means)
         });
-        AnyStore::Outside { store: opened.unwrap().unwrap(), world: world() }
+        AnyStore::External { store: opened.unwrap().unwrap(), world: world() }
     };
     let entries =
         [("connectionString", &*DATABASE.1), ("table", "settings"), ("notifyChannel", "changes")];
     let opened = component("configuration.postgresql", &entries, |settings, means| {
         outrigger_connectors::configuration::open("configuration.postgresql", settings, means)
     });
-    let postgres = AnyStore::Outside { store: opened.unwrap().unwrap(), world: world() };
+    let postgres = AnyStore::External { store: opened.unwrap().unwrap(), world: world() };
     Postgres::shared().unwrap().sql(&DATABASE.0, TABLE).unwrap();
     let systems = [
         ("embedded", Fixture { store: embedded.into(), change: by_itself }),

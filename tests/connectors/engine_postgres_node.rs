@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{Folder, Node, Start, eventually, http, patience, servers::Postgres, tools};
+use outrigger_tests::{Folder, Node, Start, eventually, http, servers::Postgres, tools, wait};
 use serde_json::json;
 use std::{
     process::{Command, Output},
@@ -94,7 +94,7 @@ fn a_paused_holder_is_replaced_and_writes_nothing_more() -> Result<()> {
         old.signal(Signal::SIGCONT)?;
         anyhow::Ok((new, found))
     })?;
-    ensure!(old.wait(patience::SOON)?.code() == Some(74), "{}", old.log());
+    ensure!(old.wait(wait::SOON)?.code() == Some(74), "{}", old.log());
     ensure!(old.log().contains("another runtime holds"), "{}", old.log());
     ensure!(count() <= found, "{} acknowledged, {found} found", count());
     assert_eq!(get(&new, &found.to_string())?.status, 204);

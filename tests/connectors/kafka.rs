@@ -5,16 +5,15 @@ use bytes::Bytes;
 use krafka::consumer::{AutoOffsetReset, ConsumerRecord};
 use outrigger_bindings::{Event, Handler, Request};
 use outrigger_connectors::{bindings, kafka::KafkaBroker};
-use outrigger_events::{NewMessage, OutsideBroker, PublishError, Reader, Received};
+use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, Received};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_tests::{
-    App as HttpApp, Start, eventually,
-    patience::{SOON, Stopwatch},
-    ports,
+    App as HttpApp, Start, eventually, ports,
     servers::{
         Kafka,
         kafka::{GUEST, Listener, USER},
     },
+    wait::{SOON, Stopwatch},
 };
 use serde_json::json;
 use std::{

@@ -33,7 +33,7 @@ async fn the_table() {
             component("lock.redis", &[("redisHost", &server.address())], |settings, means| {
                 outrigger_connectors::locks::open("lock.redis", settings, means)
             });
-        AnyLocks::Outside { locks: opened.unwrap().unwrap(), world: world() }
+        AnyLocks::External { locks: opened.unwrap().unwrap(), world: world() }
     };
     let systems = [
         ("embedded", AnyLocks::Embedded(embedded)),

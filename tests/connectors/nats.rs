@@ -4,7 +4,7 @@ use crate::{
     component::{component, due, unknown_host},
     pubsub::open,
 };
-use outrigger_events::{NewMessage, OutsideBroker, PublishError};
+use outrigger_events::{ExternalBroker, NewMessage, PublishError};
 use outrigger_tests::{
     Folder, Start,
     servers::{Nats, make_certificate},
@@ -76,7 +76,7 @@ fn configured(settings: &str) -> Nats {
     Nats::start(&["-c", &file.to_string_lossy()]).unwrap()
 }
 
-fn connector(url: &str) -> Arc<dyn OutsideBroker> {
+fn connector(url: &str) -> Arc<dyn ExternalBroker> {
     let opened = component("pubsub.jetstream", &[("natsURL", url)], |settings, means| {
         outrigger_connectors::pubsub::open("pubsub.jetstream", settings, means)
     });
@@ -111,7 +111,7 @@ async fn a_missing_permission_is_reported_without_a_timeout() {
         topic.publish("shop.open", one(), due())
     );
     open.unwrap();
-    let Err(PublishError::Outside(closed)) = closed else { panic!("{closed:?}") };
+    let Err(PublishError::External(closed)) = closed else { panic!("{closed:?}") };
     denies(&closed, "publish to shop.closed");
 
     // The server reports this once for each connection.

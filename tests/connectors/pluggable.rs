@@ -3,7 +3,7 @@
 mod program;
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, patience::Stopwatch};
+use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, wait::Stopwatch};
 use program::Program;
 use serde_json::{Value, json};
 use std::{io::Write, os::unix::net::UnixListener, thread::Builder};

@@ -3,7 +3,7 @@
 use crate::component::{component, due, unknown_host, world};
 use outrigger_connectors::postgres::StateStore;
 use outrigger_kernel::World;
-use outrigger_state::{ApplyError, Change, Delete, GetError, Item, OutsideStore, Set, Ttl};
+use outrigger_state::{ApplyError, Change, Delete, ExternalStore, GetError, Item, Set, Ttl};
 use outrigger_tests::servers::Postgres;
 use std::{sync::Arc, time::Duration};
 
@@ -30,9 +30,9 @@ async fn get(store: &StateStore, key: &str) -> Option<Item> {
 
 /// What a failed call says.
 async fn failure(store: &StateStore) -> String {
-    let started = outrigger_tests::patience::Stopwatch::start();
+    let started = outrigger_tests::wait::Stopwatch::start();
     let error: GetError = store.get_many(&["a".to_owned()]).await.unwrap_err();
-    assert!(started.elapsed() < outrigger_tests::patience::SOON, "{error}");
+    assert!(started.elapsed() < outrigger_tests::wait::SOON, "{error}");
     error.to_string()
 }
 

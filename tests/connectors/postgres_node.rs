@@ -3,9 +3,9 @@
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     App, Start, eventually,
-    patience::{SOON, Stopwatch},
     servers::Postgres,
     tools,
+    wait::{SOON, Stopwatch},
 };
 use serde_json::{Value, json};
 use std::{process::Command, time::Duration};

@@ -5,8 +5,8 @@ use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{BoxFuture, join_all};
 use outrigger_events::{
-    AnyBroker, Broker, BrokerSettings, Consumer, Delivery, Fate, Filter, NewMessage, Once, Outside,
-    SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
+    AnyBroker, Broker, BrokerSettings, Consumer, Delivery, External, Fate, Filter, NewMessage,
+    Once, SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
 };
 use outrigger_kernel::{Deadline, Wall, World, within};
 use outrigger_keyspace::{Space, memory::Memory};
@@ -107,7 +107,9 @@ pub(crate) fn open(kind: &str, entries: &[(&str, &str)]) -> AnyBroker {
         outrigger_connectors::pubsub::open(kind, settings, means)
     });
     let space = Space::new(Memory::new(world()), world());
-    AnyBroker::Outside(Outside::new(opened.unwrap().unwrap(), world(), "").keeping(space, "tried"))
+    AnyBroker::External(
+        External::new(opened.unwrap().unwrap(), world(), "").keeping(space, "tried"),
+    )
 }
 
 /// A broker with a topic that nothing else uses.

@@ -10,10 +10,9 @@ use outrigger_events::NewMessage;
 use outrigger_kernel::World;
 use outrigger_state::{AnyStore, Change, Delete, Set, Ttl};
 use outrigger_tests::{
-    Folder,
-    patience::{self, Stopwatch},
-    ports,
+    Folder, ports,
     servers::{Redis, make_certificate, redis::Sentinel},
+    wait::{self, Stopwatch},
 };
 use std::time::Duration;
 
@@ -98,7 +97,7 @@ async fn failure(store: &AnyStore) -> String {
         Ok(_) => set(store, Set::new("a", "1")).await.unwrap_err().to_string(),
         Err(error) => error.to_string(),
     };
-    assert!(started.elapsed() < patience::SOON, "{error}");
+    assert!(started.elapsed() < wait::SOON, "{error}");
     assert!(error.contains("tried.yaml:1"), "{error}");
     error
 }
@@ -210,7 +209,7 @@ async fn what_was_acknowledged_outlives_a_crash() {
     while store.get("0").await.is_err() {
         world().sleep(Duration::from_millis(20)).await;
     }
-    assert!(back.elapsed() < patience::SOON, "{:?}", back.elapsed());
+    assert!(back.elapsed() < wait::SOON, "{:?}", back.elapsed());
     for (name, acknowledged) in last.into_iter().enumerate() {
         assert!(acknowledged > 0);
         let found = there(&store, &name.to_string()).await.unwrap();
@@ -231,7 +230,7 @@ async fn a_failover_is_followed() {
     let store = open("state.redis", &entries.each_ref().map(|(name, value)| (*name, &**value)));
     set(&store, Set::new("a", "1")).await.unwrap();
     assert_eq!(primary.cli(&["HGET", "a", "data"]).unwrap(), "1");
-    patience::eventually("the replica has it", || {
+    wait::eventually("the replica has it", || {
         (replica.cli(&["HGET", "a", "data"]).ok()? == "1").then_some(())
     });
     primary.kill();
@@ -240,7 +239,7 @@ async fn a_failover_is_followed() {
     while set(&store, Set::new("a", "2")).await.is_err() {
         world().sleep(Duration::from_millis(20)).await;
     }
-    assert!(back.elapsed() < patience::SOON, "{:?}", back.elapsed());
+    assert!(back.elapsed() < wait::SOON, "{:?}", back.elapsed());
     assert_eq!(replica.cli(&["HGET", "a", "data"]).unwrap(), "2");
 }
 

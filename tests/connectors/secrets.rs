@@ -3,8 +3,8 @@
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     Answer, App, Folder, Node, Start,
-    patience::Stopwatch,
     servers::{Kubernetes, Vault},
+    wait::Stopwatch,
 };
 use serde_json::{Value, json};
 use std::path::Path;

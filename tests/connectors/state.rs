@@ -67,7 +67,7 @@ pub(crate) fn open(kind: &str, entries: &[(&str, &str)]) -> AnyStore {
         let kind = kind.split('/').next().unwrap_or(kind);
         outrigger_connectors::state::open(kind, settings, means)
     });
-    AnyStore::Outside(opened.unwrap().unwrap())
+    AnyStore::External(opened.unwrap().unwrap())
 }
 
 pub(crate) async fn set(store: &AnyStore, set: Set) -> Result<(), ApplyError> {

@@ -1,6 +1,6 @@
 //! A mock app on a thread of the test: answers as the test says and records its requests.
 
-use crate::{patience, ports};
+use crate::{ports, wait};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use std::{
@@ -163,7 +163,7 @@ impl App {
     /// When they do not come.
     #[must_use]
     pub fn wait_for(&self, path: &str, count: usize) -> Vec<Value> {
-        patience::eventually(&format!("{count} requests at {path}"), || {
+        wait::eventually(&format!("{count} requests at {path}"), || {
             let bodies = self.bodies(path);
             (bodies.len() >= count).then_some(bodies)
         })

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Rules: everything listens on 127.0.0.1 on ports below the range that outgoing connections use; waiting is asking
-//! again until a deadline ([`patience`]), never sleeping for a guess; a tool that is missing fails the test that needs
+//! again until a deadline ([`wait`]), never sleeping for a guess; a tool that is missing fails the test that needs
 //! it and says how to get it.
 #![forbid(unsafe_code)]
 
@@ -22,14 +22,14 @@ pub mod folder;
 pub mod http;
 pub mod mutate;
 pub mod node;
-pub mod patience;
 pub mod ports;
 pub mod scenario;
 pub mod servers;
 pub mod table;
 pub mod tools;
+pub mod wait;
 
 pub use app::{Answer, App};
 pub use folder::Folder;
 pub use node::{Node, Start};
-pub use patience::eventually;
+pub use wait::eventually;

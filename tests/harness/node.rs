@@ -1,6 +1,6 @@
 //! Starts the binary as a child process, and ends it in every way a process can end.
 
-use crate::{Folder, components::COMPONENTS, http, patience, ports, tools};
+use crate::{Folder, components::COMPONENTS, http, ports, tools, wait};
 use anyhow::{Context, Result, bail, ensure};
 use nix::{
     sys::signal::{Signal, kill},
@@ -206,7 +206,7 @@ impl Node {
     /// # Errors
     /// When it ends before, or takes too long; the error holds its log.
     pub fn wait_ready(&mut self) -> Result<()> {
-        let patience = patience::Patience::of(patience::SOON);
+        let limit = wait::WaitLimit::of(wait::SOON);
         loop {
             if let Some(status) = self.child.try_wait()? {
                 bail!("ended with {status} before it was ready\n{}", self.log());
@@ -215,8 +215,8 @@ impl Node {
             if health.is_ok_and(|answer| answer.status == 204) {
                 return Ok(());
             }
-            ensure!(!patience.is_over(), "not ready in time\n{}", self.log());
-            patience.pause();
+            ensure!(!limit.is_over(), "not ready in time\n{}", self.log());
+            limit.pause();
         }
     }
 
@@ -289,7 +289,7 @@ impl Node {
     /// When it does not end in time.
     pub fn stop(&mut self) -> Result<ExitStatus> {
         self.signal(Signal::SIGTERM)?;
-        self.wait(patience::SOON)
+        self.wait(wait::SOON)
     }
 
     /// Sends a signal.
@@ -305,13 +305,13 @@ impl Node {
     /// # Errors
     /// When it does not end within `time`.
     pub fn wait(&mut self, time: Duration) -> Result<ExitStatus> {
-        let patience = patience::Patience::of(time);
+        let limit = wait::WaitLimit::of(time);
         loop {
             if let Some(status) = self.child.try_wait()? {
                 return Ok(status);
             }
-            ensure!(!patience.is_over(), "still running after {time:?}\n{}", self.log());
-            patience.pause();
+            ensure!(!limit.is_over(), "still running after {time:?}\n{}", self.log());
+            limit.pause();
         }
     }
 
@@ -333,12 +333,12 @@ impl Drop for Node {
         if self.child.try_wait().is_ok_and(|ended| ended.is_none()) {
             // Asked first, so that it can end its own children; then made to.
             drop(self.signal(Signal::SIGTERM));
-            let patience = patience::Patience::of(Duration::from_secs(10));
-            while !patience.is_over() {
+            let limit = wait::WaitLimit::of(Duration::from_secs(10));
+            while !limit.is_over() {
                 if self.child.try_wait().is_ok_and(|ended| ended.is_some()) {
                     return;
                 }
-                patience.pause();
+                limit.pause();
             }
             drop(self.child.kill());
             drop(self.child.wait());

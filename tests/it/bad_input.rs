@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use outrigger_tests::{
     Answer, App, Node, Start,
     http::{Connection, Response, send},
-    patience,
+    wait,
 };
 use serde_json::json;
 use std::{thread, time::Duration};
@@ -216,7 +216,7 @@ fn slow_clients_do_not_slow_others() -> Result<()> {
         connection.raw(b"GET /v1.0/metadata HTTP/1.1\r\nhost: x\r\nx-slow: ")?;
         slow.push(connection);
     }
-    let watch = patience::Stopwatch::start();
+    let watch = wait::Stopwatch::start();
     for _ in 0..20 {
         still_serves(&node)?;
     }
@@ -236,7 +236,7 @@ fn an_app_that_answers_nonsense() -> Result<()> {
         _ => Answer::status(200),
     })?;
     let node = Start::sidecar("nonsense").app_port(app.port).components().launch()?;
-    patience::eventually("the API", || node.get("/v1.0/healthz/outbound").ok());
+    wait::eventually("the API", || node.get("/v1.0/healthz/outbound").ok());
     still_serves(&node)?;
     let answer = node.get("/v1.0/invoke/nonsense/method/x")?;
     ensure!(answer.status == 200, "answered {}", answer.status);

@@ -3,7 +3,7 @@
 //! The program is started by `outrigger run`, which passes its exit code through; every check it makes is a line.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Folder, Node, Start, components::COMPONENTS, patience, ports, tools};
+use outrigger_tests::{Folder, Node, Start, components::COMPONENTS, ports, tools, wait};
 use std::{ffi::OsStr, time::Duration};
 
 /// A program with an interpreter may need a while to come up on a busy machine.
@@ -103,7 +103,7 @@ fn javascript_and_go_workflows() -> Result<()> {
     }
     let several = Start::run_file(&folder.write("dapr.yaml", &file)?).launch()?;
     let checks = ["chain", "everything", "continue_as_new", "retries", "steered"];
-    patience::within(TIMEOUT, "the workflows of both apps", || {
+    wait::within(TIMEOUT, "the workflows of both apps", || {
         let log = several.log();
         let passed = |app: &str, check: &str| {
             log.lines().any(|line| line.contains(app) && line.contains(&format!("{check} ok")))
@@ -233,7 +233,7 @@ fn languages_call_each_other() -> Result<()> {
     let file = folder.write("dapr.yaml", &file)?;
     let mut several = Start::run_file(&file).flag("--components", "embedded").launch()?;
     several.ports.http = http;
-    patience::within(TIMEOUT, "every program to reach its peer", || {
+    wait::within(TIMEOUT, "every program to reach its peer", || {
         let log = several.log();
         let reached = log.matches("check invoke.peer ok").count();
         let failed = log.lines().any(|line| line.contains(" FAILED: "));

@@ -8,9 +8,8 @@ use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     Node, Start,
     cluster::{Member, SECRET, addresses, formed, listed},
-    eventually, http,
-    patience::SOON,
-    tools,
+    eventually, http, tools,
+    wait::SOON,
 };
 use serde_json::json;
 use std::{process::Command, thread};

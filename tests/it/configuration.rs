@@ -1,7 +1,7 @@
 //! Configuration through the API: changed at one runtime, followed at another one that shares its folder.
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, patience::Stopwatch};
+use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, wait::Stopwatch};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 //! acknowledged when its answer came back whole; what was in flight may or may not have happened, and both are fine.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{App, Folder, Node, Start, http::Connection, node::Ports, patience};
+use outrigger_tests::{App, Folder, Node, Start, http::Connection, node::Ports, wait};
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -106,7 +106,7 @@ fn what_was_acknowledged_survives_kill_9() -> Result<()> {
 /// Kills and restarts, each time after some more acknowledged work.
 fn shoot(node: &mut Node, data: &Folder, app: &App, ledger: &Ledger) -> Result<()> {
     for round in 1..=ROUNDS {
-        patience::eventually("acknowledged work", || {
+        wait::eventually("acknowledged work", || {
             (ledger.acknowledged.load(Ordering::Acquire) >= round * 50).then_some(())
         });
         node.kill()?;
@@ -130,7 +130,7 @@ fn audit_state(node: &Node, ledger: &Ledger) -> Result<()> {
 
 fn audit_events(app: &App, ledger: &Ledger) {
     let published = ledger.events.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    patience::within(Duration::from_secs(60), "every acknowledged event", || {
+    wait::within(Duration::from_secs(60), "every acknowledged event", || {
         let delivered: BTreeSet<String> = app
             .bodies("/on/audit")
             .iter()

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     Folder, Node, Start,
     app::{Answer, App, Incoming, subscriptions},
-    http, patience,
+    http, wait,
 };
 use serde_json::json;
 use std::{
@@ -131,7 +131,7 @@ fn kill_again_and_again(rounds: usize) -> Result<()> {
         ensure!(count > 0, "nothing was published for {key}");
         let path = format!("/v1.0/state/statestore/{key}");
         let last = || instances[0].node.get(&path).ok()?.json().as_u64();
-        patience::within(Duration::from_secs(60), &format!("{count} events of {key}"), || {
+        wait::within(Duration::from_secs(60), &format!("{count} events of {key}"), || {
             (last() == Some(count - 1)).then_some(())
         });
     }

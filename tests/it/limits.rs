@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use outrigger_tests::{
     Answer, App, Folder, Node, Start, eventually,
-    patience::{Patience, Stopwatch},
+    wait::{Stopwatch, WaitLimit},
 };
 use std::{thread, time::Duration};
 
@@ -34,7 +34,7 @@ fn call(node: &Node, time: Duration) -> Result<u32> {
         let answer = node.get("/v1.0/invoke/partner/method/x")?;
         match answer.status {
             200 => passed += 1,
-            429 => Patience::of(Duration::from_millis(5)).pause(),
+            429 => WaitLimit::of(Duration::from_millis(5)).pause(),
             _ => anyhow::bail!("{answer:?}"),
         }
     }

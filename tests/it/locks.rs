@@ -2,7 +2,7 @@
 
 use crate::commands::{command, run, said};
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Folder, Node, Start, eventually, http, patience::Stopwatch};
+use outrigger_tests::{Folder, Node, Start, eventually, http, wait::Stopwatch};
 use serde_json::{Value, json};
 use std::{thread, time::Duration};
 

@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, patience::Stopwatch};
+use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, wait::Stopwatch};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 

@@ -4,7 +4,7 @@ use anyhow::Result;
 use outrigger_tests::{
     Folder, Node, Start,
     app::{Answer, App},
-    patience::eventually,
+    wait::eventually,
 };
 use serde_json::{Value, json};
 use std::{

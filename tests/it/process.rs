@@ -1,7 +1,7 @@
 //! The process: start, names, exit codes, shutdown, ports, metadata of itself.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{App, Start, eventually, patience, ports, tools};
+use outrigger_tests::{App, Start, eventually, ports, tools, wait};
 use std::{
     ffi::OsStr,
     io::{Read, Write},
@@ -17,7 +17,7 @@ fn the_apps_exit_code_passes_through() -> Result<()> {
         let mut node =
             Start::run("leaver", &[OsStr::new("sh"), OsStr::new("-c"), OsStr::new(&script)])
                 .launch()?;
-        let status = node.wait(patience::SOON)?;
+        let status = node.wait(wait::SOON)?;
         ensure!(status.code() == Some(code), "{code} became {status}\n{}", node.log());
     }
     Ok(())
@@ -31,7 +31,7 @@ fn the_app_finds_the_usual_environment() -> Result<()> {
     let start =
         Start::run("environment", &[OsStr::new("sh"), OsStr::new("-c"), OsStr::new(script)]);
     let mut node = start.app_port(app_port).launch()?;
-    node.wait(patience::SOON)?;
+    node.wait(wait::SOON)?;
     let ports = node.ports;
     let wanted =
         format!("env environment {app_port} {} {} {}", ports.http, ports.grpc, ports.metrics);
@@ -46,7 +46,7 @@ fn a_port_in_use_is_named() -> Result<()> {
     let mut used = Start::sidecar("taken").launch()?.ports;
     used.http = port;
     let mut node = Start::sidecar("taken").ports(used).launch()?;
-    let status = node.wait(patience::SOON)?;
+    let status = node.wait(wait::SOON)?;
     let log = node.log();
     ensure!(!status.success(), "two servers on one port\n{log}");
     ensure!(log.contains("OUTR-0004") && log.contains(&port.to_string()), "not named in\n{log}");
@@ -70,7 +70,7 @@ fn under_the_references_name_it_is_a_sidecar() -> Result<()> {
         .stderr(Stdio::null())
         .spawn()?;
     let healthy = || outrigger_tests::http::send(http, "GET", "/v1.0/healthz", &[], b"").ok();
-    let ready = patience::asked(patience::SOON, || healthy().filter(|answer| answer.status == 204));
+    let ready = wait::asked(wait::SOON, || healthy().filter(|answer| answer.status == 204));
     if ready.is_none() {
         child.kill()?;
         child.wait()?;
@@ -78,7 +78,7 @@ fn under_the_references_name_it_is_a_sidecar() -> Result<()> {
     ensure!(ready.is_some(), "the sidecar did not start");
     let log = || std::fs::read_to_string(node.home.join("daprd.log")).unwrap_or_default();
     let logged = || log().contains("dapr initialized. Status: Running").then_some(());
-    let logged = patience::asked(patience::SOON, logged);
+    let logged = wait::asked(wait::SOON, logged);
     child.kill()?;
     child.wait()?;
     ensure!(logged.is_some(), "tools wait for a line that is not in\n{}", log());
@@ -90,7 +90,7 @@ fn shutdown_by_the_api_and_by_signal_is_clean() -> Result<()> {
     let mut node = Start::sidecar("ends").components().ready()?;
     let answer = node.send("POST", "/v1.0/shutdown", &[], b"")?;
     ensure!(answer.status == 204, "shutdown answered {}", answer.status);
-    ensure!(node.wait(patience::SOON)?.success(), "not a clean end\n{}", node.log());
+    ensure!(node.wait(wait::SOON)?.success(), "not a clean end\n{}", node.log());
     let mut node = Start::sidecar("ends").components().ready()?;
     ensure!(node.stop()?.success(), "not a clean end\n{}", node.log());
     Ok(())

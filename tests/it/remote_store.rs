@@ -3,7 +3,7 @@
 use crate::hosts::Host;
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{Answer, App, Node, Start, app::subscriptions, eventually, patience::within};
+use outrigger_tests::{Answer, App, Node, Start, app::subscriptions, eventually, wait::within};
 use serde_json::{Value, json};
 use std::{fs, path::Path, time::Duration};
 

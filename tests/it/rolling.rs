@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_tests::{
-    Answer, App, Folder, Node, Start, eventually, http::Connection, patience, ports,
+    Answer, App, Folder, Node, Start, eventually, http::Connection, ports, wait,
 };
 use serde_json::json;
 use std::{
@@ -58,7 +58,7 @@ impl Tally {
 
     fn wait_for(&self, more: usize) {
         let before = self.answered.load(Ordering::Acquire);
-        patience::eventually("calls that are answered", || {
+        wait::eventually("calls that are answered", || {
             (self.answered.load(Ordering::Acquire) >= before + more).then_some(())
         });
     }
@@ -155,7 +155,7 @@ fn an_app_that_ends_at_once_is_asked_to_when_nothing_is_under_way() -> Result<()
     });
     let tally = under_load(&front, |tally| {
         first.signal(Signal::SIGTERM)?;
-        first.wait(patience::SOON)?;
+        first.wait(wait::SOON)?;
         tally.wait_for(50);
         Ok(())
     })?;
@@ -185,7 +185,7 @@ const EACH: Duration = Duration::from_millis(500);
 
 /// Makes calls at their time until `over`, each with a name of its own. Answers how many, and those that went wrong.
 fn order(port: u16, caller: u32, over: &AtomicBool) -> Result<(usize, Vec<String>)> {
-    let (began, mut connection) = (patience::Stopwatch::start(), Connection::open(port)?);
+    let (began, mut connection) = (wait::Stopwatch::start(), Connection::open(port)?);
     let (mut made, mut failed) = (0, Vec::new());
     while !over.load(Ordering::Acquire) {
         let due = EACH * u32::try_from(made)? + EACH * caller / CALLERS;

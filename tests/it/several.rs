@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{App, Folder, Node, Start, eventually, patience, ports, tools};
+use outrigger_tests::{App, Folder, Node, Start, eventually, ports, tools, wait};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -133,7 +133,7 @@ fn an_interrupt_ends_everything_in_order() -> Result<()> {
         node.get("/v1.0/invoke/right/method/hello").ok().filter(|answer| answer.status == 200)
     });
     node.signal(Signal::SIGINT)?;
-    let status = node.wait(patience::SOON)?;
+    let status = node.wait(wait::SOON)?;
     ensure!(matches!(status.code(), Some(0 | 130)), "ended with {status}\n{}", node.log());
     ensure!(node.get("/v1.0/healthz").is_err(), "a port is still open");
     Ok(())
@@ -148,7 +148,7 @@ fn every_mistake_of_a_file_is_told_at_once() -> Result<()> {
          appProtocol: carrier\n    daprHTTPPort: 99999\n  - appID: b\n    appDirPath: .\n",
     )?;
     let mut node = Start::run_file(&file).launch()?;
-    let status = node.wait(patience::SOON)?;
+    let status = node.wait(wait::SOON)?;
     let log = node.log();
     ensure!(!status.success(), "a broken file was accepted");
     for line in [4, 6, 7] {
@@ -162,7 +162,7 @@ fn a_broken_file_is_refused_with_its_line() -> Result<()> {
     let folder = Folder::new("broken")?;
     let file = folder.write("dapr.yaml", "version: 1\napps:\n  - appID: a\n    appPort: many\n")?;
     let mut node = Start::run_file(&file).launch()?;
-    let status = node.wait(patience::SOON)?;
+    let status = node.wait(wait::SOON)?;
     let log = node.log();
     ensure!(!status.success(), "a broken file was accepted");
     ensure!(log.contains("OUTR-") && log.contains("dapr.yaml:"), "no code or place in\n{log}");

@@ -6,8 +6,8 @@ use nix::sys::signal::Signal;
 use outrigger_tests::{
     Answer, App, Folder, Node, Start, eventually,
     http::Connection,
-    patience::{self, Stopwatch},
     ports, tools,
+    wait::{self, Stopwatch},
 };
 use serde_json::{Value, json};
 use std::{
@@ -306,9 +306,9 @@ fn events_that_a_killed_process_held_are_delivered_again() -> Result<()> {
             }
             // Longer than the test.
             path if path.starts_with("/on/") => {
-                let patience = patience::Patience::of(Duration::from_secs(120));
-                while !patience.is_over() {
-                    patience.pause();
+                let limit = wait::WaitLimit::of(Duration::from_secs(120));
+                while !limit.is_over() {
+                    limit.pause();
                 }
                 Answer::status(500)
             }
@@ -358,7 +358,7 @@ impl Ledger {
                 .status
                 != 204
             {
-                ensure!(clock.elapsed() < patience::SOON, "{key} could not be written");
+                ensure!(clock.elapsed() < wait::SOON, "{key} could not be written");
             }
             self.state().entry(key).or_default().0 = number;
             let id = format!("{writer}-{number}");
@@ -368,7 +368,7 @@ impl Ledger {
                 .status
                 != 204
             {
-                ensure!(clock.elapsed() < patience::SOON, "{id} could not be published");
+                ensure!(clock.elapsed() < wait::SOON, "{id} could not be published");
             }
             self.events.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
             let mut longest = self.longest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -406,7 +406,7 @@ fn when_the_holder_dies_under_load_everything_goes_on() -> Result<()> {
             .collect();
         let shoot = || -> Result<()> {
             for round in 1..=4 {
-                patience::eventually("acknowledged work", || {
+                wait::eventually("acknowledged work", || {
                     (ledger.acknowledged() >= round * 40).then_some(())
                 });
                 if round == 4 {
@@ -418,7 +418,7 @@ fn when_the_holder_dies_under_load_everything_goes_on() -> Result<()> {
                 // when it hosts nothing, so the keeper comes back and waits for its turn.
                 holder = sidecar("keeper", &data).ready()?;
                 let before = ledger.acknowledged();
-                patience::eventually("work after the takeover", || {
+                wait::eventually("work after the takeover", || {
                     (ledger.acknowledged() > before + 20).then_some(())
                 });
             }
@@ -535,9 +535,9 @@ fn a_paused_holder_keeps_the_folder() -> Result<()> {
     holder.signal(Signal::SIGSTOP)?;
     let answer = thread::scope(|scope| {
         let waits = scope.spawn(|| set(&other, "k", &json!(2)));
-        let patience = patience::Patience::of(Duration::from_millis(500));
-        while !patience.is_over() {
-            patience.pause();
+        let limit = wait::WaitLimit::of(Duration::from_millis(500));
+        while !limit.is_over() {
+            limit.pause();
         }
         holder.signal(Signal::SIGCONT)?;
         waits.join().map_err(|_| anyhow::anyhow!("the writer panicked"))?
@@ -621,11 +621,11 @@ fn a_relaxed_store_says_so_everywhere() -> Result<()> {
 
     let wrong = store.replace("relaxed", "hardly");
     let mut refused = sidecar("shop", &data).resource("cache.yaml", &wrong).launch()?;
-    ensure!(!refused.wait(patience::SOON)?.success());
+    ensure!(!refused.wait(wait::SOON)?.success());
     ensure!(refused.log().contains("OUTR-0129"), "{}", refused.log());
     let memory = store.replace("state.outrigger", "state.in-memory");
     let mut refused = sidecar("shop", &data).resource("cache.yaml", &memory).launch()?;
-    ensure!(!refused.wait(patience::SOON)?.success());
+    ensure!(!refused.wait(wait::SOON)?.success());
     ensure!(refused.log().contains("OUTR-0015"), "{}", refused.log());
     Ok(())
 }

@@ -63,7 +63,7 @@ fn http_and_grpc_over_unix_sockets() -> Result<()> {
 
     // A socket file that a killed runtime has left does not keep the next one from starting.
     node.signal(Signal::SIGKILL)?;
-    node.wait(outrigger_tests::patience::SOON)?;
+    node.wait(outrigger_tests::wait::SOON)?;
     ensure!(http.exists(), "SIGKILL cleans nothing up");
     let node = start(data.path())?;
     eventually("the API on its socket again", ready);

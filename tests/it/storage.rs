@@ -5,7 +5,7 @@ use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
     sys::signal::Signal,
 };
-use outrigger_tests::{Folder, Node, Start, eventually, patience, tools};
+use outrigger_tests::{Folder, Node, Start, eventually, tools, wait};
 use serde_json::json;
 use std::path::Path;
 
@@ -50,7 +50,7 @@ fn start(data: &Path) -> Start {
 /// A start that must be refused; answers the log.
 fn refused(start: Start) -> Result<String> {
     let mut node = start.launch()?;
-    let status = node.wait(patience::SOON)?;
+    let status = node.wait(wait::SOON)?;
     let log = node.log();
     ensure!(!status.success(), "it started\n{log}");
     node.assert_calm();

@@ -18,7 +18,7 @@ mod powercut;
 
 use anyhow::{Context, Result, ensure};
 use load::{Figures, Round};
-use outrigger_tests::{Folder, Node, Start, node::Ports, patience::Stopwatch};
+use outrigger_tests::{Folder, Node, Start, node::Ports, wait::Stopwatch};
 use std::{path::Path, time::Duration};
 
 /// Kills between two judgements; the lists of one bout stay short enough to be read whole.

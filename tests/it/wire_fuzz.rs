@@ -4,7 +4,7 @@
 //! run longer, `FUZZ_SEED` another way; a failure names the seed.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Node, Start, mutate::Mutator, patience::Patience};
+use outrigger_tests::{Node, Start, mutate::Mutator, wait::WaitLimit};
 use std::{
     io::{Read, Write},
     net::{Shutdown, TcpStream},
@@ -83,9 +83,9 @@ fn fuzz(port: impl Fn(&Node) -> u16, corpus: &[&str], words: &[&str]) -> Result<
     let node = Start::sidecar("fuzz").components().ready()?;
     let inputs = corpus.iter().map(|text| text.as_bytes().to_vec()).collect();
     let mut mutator = Mutator::new(seed(), inputs, words);
-    let patience = Patience::of(time());
+    let limit = WaitLimit::of(time());
     let mut thrown = 0;
-    while !patience.is_over() {
+    while !limit.is_over() {
         let input = mutator.mutate();
         if let Err(error) = throw(port(&node), &input) {
             let shown = String::from_utf8_lossy(&input).into_owned();

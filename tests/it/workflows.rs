@@ -1,7 +1,7 @@
 //! Workflows of the official client in a runtime that is killed while they run, and what the command line says of them.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Folder, Start, patience, tools};
+use outrigger_tests::{Folder, Start, tools, wait};
 use serde_json::Value;
 use std::{fs, process::Command, time::Duration};
 
@@ -22,7 +22,7 @@ fn workflows_survive_a_runtime_that_is_killed() -> Result<()> {
         let before = fs::metadata(&effects)?.len();
         let mut node = start().launch()?;
         // In the middle of it, wherever that is.
-        patience::eventually("activities", || {
+        wait::eventually("activities", || {
             let now = fs::metadata(&effects).ok()?.len();
             (now > before + 150).then_some(())
         });

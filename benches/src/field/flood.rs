@@ -1,6 +1,6 @@
 //! A load that does not wait: each call is due at a fixed instant, whatever has become of those before it.
 //!
-//! A call's time is counted from when it was due. What is not answered within the caller's patience is given up, and its
+//! A call's time is counted from when it was due. What is not answered within the caller's limit is given up, and its
 //! connection closed.
 
 use anyhow::Result;
@@ -33,13 +33,13 @@ pub(crate) struct Flood {
     pub(crate) url: String,
     /// Calls a second, for how long, one after the other.
     pub(crate) steps: Vec<(f64, Duration)>,
-    pub(crate) patience: Duration,
+    pub(crate) limit: Duration,
 }
 
 impl Flood {
-    pub(crate) fn new(port: u16, path: &str, patience: Duration) -> Self {
+    pub(crate) fn new(port: u16, path: &str, limit: Duration) -> Self {
         let url = format!("http://127.0.0.1:{port}{path}");
-        Self { url, steps: Vec::new(), patience }
+        Self { url, steps: Vec::new(), limit }
     }
 
     pub(crate) fn then(mut self, rate: f64, time: Duration) -> Self {
@@ -84,9 +84,9 @@ impl Flood {
                 number += 1;
                 let due = from + at;
                 sleep_until(begun + due).await;
-                let (client, url, patience) = (client.clone(), url.clone(), self.patience);
+                let (client, url, limit) = (client.clone(), url.clone(), self.limit);
                 tasks.spawn(async move {
-                    let called = timeout_at(begun + due + patience, async {
+                    let called = timeout_at(begun + due + limit, async {
                         let answer = client.get(url).await.ok()?;
                         let status = answer.status().as_u16();
                         answer.into_body().collect().await.ok()?;

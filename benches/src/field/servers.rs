@@ -69,7 +69,7 @@ pub(crate) fn listen(arguments: &[String]) -> Result<()> {
             tokio::spawn(async move {
                 let service = service_fn(move |request| {
                     let kind = Arc::clone(&kind);
-                    // A worker does not notice that nobody waits for its answer any more.
+                    // A worker does not notice that no caller waits for its answer any more.
                     let work = tokio::spawn(async move { kind.answer(request).await });
                     async move { Ok::<_, Infallible>(work.await.unwrap_or_else(|_| said(500, ""))) }
                 });

@@ -9,7 +9,7 @@ use anyhow::Result;
 use std::time::Duration;
 
 const RATE: f64 = 100.0;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// Three apps in a row before a leaf that fails; each asks the next through what `between` puts there, and may pass on what it
 /// is told on trying again.
@@ -27,7 +27,7 @@ fn asked(
         running.extend([proxy, app]);
     }
     let before = leaf.seen()?;
-    let flood = Flood::new(next, "/work", PATIENCE).then(RATE, seconds(10));
+    let flood = Flood::new(next, "/work", TIME_LIMIT).then(RATE, seconds(10));
     let shots = flood.run_alone()?;
     Ok((leaf.seen()? - before) / shots.len())
 }

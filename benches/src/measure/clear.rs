@@ -1,6 +1,6 @@
 //! What does it cost to remove a great many rows at once, and whom does it hold up?
 //!
-//! 100,000 rows are cleared in one commit while 16 writers write. Then, with nobody else there, what such a commit writes into
+//! 100,000 rows are cleared in one commit while 16 writers write. Then, without other writers, what such a commit writes into
 //! the log is counted.
 
 use crate::{
@@ -130,7 +130,7 @@ fn writer(store: &Store, stop: &Arc<AtomicBool>) -> Started<Vec<(Instant, u64)>>
     })
 }
 
-/// Bytes of log that clearing writes, with nobody else there.
+/// Bytes of log that clearing writes, without other writers.
 pub(crate) fn log_bytes(store: &Store) -> Result<u64> {
     fill(store)?;
     let before = store.engine.figures().log_bytes_written;

@@ -4,7 +4,7 @@
 //! engine's log does for one commit of each writer, and flushes them at once. Turn about.
 //!
 //! Beside it, what the bare loop comes to when it has callers: as many tasks hand it their bytes and wait for the answer. What
-//! lies between the two is what callers cost, whoever answers them.
+//! lies between the two is what callers cost, with any engine.
 
 use crate::{
     bare::BareLog,
@@ -40,7 +40,7 @@ struct Round {
     log_bytes_per_commit: f64,
     /// Commits per second.
     bare: f64,
-    /// The same where each commit has somebody who waits for it.
+    /// The same where each commit has a caller that waits for it.
     asked: f64,
 }
 

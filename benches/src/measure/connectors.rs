@@ -15,11 +15,11 @@ use krafka::{
     Record,
     producer::{Acks, Producer},
 };
-use outrigger_connectors::{Means, pubsub, state};
+use outrigger_connectors::{ConnectorContext, pubsub, state};
 use outrigger_events::NewMessage;
 use outrigger_kernel::{BoxFuture, Deadline, TokioWorld};
 use outrigger_resources::{Body, Issue, Settings};
-use outrigger_state::{Change, OutsideStore, Set};
+use outrigger_state::{Change, ExternalStore, Set};
 use outrigger_tests::servers::{Kafka, Nats, Postgres, Redis, kafka::Listener};
 use redis::aio::MultiplexedConnection;
 use std::{
@@ -139,7 +139,7 @@ fn component<T>(
     world: &Arc<TokioWorld>,
     kind: &str,
     (entry, value): (&str, &str),
-    open: impl FnOnce(&Settings<'_>, &Means) -> Result<Option<T>, Issue>,
+    open: impl FnOnce(&Settings<'_>, &ConnectorContext) -> Result<Option<T>, Issue>,
 ) -> Result<T> {
     let text = format!(
         "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: measured}}\nspec: {{type: {kind}, version: v2}}\n"
@@ -149,7 +149,7 @@ fn component<T>(
         return Err(anyhow!("this is no component: {text}"));
     };
     let values = BTreeMap::from([(entry.to_owned(), value.to_owned())]);
-    let means = Means {
+    let means = ConnectorContext {
         world: Arc::<TokioWorld>::clone(world),
         component: "measured".into(),
         version: "v2".into(),
@@ -166,11 +166,11 @@ fn open_state(
     kind: &str,
     entry: &str,
     value: &str,
-) -> Result<Arc<dyn OutsideStore>> {
+) -> Result<Arc<dyn ExternalStore>> {
     component(world, kind, (entry, value), |settings, means| state::open(kind, settings, means))
 }
 
-fn writes(world: &Arc<TokioWorld>, store: &Arc<dyn OutsideStore>) -> Arc<Operation> {
+fn writes(world: &Arc<TokioWorld>, store: &Arc<dyn ExternalStore>) -> Arc<Operation> {
     let (world, store) = (Arc::clone(world), Arc::clone(store));
     operation(move |key| {
         let (due, store) = (soon(&world), Arc::clone(&store));
@@ -178,7 +178,7 @@ fn writes(world: &Arc<TokioWorld>, store: &Arc<dyn OutsideStore>) -> Arc<Operati
     })
 }
 
-fn reads(store: &Arc<dyn OutsideStore>) -> Arc<Operation> {
+fn reads(store: &Arc<dyn ExternalStore>) -> Arc<Operation> {
     let store = Arc::clone(store);
     operation(move |key| {
         let store = Arc::clone(&store);

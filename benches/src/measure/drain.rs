@@ -59,8 +59,8 @@ impl Sink {
     }
 
     /// When the next delivery arrived.
-    pub(crate) fn next(&self, patience: Duration) -> Option<Instant> {
-        self.arrivals.recv_timeout(patience).ok().map(|(at, _)| at)
+    pub(crate) fn next(&self, limit: Duration) -> Option<Instant> {
+        self.arrivals.recv_timeout(limit).ok().map(|(at, _)| at)
     }
 }
 
@@ -163,12 +163,12 @@ fn round() -> Result<f64> {
     fill(publisher.port)?;
     publisher.stop()?;
     let ours = outrigger(&home, &["--app-id", "drain", "--app-port", &app_port])?;
-    let patience = Duration::from_secs(60);
+    let limit = Duration::from_secs(60);
     let (mut total, mut first, mut last) = (0, None, None);
     while total < MESSAGES {
         let (at, count) = sink
             .arrivals
-            .recv_timeout(patience)
+            .recv_timeout(limit)
             .with_context(|| format!("{total} arrived: {}", ours.said()))?;
         // Messages of the first batch were on their way before the clock started.
         if first.is_none() {

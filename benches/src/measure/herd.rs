@@ -1,4 +1,4 @@
-//! How often is the backend asked when everybody wants the same entry, which has just expired?
+//! How often is the backend asked when all callers want the same entry, which has just expired?
 
 use crate::{
     field::{Flood, Shots, Sleepy, nginx},
@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 const READERS: u32 = 10_000;
 const LOAD: Duration = Duration::from_millis(100);
 const FRESH: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 type Cache = ReadThrough<&'static str, u64, &'static str>;
 
@@ -64,7 +64,7 @@ async fn inside() -> (u64, Duration) {
 
 /// The same as requests to a proxy: calls of the backend, and the answers.
 fn through(port: u16, path: &str, backend: &Sleepy) -> Result<(f64, Shots)> {
-    let flood = || Flood::new(port, path, PATIENCE);
+    let flood = || Flood::new(port, path, TIME_LIMIT);
     flood().then(10.0, Duration::from_millis(100)).run_alone()?;
     thread::sleep(FRESH * 3 / 2);
     let before = backend.seen()?;

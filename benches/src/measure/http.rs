@@ -30,7 +30,7 @@ pub(crate) struct Turn {
     /// Nanoseconds.
     p50: f64,
     p99: f64,
-    /// Seconds of processor time per request, of the server and of whoever asked it.
+    /// Seconds of processor time per request, of the server and of the client.
     server_cpu: f64,
     client_cpu: f64,
 }

@@ -23,7 +23,7 @@ use std::{
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(1);
 const CONTENDERS: usize = 16;
-const CROWD: usize = 1_000;
+const QUEUED: usize = 1_000;
 /// Locks of one client.
 const LOCKS: usize = 200;
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
@@ -62,7 +62,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         figures.push(distinct(&ours, etcd.as_ref(), clients, goal)?);
     }
     figures.push(contended(&ours, etcd.as_ref())?);
-    figures.push(crowd(&ours)?);
+    figures.push(long_queue(&ours)?);
     Ok(figures)
 }
 
@@ -182,35 +182,35 @@ fn passed_on(server: &Server) -> Result<Sample> {
 }
 
 /// A thousand stand in line for a lock that is released once.
-fn crowd(ours: &Server) -> Result<Figure> {
-    ensure!(taken(ours, "crowd", CROWD)?.is_some(), "the lock was not free");
+fn long_queue(ours: &Server) -> Result<Figure> {
+    ensure!(taken(ours, "queued", QUEUED)?.is_some(), "the lock was not free");
     let waiting = || -> Result<Vec<String>> {
         let mut wire = Wire::open(ours.port, Protocol::Http)?;
-        wire.exchange(&request("GET", &format!("{TAKE}/crowd"), &[], b""))?;
+        wire.exchange(&request("GET", &format!("{TAKE}/queued"), &[], b""))?;
         Ok(serde_json::from_value(body(&wire)?["waiting"].clone())?)
     };
     let (mut served, line, took) = thread::scope(|scope| -> Result<_> {
-        let mut crowd = Vec::new();
-        for owner in 0..CROWD {
+        let mut waiters = Vec::new();
+        for owner in 0..QUEUED {
             let port = ours.port;
-            crowd.push(scope.spawn(move || -> Result<(u64, String)> {
+            waiters.push(scope.spawn(move || -> Result<(u64, String)> {
                 let mut wire = Wire::open(port, Protocol::Http)?;
-                wire.exchange(&take("crowd", owner, 60))?;
+                wire.exchange(&take("queued", owner, 60))?;
                 let token = body(&wire)?["fencingToken"].as_u64().context("not given")?;
-                wire.exchange(&release("crowd", owner))?;
+                wire.exchange(&release("queued", owner))?;
                 Ok((token, format!("o{owner}")))
             }));
         }
         let begun = Instant::now();
-        while waiting()?.len() < CROWD {
+        while waiting()?.len() < QUEUED {
             ensure!(begun.elapsed() < Duration::from_secs(25), "they do not get in line");
             thread::sleep(Duration::from_millis(20));
         }
         let (line, begun) = (waiting()?, Instant::now());
-        Wire::open(ours.port, Protocol::Http)?.exchange(&release("crowd", CROWD))?;
+        Wire::open(ours.port, Protocol::Http)?.exchange(&release("queued", QUEUED))?;
         let mut served = Vec::new();
-        for one in crowd {
-            served.push(one.join().ok().context("one of the crowd panicked")??);
+        for one in waiters {
+            served.push(one.join().ok().context("a waiter panicked")??);
         }
         Ok((served, line, begun.elapsed()))
     })?;
@@ -218,13 +218,13 @@ fn crowd(ours: &Server) -> Result<Figure> {
     let in_order = served.iter().map(|(_, owner)| owner).eq(&line);
     // Tokens are revisions of the store: nothing else was committed if they follow each other.
     let commits = served.last().map_or(0, |last| last.0 - served[0].0) + 1;
-    let per_change = commits as f64 / CROWD as f64;
+    let per_change = commits as f64 / QUEUED as f64;
     let told = format!(
         "{} {}, {per_change:.2} commits each",
-        rate(CROWD as f64 / took.as_secs_f64()),
+        rate(QUEUED as f64 / took.as_secs_f64()),
         if in_order { "in order" } else { "out of order" },
     );
     let reached = in_order && per_change < 1.01;
-    Ok(Figure::new(&format!("{CROWD} in line for one lock, released at once by each"), told)
+    Ok(Figure::new(&format!("{QUEUED} in the queue of one lock, released at once by each"), told)
         .goal("in order, one commit each", reached))
 }

@@ -1,4 +1,4 @@
-//! What do very many topics cost that nobody publishes to?
+//! What do very many idle topics cost?
 //!
 //! A store with 100,000 topics and ten million events is started again, with an app that subscribes to 10,000 more topics. Then it
 //! publishes beside an empty one.
@@ -49,7 +49,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     }
     let slower = 1.0 / ours.times(&beside).unwrap_or(f64::NAN);
     let megabytes = full.status("VmHWM")? as f64 / 1024.0;
-    let what = format!("{topics} topics with {EVENTS} events each, {} subscriptions", part(SUBSCRIPTIONS));
+    let what =
+        format!("{topics} topics with {EVENTS} events each, {} subscriptions", part(SUBSCRIPTIONS));
     let start = start.as_secs_f64() * 1e9;
     Ok(vec![
         Figure::new(&format!("{what}: start"), time(start)).goal("2 s", start <= 2e9),

@@ -13,7 +13,7 @@ use std::time::Duration;
 const USUAL: f64 = 0.7 * CAPACITY;
 const TWICE: f64 = 2.0 * CAPACITY;
 /// A caller that waits longer has gone.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIME_LIMIT: Duration = Duration::from_secs(4);
 
 /// A server each for nginx with retries, `HAProxy` with retries, `HAProxy` that is told the capacity, and ours.
 fn variants(home: &Folder) -> Result<(Vec<Sleepy>, [Server; 4])> {
@@ -57,7 +57,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let (servers, [plain, other, told, ours]) = variants(&home)?;
     let (before, trigger, after) = (seconds(4), seconds(30), seconds(20));
     let flood = |port, path| {
-        let flood = Flood::new(port, path, PATIENCE).then(USUAL, before);
+        let flood = Flood::new(port, path, TIME_LIMIT).then(USUAL, before);
         flood.then(TWICE, trigger).then(USUAL, after)
     };
     let floods = vec![

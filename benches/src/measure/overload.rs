@@ -10,7 +10,7 @@ use crate::{
 use anyhow::Result;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIME_LIMIT: Duration = Duration::from_secs(1);
 const TIMES: f64 = 10.0;
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
@@ -32,13 +32,14 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         field::resiliency(&home, "    bulkheads:\n      found: {}\n", "{bulkhead: found}")?;
     let ours = field::ours(&home, behind_ours.port(), &resources)?;
 
-    let calm =
-        |port, path| Flood::new(port, path, PATIENCE).then(CAPACITY / 4.0, seconds(4)).run_alone();
+    let calm = |port, path| {
+        Flood::new(port, path, TIME_LIMIT).then(CAPACITY / 4.0, seconds(4)).run_alone()
+    };
     let unloaded = calm(ours.port, THROUGH)?.quantile(0.99);
     let (warm, loaded) = (seconds(3), seconds(10));
     // One after the other: a load of 2,000 a second is enough for two cores.
     let storm = |port, path| -> Result<Shots> {
-        let flood = Flood::new(port, path, PATIENCE).then(CAPACITY * TIMES, warm + loaded);
+        let flood = Flood::new(port, path, TIME_LIMIT).then(CAPACITY * TIMES, warm + loaded);
         Ok(flood.run_alone()?.between(warm, warm + loaded))
     };
     let (own, told, plain) =

@@ -12,7 +12,7 @@ const INSTANCES: usize = 5;
 /// A quarter of what the healthy ones manage.
 const RATE: f64 = 300.0;
 const SLOWER: u32 = 10;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// Five instances with something in front of them.
 struct Fleet {
@@ -31,7 +31,7 @@ struct Told {
 
 impl Fleet {
     fn measured(&self) -> Result<Told> {
-        let flood = || Flood::new(self.port, self.path, PATIENCE);
+        let flood = || Flood::new(self.port, self.path, TIME_LIMIT);
         let (warm, time) = (seconds(3), seconds(8));
         let healthy = flood().then(RATE, warm + time).run_alone()?.between(warm, warm + time);
         self.servers[2].slower(SLOWER)?;

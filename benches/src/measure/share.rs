@@ -1,6 +1,6 @@
 //! What does it cost a process to reach the store through another, and how long is it without one when that one dies?
 //!
-//! Two processes share a folder. Each times the same operations by turns, with nobody else there; what the follower's take
+//! Two processes share a folder. Each times the same operations by turns, without other load; what the follower's take
 //! longer at the median is what it adds. Then the holder is killed while the follower writes.
 
 use crate::{
@@ -36,7 +36,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         thread::sleep(Duration::from_millis(300));
         holder.kill()?;
         let answer = follower.hear()?;
-        ensure!(answer["holds"] == true, "nobody took over: {answer}");
+        ensure!(answer["holds"] == true, "no process took over: {answer}");
         waits.push(figure(&answer, "longest")?);
         holder = follower;
         follower = Inside::start("share", &folder)?;

@@ -1,4 +1,4 @@
-//! Do small durable writes stay prompt while somebody writes in bulk?
+//! Do small durable writes stay prompt while others write in bulk?
 //!
 //! First the bulk writers alone, as fast as they can: that is the bandwidth. Then 16 small writers, with the bulk writers
 //! held to half of it. What is asked is how far the slowest hundredth is from the median.

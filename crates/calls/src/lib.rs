@@ -18,7 +18,7 @@
 //! | `discovery/` | [`discovery`]: the endpoints behind a name, from lists, DNS and the directory |
 //! | `http_client/` | connections |
 //! | `polling.rs` | [`DeferredWaker`], [`LazyTimer`]: what drives a connection without needless wake-ups and timers |
-//! | `outbound.rs`, `outside.rs` | external services, and the instances they have |
+//! | `outbound.rs`, `external.rs` | external services, and the instances they have |
 //! | `service_url.rs` | [`ServiceUrl`]: what the runtime itself asks outside |
 //! | `response_cache.rs` | HTTP response cache (RFC 9111) with single flight |
 //! | `fallback.rs` | what a call is answered with when all its attempts have failed |
@@ -39,13 +39,13 @@ mod caller_limits;
 mod directory;
 pub mod discovery;
 mod error;
+mod external;
 mod fallback;
 mod fault_injection;
 mod http_client;
 mod invoke;
 mod opaque;
 mod outbound;
-mod outside;
 mod peers;
 mod polling;
 mod response_cache;
@@ -62,6 +62,7 @@ pub use directory::{
     Lookup, LookupSettings, PeerInstance, Registration, Target, UnknownProtocol, split_invocation,
 };
 pub use error::{CallError, Phase};
+pub use external::{External, ServiceLocation};
 pub use fallback::{
     Alternate, Alternates, CallFallback, FallbackSettings, GrpcFallback, StaticAnswer,
 };
@@ -77,7 +78,6 @@ pub use opaque::Opaque;
 pub use outbound::{
     AddressScope, BadTls, ClientTls, ConnectionLimits, OutboundClient, OutboundSettings,
 };
-pub use outside::{Outside, ServiceLocation};
 pub use peers::{
     AppDescription, PeerAddress, PeerApp, PeerConnector, PeerCredentials, PeerIdentity, Relay,
 };

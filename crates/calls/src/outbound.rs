@@ -1,10 +1,10 @@
 //! The outbound HTTP client for external services: plain or TLS, HTTP/1.1 or HTTP/2 as negotiated.
 
 use crate::{
-    Base, Body, CallError, HttpEndpoint, Instances, Outside, Target, Timeouts,
+    Base, Body, CallError, External, HttpEndpoint, Instances, Target, Timeouts,
     discovery::DnsClient,
+    external::ServiceLocation,
     invoke::{Outgoing, any_instance, strip_hop_by_hop},
-    outside::ServiceLocation,
 };
 use http::{Request, Response};
 use outrigger_kernel::World;
@@ -83,7 +83,7 @@ struct Origin {
 
 struct KnownOrigin {
     /// Holds the identity as well, so that its number is not given to another one.
-    outside: Arc<Outside>,
+    outside: Arc<External>,
     used: u64,
 }
 
@@ -122,9 +122,9 @@ impl OutboundClient {
         tls: Option<&Arc<ClientTls>>,
         location: ServiceLocation<'_>,
         limits: ConnectionLimits,
-    ) -> Arc<Outside> {
+    ) -> Arc<External> {
         let means = (&self.settings, &self.dns, &self.world);
-        Outside::new(name, base, tls, location, limits, means)
+        External::new(name, base, tls, location, limits, means)
     }
 
     /// The instances of an endpoint as of now.
@@ -136,7 +136,7 @@ impl OutboundClient {
     }
 
     /// The service `base` with the connections that all have who call it by its URL.
-    pub(crate) fn shared(&self, base: &Base, tls: Option<&Arc<ClientTls>>) -> Arc<Outside> {
+    pub(crate) fn shared(&self, base: &Base, tls: Option<&Arc<ClientTls>>) -> Arc<External> {
         let identity = tls.map_or(0, |tls| Arc::as_ptr(tls).addr());
         let origin = Origin { root: base.root().to_owned(), tls: identity };
         let now = self.world.mono().0;

@@ -51,11 +51,11 @@
 mod apply;
 mod change;
 mod error;
+mod external;
 pub mod flags;
 mod follow;
 mod keys;
 pub mod limits;
-mod outside;
 mod read;
 mod records;
 mod store;
@@ -64,6 +64,6 @@ mod tests;
 
 pub use change::{Action, Change, Signature};
 pub use error::{ApplyError, GetError, IllegalKey};
+pub use external::{AnyFollower, AnyStore, ExternalStore, ExternalWatch};
 pub use follow::Follower;
-pub use outside::{AnyFollower, AnyStore, OutsideStore, OutsideWatch};
 pub use store::{Store, Version};

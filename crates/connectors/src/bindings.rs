@@ -1,6 +1,6 @@
 //! Which connector serves a type of binding.
 
-use crate::{Means, http_service::HttpService, pluggable};
+use crate::{ConnectorContext, http_service::HttpService, pluggable};
 use outrigger_bindings::Binding;
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub const TYPES: &[&str] = &[
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &Means,
+    means: &ConnectorContext,
 ) -> Result<Option<Binding>, Issue> {
     if let Some(link) = &means.plugged {
         return Ok(Some(pluggable::bindings::open(link)));

@@ -1,7 +1,7 @@
 //! Which connector serves a type of configuration store.
 
-use crate::Means;
-use outrigger_configuration::OutsideStore;
+use crate::ConnectorContext;
+use outrigger_configuration::ExternalStore;
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ pub const TYPES: &[&str] = &[
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &Means,
-) -> Result<Option<Arc<dyn OutsideStore>>, Issue> {
+    means: &ConnectorContext,
+) -> Result<Option<Arc<dyn ExternalStore>>, Issue> {
     Ok(match type_name.to_ascii_lowercase().as_str() {
         #[cfg(feature = "postgres")]
         "configuration.postgres" | "configuration.postgresql" => {

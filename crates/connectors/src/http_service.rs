@@ -3,7 +3,7 @@
 //! Redirects are followed only on the component's host, and never from TLS to plain text: the request is meant for that
 //! host alone. Any other redirect is returned to the app.
 
-use crate::Means;
+use crate::ConnectorContext;
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Response as HttpResponse,
@@ -41,7 +41,7 @@ pub(crate) struct HttpService {
 }
 
 impl HttpService {
-    pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         let url = settings.required("url")?.to_owned();
         let wanted = "a URL such as https://example.com/api";
         address(&url).map_err(|error| settings.malformed("url", &format!("{wanted}: {error}")))?;

@@ -2,7 +2,7 @@
 
 mod access;
 
-use crate::{Means, json_service::path};
+use crate::{ConnectorContext, json_service::path};
 use access::Access;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{StatusCode, header::AUTHORIZATION};
@@ -57,7 +57,7 @@ struct ErrorBody {
 }
 
 impl KubernetesSecrets {
-    pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         let file = settings.text("kubeconfigPath");
         let access = Access::find(file, &means.world);
         let access = access.map_err(|reason| {

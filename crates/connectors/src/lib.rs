@@ -39,7 +39,7 @@ pub const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
 /// What a connector needs beside the settings of its component.
 #[derive(Clone)]
-pub struct Means {
+pub struct ConnectorContext {
     /// Clocks, randomness and tasks.
     pub world: Arc<dyn World>,
     /// The component's name.
@@ -54,7 +54,7 @@ pub struct Means {
     pub plugged: Option<Arc<pluggable::Link>>,
 }
 
-impl Means {
+impl ConnectorContext {
     /// The component with its file and line, for error messages.
     #[must_use]
     pub fn origin(&self) -> String {
@@ -62,9 +62,9 @@ impl Means {
     }
 }
 
-impl std::fmt::Debug for Means {
+impl std::fmt::Debug for ConnectorContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Means({} of {})", self.component, self.app_id)
+        write!(f, "ConnectorContext({} of {})", self.component, self.app_id)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Which connector serves a type of lock store.
 
-use crate::Means;
-use outrigger_coordination::OutsideLocks;
+use crate::ConnectorContext;
+use outrigger_coordination::ExternalLocks;
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ pub const TYPES: &[&str] = &[
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &Means,
-) -> Result<Option<Arc<dyn OutsideLocks>>, Issue> {
+    means: &ConnectorContext,
+) -> Result<Option<Arc<dyn ExternalLocks>>, Issue> {
     Ok(match type_name.to_ascii_lowercase().as_str() {
         #[cfg(feature = "redis")]
         "lock.redis" => {

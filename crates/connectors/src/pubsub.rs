@@ -1,7 +1,7 @@
 //! Which connector serves a type of broker.
 
-use crate::{Means, pluggable::pubsub::PluggableBroker};
-use outrigger_events::OutsideBroker;
+use crate::{ConnectorContext, pluggable::pubsub::PluggableBroker};
+use outrigger_events::ExternalBroker;
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ pub const TYPES: &[&str] = &[
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &Means,
-) -> Result<Option<Arc<dyn OutsideBroker>>, Issue> {
+    means: &ConnectorContext,
+) -> Result<Option<Arc<dyn ExternalBroker>>, Issue> {
     if let Some(link) = &means.plugged {
         return Ok(Some(Arc::new(PluggableBroker {
             link: Arc::clone(link),

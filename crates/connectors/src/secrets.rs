@@ -1,6 +1,6 @@
 //! Which connector serves a type of secret store.
 
-use crate::{Means, pluggable::secrets::PluggableSecrets};
+use crate::{ConnectorContext, pluggable::secrets::PluggableSecrets};
 use outrigger_resources::{Issue, Settings};
 use outrigger_secrets::SecretStore;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub const TYPES: &[&str] = &[
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &Means,
+    means: &ConnectorContext,
 ) -> Result<Option<Arc<dyn SecretStore>>, Issue> {
     if let Some(link) = &means.plugged {
         return Ok(Some(Arc::new(PluggableSecrets(Arc::clone(link)))));

@@ -1,8 +1,8 @@
 //! Which connector serves a type of state store.
 
-use crate::{Means, pluggable::state::PluggableStore};
+use crate::{ConnectorContext, pluggable::state::PluggableStore};
 use outrigger_resources::{Issue, Settings};
-use outrigger_state::OutsideStore;
+use outrigger_state::ExternalStore;
 use std::sync::Arc;
 
 /// The types of state stores that are served.
@@ -22,8 +22,8 @@ pub const TYPES: &[&str] = &[
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &Means,
-) -> Result<Option<Arc<dyn OutsideStore>>, Issue> {
+    means: &ConnectorContext,
+) -> Result<Option<Arc<dyn ExternalStore>>, Issue> {
     if let Some(link) = &means.plugged {
         return Ok(Some(Arc::new(PluggableStore(Arc::clone(link)))));
     }

@@ -1,7 +1,7 @@
 //! HashiCorp Vault as a secret store: version 2 of its key-value engine, over the HTTP API.
 
 use crate::{
-    Means,
+    ConnectorContext,
     json_service::{JsonService, path},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -73,7 +73,7 @@ struct ErrorBody {
 }
 
 impl Vault {
-    pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         let token = match (settings.text("vaultToken"), settings.text("vaultTokenMountPath")) {
             (Some(token), None) => Token::Given(token.to_owned()),
             (None, Some(path)) => Token::File(path.to_owned()),

@@ -440,7 +440,8 @@ impl Envelope {
     /// The envelope as a tree, for [`crate::routes`]. Members that are nested too deeply for one are left out.
     #[must_use]
     pub fn to_value(&self) -> serde_json::Value {
-        let tree = |(name, json): (&str, &str)| Some((name.to_owned(), serde_json::from_str(json).ok()?));
+        let tree =
+            |(name, json): (&str, &str)| Some((name.to_owned(), serde_json::from_str(json).ok()?));
         serde_json::Value::Object(self.members().filter_map(tree).collect())
     }
 }

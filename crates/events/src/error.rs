@@ -50,7 +50,7 @@ pub enum PublishError {
     Unavailable(String),
     /// Another system keeps the topic, and refused; trying again does not help.
     #[error("{0}")]
-    Outside(String),
+    External(String),
     /// The deadline passed, or the store failed, while the commit was under way: published or not, that is unknown.
     #[error("the outcome of the publish is unknown: {0}")]
     Unknown(String),
@@ -92,7 +92,7 @@ pub enum SubscribeError {
     Closed,
     /// Another system keeps the topic, and refused.
     #[error("{0}")]
-    Outside(String),
+    External(String),
     /// The group could not be registered or its cursor not be read; trying again may help.
     #[error("the group could not be registered: {0}")]
     Store(#[from] StoreError),

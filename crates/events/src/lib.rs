@@ -66,6 +66,7 @@ mod dead_letters;
 mod dispatch;
 pub mod envelope;
 mod error;
+mod external;
 mod lanes;
 mod later;
 mod ledger;
@@ -74,7 +75,6 @@ mod member;
 mod message;
 mod notice;
 mod once;
-mod outside;
 mod publish;
 mod pull;
 mod relay;
@@ -91,9 +91,9 @@ pub use dead_letters::{
     DeadLetter, DeadLetterError, DeadLetterPage, Fate, Filter, LETTERS_MAX, Moved,
 };
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
+pub use external::{AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received};
 pub use member::{Connection, Peers, serve_member};
 pub use message::{Consumer, Delivery, NewMessage, Once, Verdict, deliver_until};
-pub use outside::{AnyBroker, ForgetError, Outside, OutsideBroker, Reader, Receipt, Received};
 pub use pull::{Pulled, Puller};
 pub use relay::Relay;
 pub use replay::{GroupError, Place, Replayed};

@@ -197,7 +197,7 @@ async fn piece(
         Some(value) => Trim::decode_record(value.bytes)?,
         None => Trim::default(),
     };
-    // Outside the transaction's eyes: cursors move all the time, but only forward, and the log only at its other end.
+    // Not read through the transaction: cursors move all the time, but only forward, and the log only at its other end.
     let snapshot = space.snapshot(Level::AtLeast(tx.read_revision())).await?;
     let snapshot = &*snapshot;
     let mut trim = before;

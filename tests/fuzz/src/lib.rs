@@ -21,7 +21,7 @@ use std::{
 };
 
 /// An input may take this long, unoptimised and on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIME_LIMIT: Duration = Duration::from_secs(2);
 const BYTES_MAX: usize = 64 * 1024;
 
 /// How long each target runs.
@@ -67,7 +67,7 @@ fn attempt(target: fn(&[u8]), input: &[u8]) -> Result<()> {
     let outcome = catch_unwind(AssertUnwindSafe(|| target(input)));
     ensure!(outcome.is_ok(), "the target panicked");
     let took = started.elapsed();
-    ensure!(took < PATIENCE, "the target took {took:?} for {} bytes", input.len());
+    ensure!(took < TIME_LIMIT, "the target took {took:?} for {} bytes", input.len());
     Ok(())
 }
 

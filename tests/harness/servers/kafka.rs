@@ -4,7 +4,7 @@
 //! is for the name `localhost` only.
 
 use super::Process;
-use crate::{Folder, patience, ports, tools};
+use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
 use krafka::admin::{AclBinding, AclPatternType, CreateAclsOptions, CreateTopicsOptions, NewTopic};
 use std::{
@@ -253,7 +253,7 @@ impl Kafka {
     fn wait_for(&self, number: usize) -> Result<()> {
         let log = self.brokers[number].folder.join("log");
         let read = || fs::read_to_string(&log).unwrap_or_default();
-        let started = patience::asked(START_TIMEOUT, || read().contains(STARTED).then_some(()));
+        let started = wait::asked(START_TIMEOUT, || read().contains(STARTED).then_some(()));
         started.with_context(|| format!("Kafka does not start:\n{}", read()))
     }
 }

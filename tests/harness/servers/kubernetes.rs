@@ -1,7 +1,7 @@
 //! The API server of Kubernetes for tests, with its etcd and without any node.
 
 use super::Process;
-use crate::{Folder, patience, ports, tools};
+use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{
@@ -65,7 +65,7 @@ impl Kubernetes {
         }
         let server = Process::spawn(&server, folder.path())?;
         let cluster = Self { port, folder, _server: server, _etcd: etcd, _data: data };
-        patience::eventually("Kubernetes is ready", || {
+        wait::eventually("Kubernetes is ready", || {
             let asked = cluster.ask("GET", "/readyz", &Value::Null).ok()?;
             (asked == "ok").then_some(())
         });

@@ -1,7 +1,7 @@
 //! A NATS server with JetStream for tests.
 
 use super::Process;
-use crate::{Folder, patience, ports, tools};
+use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
 use std::{
     io::{BufRead, BufReader, Write},
@@ -53,7 +53,7 @@ impl Nats {
         command.args(["-js", "-a", "127.0.0.1", "-p", &self.port.to_string(), "-sd"]);
         command.arg(self.folder.path()).args(&self.options);
         self.process = Some(Process::spawn(&command, self.folder.path())?);
-        patience::eventually("NATS listens", || TcpStream::connect(("127.0.0.1", self.port)).ok());
+        wait::eventually("NATS listens", || TcpStream::connect(("127.0.0.1", self.port)).ok());
         Ok(())
     }
 

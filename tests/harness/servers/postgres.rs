@@ -3,7 +3,7 @@
 //! The user `postgres` needs no password; every other user does. The certificate is for the name `localhost` only.
 
 use super::Process;
-use crate::{Folder, patience, ports, tools};
+use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     net::TcpStream,
@@ -94,7 +94,7 @@ impl Postgres {
         );
         let file = self.folder.write(&format!("pgbouncer-{port}/pgbouncer.ini"), &settings)?;
         let process = Process::spawn(as_owner(PGBOUNCER).arg(&file), &file.with_file_name(""))?;
-        patience::eventually("PgBouncer listens", || TcpStream::connect(("127.0.0.1", port)).ok());
+        wait::eventually("PgBouncer listens", || TcpStream::connect(("127.0.0.1", port)).ok());
         Ok((process, port))
     }
 
@@ -120,7 +120,7 @@ impl Postgres {
         for _ in 0..3 {
             self.process = Some(Process::spawn(&command, self.folder.path())?);
             let time = Duration::from_secs(10);
-            if patience::asked(time, || self.sql("postgres", "select 1").ok()).is_some() {
+            if wait::asked(time, || self.sql("postgres", "select 1").ok()).is_some() {
                 return Ok(());
             }
             self.kill();

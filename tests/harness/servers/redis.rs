@@ -1,7 +1,7 @@
 //! Redis and Valkey for tests: one server, one with Sentinels, or a cluster.
 
 use super::Process;
-use crate::{Folder, patience, ports, tools};
+use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
 use std::{
     net::TcpStream,
@@ -89,7 +89,7 @@ impl Redis {
     /// Waits until a replica has become the primary.
     pub fn wait_for_promotion(&self) {
         let promoted = || self.cli(&["ROLE"]).ok()?.contains("master").then_some(());
-        patience::eventually("the replica is promoted", promoted);
+        wait::eventually("the replica is promoted", promoted);
     }
 
     /// What `redis-cli` answers.
@@ -118,7 +118,7 @@ impl Redis {
         create.push("--cluster-yes");
         cli(servers[0].port, &create)?;
         for server in &servers {
-            patience::eventually("the cluster is ready", || {
+            wait::eventually("the cluster is ready", || {
                 let info = server.cli(&["CLUSTER", "INFO"]).ok()?;
                 info.contains("cluster_state:ok").then_some(())
             });
@@ -144,12 +144,12 @@ impl Sentinel {
     pub fn with_servers() -> Result<(Redis, Redis, Self)> {
         let primary = Redis::start(&[])?;
         let replica = Redis::start(&["--replicaof", "127.0.0.1", &primary.port.to_string()])?;
-        patience::eventually("the replica is in step", || {
+        wait::eventually("the replica is in step", || {
             replica.cli(&["INFO", "replication"]).ok()?.contains("link_status:up").then_some(())
         });
         let sentinel = Self::start(&primary)?;
         let port = replica.port.to_string();
-        patience::eventually("Sentinel knows the replica", || {
+        wait::eventually("Sentinel knows the replica", || {
             cli(sentinel.port, &["SENTINEL", "REPLICAS", "main"])
                 .ok()?
                 .contains(&port)
@@ -191,7 +191,7 @@ fn run(command: &Command, folder: &Folder, port: u16) -> Result<Process> {
     let found = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
     found.with_context(|| format!("redis-server is missing; run: {INSTALL}"))?;
     let process = Process::spawn(command, folder.path())?;
-    patience::eventually("Redis listens", || TcpStream::connect(("127.0.0.1", port)).ok());
+    wait::eventually("Redis listens", || TcpStream::connect(("127.0.0.1", port)).ok());
     Ok(process)
 }
 

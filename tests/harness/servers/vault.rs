@@ -1,7 +1,7 @@
 //! A HashiCorp Vault for tests, with its data in memory.
 
 use super::Process;
-use crate::{Folder, http, patience, ports, tools};
+use crate::{Folder, http, ports, tools, wait};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -31,7 +31,7 @@ impl Vault {
         command.arg(format!("-dev-listen-address=127.0.0.1:{port}"));
         let server =
             Self { port, _process: Process::spawn(&command, folder.path())?, _folder: folder };
-        patience::eventually("Vault answers", || {
+        wait::eventually("Vault answers", || {
             let asked = server.ask("GET", "secret/config", &Value::Null).ok()?;
             (asked.status == 200).then_some(())
         });

@@ -11,7 +11,7 @@ use outrigger_tests::{
     cluster::{Member, formed},
     eventually,
     http::Connection,
-    patience::Stopwatch,
+    wait::Stopwatch,
 };
 use serde_json::json;
 use std::{

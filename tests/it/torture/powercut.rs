@@ -17,9 +17,8 @@
 use super::{Summary, asked, load::Round, sidecar, toss};
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    Folder,
-    patience::{Patience, Stopwatch},
-    tools,
+    Folder, tools,
+    wait::{Stopwatch, WaitLimit},
 };
 use std::{
     ops::Range,
@@ -70,14 +69,14 @@ impl CopyableDisk {
     }
 
     fn unmount(&mut self, mounted: &Path) -> Result<()> {
-        let patience = Patience::of(Duration::from_secs(10));
+        let limit = WaitLimit::of(Duration::from_secs(10));
         loop {
             let done = run("umount", &[&mounted.to_string_lossy()]);
-            if done.is_ok() || patience.is_over() {
+            if done.is_ok() || limit.is_over() {
                 self.mounted.retain(|other| other != mounted);
                 return done;
             }
-            patience.pause();
+            limit.pause();
         }
     }
 }

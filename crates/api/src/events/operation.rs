@@ -272,7 +272,7 @@ impl<'a> Topic<'a> {
         let event = is_event.then(|| Envelope::parse(&data).ok()).flatten();
         let mut terms = self.terms(&metadata, event.as_ref(), now).map_err(unread)?;
         terms.removes = !terms.key.is_empty() && is_empty(&data, event.as_ref());
-        if self.component.broker.is_outside() {
+        if self.component.broker.is_external() {
             // It gets the event when it is due, and must not put it off again.
             metadata.retain(|name, _| !DELAYS.iter().any(|delay| name.eq_ignore_ascii_case(delay)));
         }
@@ -298,7 +298,7 @@ impl<'a> Topic<'a> {
             baggage,
             time: now,
             // Other brokers do not see to it themselves.
-            expires_at: terms.expires_at.filter(|_| self.component.broker.is_outside()),
+            expires_at: terms.expires_at.filter(|_| self.component.broker.is_external()),
         };
         let wrapped = self.host.envelope_names.wrap(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
@@ -375,7 +375,7 @@ impl<'a> Topic<'a> {
             PublishError::Unavailable(why) => {
                 fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }
-            PublishError::Outside(_) | PublishError::Unknown(_) => fault,
+            PublishError::External(_) | PublishError::Unknown(_) => fault,
         }
     }
 }
@@ -393,7 +393,7 @@ fn class<T>(answer: &Result<T, PublishError>) -> Class {
     match answer {
         Ok(_) => Class::Success,
         Err(PublishError::Unavailable(_)) => Class::Failure,
-        Err(PublishError::Unknown(_) | PublishError::Outside(_) | PublishError::Full(_)) => {
+        Err(PublishError::Unknown(_) | PublishError::External(_) | PublishError::Full(_)) => {
             Class::Permanent
         }
         Err(_) => Class::Ignored,

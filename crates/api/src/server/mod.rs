@@ -4,8 +4,11 @@
 //! around it: how many connections, their [`timeouts`], and how they end.
 //!
 //! Ending is in order: no new connections; every open one finishes the requests it has and says so to its client; after
-//! [`crate::Settings::drain`] what is left is cut. [`serve_http`] and [`serve_grpc`] return when that is done, so
+//! [`crate::Settings::drain`] what is left is cut. [`serve_http`] and [`serve_grpc`] finish when that is done, so
 //! that their caller knows when it may stop what requests need.
+//!
+//! The servers that most requests pass return boxed futures. The body of an `async fn` is compiled by the crate that polls it, and
+//! the binary's crate is optimised for size, which would then apply to hyper and to the whole path of a request.
 
 mod authenticated;
 pub(crate) mod body_memory;
@@ -27,7 +30,7 @@ use grpc::GrpcRouter;
 use hyper::{Request, body::Incoming};
 use hyper_util::server::graceful::GracefulConnection;
 use outrigger_calls::body;
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     fmt,
@@ -98,28 +101,32 @@ fn client(socket: &Socket) -> Option<IpAddr> {
 }
 
 /// Serves the HTTP API of `host` until `stop`, then drains.
-pub async fn serve_http(
+pub fn serve_http(
     host: Arc<Host>,
     surface: Surface,
     listener: Listener,
     stop: CancellationToken,
-) {
+) -> BoxFuture<'static, ()> {
     let limits = Limits::of(&host);
     let (world, drain) = (Arc::clone(&host.world), host.settings.drain);
     let builder = builder(&world, limits);
     let server = Server::new(Arc::clone(&world), drain, limits);
-    let connect = |socket: Socket| {
+    let connect = move |socket: Socket| {
         let (host, client) = (Arc::clone(&host), client(&socket));
         let answer = move |request: Request<Incoming>| {
             handle_from(client, Arc::clone(&host), surface, request.map(body::streamed))
         };
         connection(&builder, &world, socket, answer)
     };
-    server.serve(listener, stop, "http connection", connect).await;
+    Box::pin(server.serve(listener, stop, "http connection", connect))
 }
 
 /// Serves the gRPC API of `host`, and the proxy to other apps, until `stop`, then drains.
-pub async fn serve_grpc(host: Arc<Host>, listener: Listener, stop: CancellationToken) {
+pub fn serve_grpc(
+    host: Arc<Host>,
+    listener: Listener,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
     let limits = Limits::of(&host);
     let builder = builder(&host.world, limits).http2_only();
     let world = Arc::clone(&host.world);
@@ -130,8 +137,8 @@ pub async fn serve_grpc(host: Arc<Host>, listener: Listener, stop: CancellationT
         // Boxed: every future around it would otherwise hold it twice, and copy it.
         Box::pin(async move { front.answer(request).await })
     };
-    let connect = |socket| connection(&builder, &world, socket, answer.clone());
-    server.serve(listener, stop, "grpc connection", connect).await;
+    let connect = move |socket| connection(&builder, &world, socket, answer.clone());
+    Box::pin(server.serve(listener, stop, "grpc connection", connect))
 }
 
 /// The connections of one listener.

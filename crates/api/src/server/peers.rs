@@ -35,14 +35,14 @@ pub type Upgrades = Arc<dyn Fn(&str) -> Result<Upgrade, StatusCode> + Send + Syn
 
 /// Serves calls of other processes to the apps of this one, and `upgrades`, until `stop`, then drains for at most `drain`.
 /// Connections that were upgraded are not drained: they end as `upgrades` sees fit.
-pub async fn serve_peers(
+pub fn serve_peers(
     relay: Arc<Relay>,
     upgrades: Upgrades,
     world: Arc<dyn World>,
     listener: Listener,
     stop: CancellationToken,
     drain: Duration,
-) {
+) -> BoxFuture<'static, ()> {
     let builder = builder(&world, LIMITS);
     let server = Server::new(Arc::clone(&world), drain, LIMITS);
     let made = Arc::clone(&world);
@@ -56,13 +56,13 @@ pub async fn serve_peers(
             }
         }
     };
-    let connect = |socket| {
+    let connect = move |socket| {
         let requests = Arc::<RequestCount>::default();
         let stream = TimeoutStream::new(socket, Arc::clone(&requests), Arc::clone(&world));
         let service = service(requests, answer.clone());
         builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned()
     };
-    server.serve(listener, stop, "peer connection", connect).await;
+    Box::pin(server.serve(listener, stop, "peer connection", connect))
 }
 
 /// Answers a request that is no call.

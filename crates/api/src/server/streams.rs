@@ -67,10 +67,11 @@ impl<'a> Streams<'a> {
         if !self.running.is_empty() {
             multiplexed(|| while let Poll::Ready(Some(_)) = self.running.poll_next_unpin(cx) {});
         }
-        let (polled, mut accepted) =
-            ACCEPTED.sync_scope(RefCell::default(), || (connection(cx), ACCEPTED.with(RefCell::take)));
+        let (polled, mut accepted) = ACCEPTED
+            .sync_scope(RefCell::default(), || (connection(cx), ACCEPTED.with(RefCell::take)));
         if accepted.len() > 1 {
-            self.running.extend(accepted.into_iter().map(|one| AssertUnwindSafe(one).catch_unwind()));
+            self.running
+                .extend(accepted.into_iter().map(|one| AssertUnwindSafe(one).catch_unwind()));
             cx.waker().wake_by_ref();
         } else if let Some(stream) = accepted.pop() {
             drop(self.world.spawn(TASK, stream));

@@ -156,7 +156,7 @@ impl StateStore<'_> {
     pub(super) fn space(&self) -> Option<&Space> {
         match &self.component.store {
             AnyStore::Embedded(store) => Some(store.space()),
-            AnyStore::Outside(_) => None,
+            AnyStore::External(_) => None,
         }
     }
 

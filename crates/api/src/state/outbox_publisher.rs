@@ -13,7 +13,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use outrigger_events::{AnyBroker, NewMessage};
 use outrigger_kernel::{Deadline, TaskHandle, Wall, World};
-use outrigger_state::{Change, Delete, OutsideStore, Set};
+use outrigger_state::{Change, Delete, ExternalStore, Set};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -71,7 +71,7 @@ impl OutboxPublisher {
     /// Publishes to `topic` of `broker` what transactions of `app` on `store` write from now on, and what waits there.
     #[must_use]
     pub fn start(
-        store: Arc<dyn OutsideStore>,
+        store: Arc<dyn ExternalStore>,
         (broker, topic): (AnyBroker, String),
         app: &str,
         world: Arc<dyn World>,
@@ -136,7 +136,7 @@ impl fmt::Debug for OutboxPublisher {
 
 /// The state of the publisher's background task.
 struct PublisherTask {
-    store: Arc<dyn OutsideStore>,
+    store: Arc<dyn ExternalStore>,
     broker: AnyBroker,
     topic: String,
     prefix: String,

@@ -11,7 +11,9 @@ use outrigger_events::{
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{Space, memory::Memory};
-use outrigger_state::{AnyStore, ApplyError, Change, GetError, Item, Listing, OutsideStore, Store};
+use outrigger_state::{
+    AnyStore, ApplyError, Change, ExternalStore, GetError, Item, Listing, Store,
+};
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
@@ -32,7 +34,7 @@ impl Consumer for Events {
 /// A store of our own that looks like another system's.
 struct Elsewhere(Store);
 
-impl OutsideStore for Elsewhere {
+impl ExternalStore for Elsewhere {
     fn get_many<'a>(
         &'a self,
         keys: &'a [String],
@@ -95,11 +97,11 @@ async fn node(away: Away) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
     };
     let (mut store, mut publisher) = (AnyStore::Embedded(embedded.clone()), None);
     if away == Away::State {
-        let outside: Arc<dyn OutsideStore> = Arc::new(Elsewhere(embedded));
+        let outside: Arc<dyn ExternalStore> = Arc::new(Elsewhere(embedded));
         let to = (Arc::clone(&broker).into(), "orders".to_owned());
         let world = Arc::clone(&node.world);
         publisher = Some(OutboxPublisher::start(Arc::clone(&outside), to, "compat", world));
-        store = AnyStore::Outside(outside);
+        store = AnyStore::External(outside);
     }
     let state = StateComponent {
         name: "statestore".into(),

@@ -2,7 +2,7 @@
 
 use super::{Directory, lookup::ResolvedApp};
 use crate::{
-    AppChannel, AppProtocol, BadPath, CallError, ClientTls, Outside, invoke::Outgoing,
+    AppChannel, AppProtocol, BadPath, CallError, ClientTls, External, invoke::Outgoing,
     opaque::Opaque,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
@@ -73,7 +73,7 @@ impl Target {
     pub(crate) fn address(
         &self,
         request: &mut Outgoing,
-    ) -> Result<Option<&Arc<Outside>>, CallError> {
+    ) -> Result<Option<&Arc<External>>, CallError> {
         let (base, own) = match self {
             Self::App(_) => return Ok(None),
             Self::Endpoint(endpoint) => {
@@ -364,7 +364,7 @@ pub struct HttpEndpoint {
     /// How it is trusted and how we show who we are, if not in the usual way.
     pub tls: Option<Arc<ClientTls>>,
     /// Its own connections, made by [`crate::OutboundClient::outside`]. Without, it shares them with others of the same URL.
-    pub own: Option<Arc<Outside>>,
+    pub own: Option<Arc<External>>,
 }
 
 /// The part of a URL that paths are appended to: scheme, host, port, and perhaps a path of its own.

@@ -28,7 +28,7 @@ pub(crate) enum Address {
     /// A Unix socket.
     Socket(PathBuf),
     /// Something outside, which insists on being called by its proper name.
-    Outside {
+    External {
         host: Arc<Host>,
         /// Which of the host's addresses is meant; without, it is the first that answers.
         home: Option<SocketAddr>,
@@ -79,13 +79,13 @@ impl Connector {
         let name = match &address {
             Address::Host(host) => host.to_string(),
             Address::Socket(path) => path.display().to_string(),
-            Address::Outside { authority, host, proves, .. } => {
+            Address::External { authority, host, proves, .. } => {
                 let name = String::from_utf8_lossy(authority.as_bytes()).into_owned();
                 if host.name() == proves { name } else { format!("{name} at {host}") }
             }
         };
         let home = match &address {
-            Address::Outside { home: Some(home), .. } => OnceLock::from(*home),
+            Address::External { home: Some(home), .. } => OnceLock::from(*home),
             _ => OnceLock::new(),
         };
         Self { address, name, protocol, security, tls: OnceLock::new(), timeout, home }
@@ -94,7 +94,7 @@ impl Connector {
     /// The external host that it leads to, and which of its addresses, once that is known.
     pub(crate) fn home(&self) -> Option<(&Arc<Host>, Option<SocketAddr>)> {
         match &self.address {
-            Address::Outside { host, .. } => Some((host, self.home.get().copied())),
+            Address::External { host, .. } => Some((host, self.home.get().copied())),
             Address::Host(_) | Address::Socket(_) => None,
         }
     }
@@ -111,7 +111,7 @@ impl Connector {
     /// What goes into `Host` or `:authority`.
     pub(crate) fn authority(&self) -> HeaderValue {
         match &self.address {
-            Address::Outside { authority, .. } => authority.clone(),
+            Address::External { authority, .. } => authority.clone(),
             Address::Host(_) => HeaderValue::try_from(&*self.name)
                 .unwrap_or_else(|_| HeaderValue::from_static("localhost")),
             Address::Socket(_) => HeaderValue::from_static("localhost"),
@@ -152,7 +152,7 @@ impl Connector {
                     .map(|socket| (Either::Right(socket), false));
             }
             Address::Host(host) => (host, None),
-            Address::Outside { host, .. } => (host, Some(&self.home)),
+            Address::External { host, .. } => (host, Some(&self.home)),
         };
         let (socket, is_other_address) = host.connect(home, self.timeout, world).await?;
         Ok((Either::Left(socket), is_other_address))
@@ -167,7 +167,7 @@ impl Connector {
         };
         let host = match &self.address {
             Address::Host(host) => host.name(),
-            Address::Outside { proves, .. } => proves,
+            Address::External { proves, .. } => proves,
             Address::Socket(_) => "localhost",
         };
         let peer = self.security.peer();
@@ -224,7 +224,7 @@ mod tests {
     async fn what_is_out_of_reach_is_not_connected_to() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let address = Address::Outside {
+        let address = Address::External {
             host: Host::new("localhost", port, AddressScope::Public, None),
             home: None,
             proves: "localhost".to_owned(),

@@ -8,6 +8,7 @@ mod spread;
 
 mod body_flow;
 mod bounds;
+mod external;
 mod fallback;
 mod grpc_fallback;
 mod grpc_proxy;
@@ -16,7 +17,6 @@ mod http2;
 mod in_flight;
 mod invocation;
 mod lookup;
-mod outside;
 mod peers;
 mod policies;
 mod pools;

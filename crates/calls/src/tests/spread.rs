@@ -2,8 +2,9 @@
 
 use super::servers::{Server, invocation, soon, text, within_long};
 use crate::{
-    Base, Body, CallError, CallOptions, CallPolicy, CanonicalPath, ConnectionLimits, HttpEndpoint,
-    Invocation, Invoker, OutboundClient, OutboundSettings, Outside, ServiceLocation, Target, body,
+    Base, Body, CallError, CallOptions, CallPolicy, CanonicalPath, ConnectionLimits, External,
+    HttpEndpoint, Invocation, Invoker, OutboundClient, OutboundSettings, ServiceLocation, Target,
+    body,
     discovery::{
         DnsClient, DnsSettings,
         tests::dns_server::{A, SRV, Server as DnsServer, Zone, srv},
@@ -50,7 +51,7 @@ impl Scene {
         let settings = OutboundSettings::default();
         let base = Base::parse(&format!("http://shop.example:{port}")).unwrap();
         let limits = ConnectionLimits::default();
-        let outside = Outside::new("shop", &base, None, location, limits, (&settings, dns, &own));
+        let outside = External::new("shop", &base, None, location, limits, (&settings, dns, &own));
         let endpoint = HttpEndpoint {
             name: "shop".to_owned(),
             base,

@@ -3,7 +3,7 @@
 mod folder;
 mod s3;
 
-use crate::Means;
+use crate::ConnectorContext;
 use outrigger_events::{BlobStore, ClaimCheck};
 use outrigger_resources::{Issue, Settings, spellings};
 use std::{path::Path, sync::Arc};
@@ -20,7 +20,7 @@ const THRESHOLD_BYTES_DEFAULT: u64 = 256 * 1024;
 pub fn open(
     settings: &Settings<'_>,
     base: &Path,
-    means: &Means,
+    means: &ConnectorContext,
 ) -> Result<Option<ClaimCheck>, Issue> {
     let threshold = settings.text(THRESHOLD).map(spellings::size).transpose();
     let threshold = threshold.map_err(|_| settings.malformed(THRESHOLD, "a size such as 256Ki"))?;

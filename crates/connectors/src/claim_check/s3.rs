@@ -1,7 +1,7 @@
 //! Blobs as objects behind the S3 protocol, with requests signed by AWS Signature Version 4.
 
 use super::STORE;
-use crate::{CONNECT_WITHIN, Means};
+use crate::{CONNECT_WITHIN, ConnectorContext};
 use aws_lc_rs::{digest, hmac};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header::AUTHORIZATION};
@@ -28,7 +28,11 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    pub(super) fn open(url: &str, settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub(super) fn open(
+        url: &str,
+        settings: &Settings<'_>,
+        means: &ConnectorContext,
+    ) -> Result<Self, Issue> {
         let (origin, host, prefix) = locate(url).ok_or_else(|| {
             let why = "expected a folder, or a URL such as https://host/bucket/prefix with only letters, digits and -._/ in its path";
             settings.unusable(STORE, why)

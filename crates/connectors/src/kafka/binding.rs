@@ -6,7 +6,7 @@ use super::{
     reader, record,
     registry::{Registry, SCHEMA_TYPE},
 };
-use crate::Means;
+use crate::ConnectorContext;
 use futures_util::future::join_all;
 use outrigger_bindings::{Binding, BindingError, Event, Handler, Input, Output, Request, Response};
 use outrigger_events::{NewMessage, PublishError, Reader, Received};
@@ -24,7 +24,7 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 const READ_MAX: usize = 100;
 
 /// The binding that a component describes.
-pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Binding, Issue> {
+pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Binding, Issue> {
     let cluster = Cluster::open(settings, means)?;
     let registry = cluster.registry(settings.text(SCHEMA_TYPE));
     let registry = registry.map_err(|why| settings.unusable(SCHEMA_TYPE, &why))?;

@@ -5,8 +5,8 @@ use super::{
     reader, record,
     registry::{Registry, SCHEMA_TYPE},
 };
-use crate::Means;
-use outrigger_events::{NewMessage, OutsideBroker, PublishError, Reader, SubscribeError};
+use crate::ConnectorContext;
+use outrigger_events::{ExternalBroker, NewMessage, PublishError, Reader, SubscribeError};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
 use std::{collections::BTreeMap, sync::Arc};
@@ -23,7 +23,7 @@ impl KafkaBroker {
     ///
     /// # Errors
     /// What is wrong with its settings.
-    pub fn new(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub fn new(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         Ok(Self { cluster: Cluster::open(settings, means)?, registry: None })
     }
 }
@@ -34,7 +34,7 @@ impl std::fmt::Debug for KafkaBroker {
     }
 }
 
-impl OutsideBroker for KafkaBroker {
+impl ExternalBroker for KafkaBroker {
     fn publish<'a>(
         &'a self,
         topic: &'a str,
@@ -64,7 +64,7 @@ impl OutsideBroker for KafkaBroker {
     fn for_subscription(
         &self,
         metadata: &BTreeMap<String, String>,
-    ) -> Result<Option<Arc<dyn OutsideBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
         let registry = self.cluster.registry(record::entry(metadata, SCHEMA_TYPE))?;
         Ok(Some(Arc::new(Self { cluster: Arc::clone(&self.cluster), registry })))
     }
@@ -82,7 +82,7 @@ impl OutsideBroker for KafkaBroker {
         Box::pin(async move {
             let reader =
                 reader::open(&self.cluster, topic, self.group(group), self.registry.clone()).await;
-            let reader = reader.map_err(|fault| SubscribeError::Outside(fault.to_string()))?;
+            let reader = reader.map_err(|fault| SubscribeError::External(fault.to_string()))?;
             Ok(Arc::new(reader) as Arc<dyn Reader>)
         })
     }

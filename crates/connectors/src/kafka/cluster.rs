@@ -6,7 +6,7 @@ use super::{
     partitioner::ByKey,
     registry::{Registry, SCHEMA_TYPE},
 };
-use crate::{CONNECT_WITHIN, Means};
+use crate::{CONNECT_WITHIN, ConnectorContext};
 use arc_swap::ArcSwapOption;
 use krafka::{
     Kafka, KrafkaError, Record,
@@ -27,7 +27,7 @@ const BLOCK_MAX: Duration = Duration::from_secs(4);
 /// A Kafka cluster.
 pub(super) struct Cluster {
     pub(super) options: Options,
-    pub(super) means: Means,
+    pub(super) means: ConnectorContext,
     registry: Option<Arc<Registry>>,
     producer: ArcSwapOption<Producer>,
     /// Held while a producer is created; time and cause of the last failure.
@@ -35,7 +35,10 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn open(settings: &Settings<'_>, means: &Means) -> Result<Arc<Self>, Issue> {
+    pub(super) fn open(
+        settings: &Settings<'_>,
+        means: &ConnectorContext,
+    ) -> Result<Arc<Self>, Issue> {
         Ok(Arc::new(Self {
             options: Options::read(settings)?,
             means: means.clone(),

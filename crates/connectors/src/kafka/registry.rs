@@ -4,7 +4,7 @@
 
 use super::{avro::Codec, options::time};
 use crate::{
-    Means,
+    ConnectorContext,
     json_service::{JsonService, path},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -34,7 +34,7 @@ pub(super) struct Registry {
     latest_ttl: Duration,
     /// By the path of the request.
     cache: Cache<String, Arc<Cached>>,
-    means: Means,
+    means: ConnectorContext,
 }
 
 struct Cached {
@@ -53,7 +53,10 @@ struct Answer {
 
 impl Registry {
     /// The registry that a component names, if it names one.
-    pub(super) fn open(settings: &Settings<'_>, means: &Means) -> Result<Option<Self>, Issue> {
+    pub(super) fn open(
+        settings: &Settings<'_>,
+        means: &ConnectorContext,
+    ) -> Result<Option<Self>, Issue> {
         let Some(url) = settings.text("schemaRegistryURL") else { return Ok(None) };
         let service = JsonService::new(url, None, &means.world).map_err(|_| {
             settings.unusable("schemaRegistryURL", "it is no URL such as http://localhost:8081")

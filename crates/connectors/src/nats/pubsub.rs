@@ -9,7 +9,7 @@ use super::{
     reader::{Member, Source},
     server::{Connection, Server},
 };
-use crate::Means;
+use crate::ConnectorContext;
 use async_nats::{
     HeaderMap, HeaderName, HeaderValue,
     datetime::from_nanos,
@@ -22,7 +22,7 @@ use async_nats::{
     },
 };
 use outrigger_events::{
-    NewMessage, OutsideBroker, PublishError, Reader, SubscribeError, envelope::Envelope,
+    ExternalBroker, NewMessage, PublishError, Reader, SubscribeError, envelope::Envelope,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::{Issue, Settings, spellings};
@@ -44,7 +44,7 @@ pub(crate) struct JetStream {
 }
 
 impl JetStream {
-    pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         let server = Server::read(settings, means)?;
         let word = |name| settings.text(name).map(str::to_ascii_lowercase).unwrap_or_default();
         let number = |name, least| settings.integer(name, least..=i64::MAX);
@@ -113,7 +113,7 @@ impl JetStream {
         let cause = error.source().and_then(|cause| cause.downcast_ref::<jetstream::Error>());
         match (error.kind(), cause.map(jetstream::Error::error_code)) {
             (PublishErrorKind::StreamNotFound, _) => {
-                PublishError::Outside(self.server.located(&no_stream(topic)))
+                PublishError::External(self.server.located(&no_stream(topic)))
             }
             (PublishErrorKind::TimedOut, _) => PublishError::Unknown(with(
                 "a server stops acknowledging when its disk is full: check its log, free space, and restart it",
@@ -130,7 +130,7 @@ impl JetStream {
                     "purge the stream, or raise its limits with `nats stream edit`",
                 ))
             }
-            _ => PublishError::Outside(self.server.located(&text)),
+            _ => PublishError::External(self.server.located(&text)),
         }
     }
 
@@ -198,7 +198,7 @@ impl JetStream {
     }
 }
 
-impl OutsideBroker for JetStream {
+impl ExternalBroker for JetStream {
     fn publish<'a>(
         &'a self,
         topic: &'a str,
@@ -230,7 +230,7 @@ impl OutsideBroker for JetStream {
             published.unwrap_or_else(|violation| {
                 let message = self.server.located(&violation.to_string());
                 Err(match violation {
-                    Violation::Publish(_) => PublishError::Outside(message),
+                    Violation::Publish(_) => PublishError::External(message),
                     Violation::Inbox => PublishError::Unknown(message),
                 })
             })
@@ -244,7 +244,7 @@ impl OutsideBroker for JetStream {
         _: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let connection = self.server.connection().await.map_err(SubscribeError::Outside)?;
+            let connection = self.server.connection().await.map_err(SubscribeError::External)?;
             let mut disconnects = connection.disconnects.clone();
             disconnects.mark_unchanged();
             let (name, permissions) = (self.name(topic, group), connection.permissions.clone());
@@ -255,7 +255,7 @@ impl OutsideBroker for JetStream {
                 permissions.guard(publishes_to, self.source(connection, topic, group)).await;
             let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
             let (source, wait) =
-                source.map_err(|why| SubscribeError::Outside(self.server.located(&why)))?;
+                source.map_err(|why| SubscribeError::External(self.server.located(&why)))?;
             let origin = self.server.origin.clone();
             let member = Member::new(source, disconnects, wait, name, permissions, origin);
             Ok(Arc::new(member) as Arc<dyn Reader>)

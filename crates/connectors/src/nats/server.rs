@@ -1,7 +1,7 @@
 //! The lazy connection to a NATS server or cluster. The client library reconnects by itself.
 
 use super::permissions::Permissions;
-use crate::{CONNECT_WITHIN, Means};
+use crate::{CONNECT_WITHIN, ConnectorContext};
 use async_nats::{
     Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerAddr,
     connection::State,
@@ -48,7 +48,7 @@ pub(super) struct Connection {
 }
 
 impl Server {
-    pub(super) fn read(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub(super) fn read(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         let urls = settings.required("natsURL")?.split(',').map(str::trim);
         let addresses: Result<Vec<ServerAddr>, _> =
             urls.filter(|url| !url.is_empty()).map(str::parse).collect();

@@ -7,7 +7,7 @@ use futures_util::{
     stream,
 };
 use outrigger_events::{
-    NewMessage, OutsideBroker, PublishError, Reader, Receipt, Received, SubscribeError,
+    ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, pub_sub_client::PubSubClient};
@@ -77,7 +77,7 @@ impl PluggableBroker {
     }
 }
 
-impl OutsideBroker for PluggableBroker {
+impl ExternalBroker for PluggableBroker {
     fn publish<'a>(
         &'a self,
         topic: &'a str,
@@ -109,7 +109,7 @@ impl OutsideBroker for PluggableBroker {
     fn for_subscription(
         &self,
         metadata: &BTreeMap<String, String>,
-    ) -> Result<Option<Arc<dyn OutsideBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
         Ok(Some(Arc::new(Self { link: Arc::clone(&self.link), metadata: metadata.clone() })))
     }
 
@@ -121,7 +121,7 @@ impl OutsideBroker for PluggableBroker {
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
             let link = Arc::clone(&self.link);
-            let channel = link.ready().await.map_err(SubscribeError::Outside)?;
+            let channel = link.ready().await.map_err(SubscribeError::External)?;
             let (answers, waiting) = mpsc::channel(ACKS_MAX);
             let topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
             let first = pb::PullMessagesRequest { topic: Some(topic), ..Default::default() };
@@ -135,7 +135,7 @@ impl OutsideBroker for PluggableBroker {
             let messages = match select(pulling, link.world().sleep(SUBSCRIBE_WAIT)).await {
                 Either::Left((Ok(messages), _)) => Messages::Open(Box::new(messages)),
                 Either::Left((Err(status), _)) => {
-                    return Err(SubscribeError::Outside(link.failed(status).to_string()));
+                    return Err(SubscribeError::External(link.failed(status).to_string()));
                 }
                 Either::Right(((), pulling)) => Messages::Opening(pulling),
             };

@@ -17,7 +17,7 @@ use outrigger_proto::{
     rpc,
 };
 use outrigger_state::{
-    ApplyError, Change, Concurrency, Delete, GetError, Item, Listing, OutsideStore, Set, Ttl,
+    ApplyError, Change, Concurrency, Delete, ExternalStore, GetError, Item, Listing, Set, Ttl,
 };
 use prost::Message;
 use std::{
@@ -110,7 +110,7 @@ impl PluggableStore {
     }
 }
 
-impl OutsideStore for PluggableStore {
+impl ExternalStore for PluggableStore {
     fn get_many<'a>(
         &'a self,
         keys: &'a [String],

@@ -4,7 +4,7 @@
 //! reads each as the type that it needs there.
 
 use super::{client::Client, fault::Fault};
-use crate::Means;
+use crate::ConnectorContext;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{BufMut, BytesMut};
 use jiff::{Timestamp, civil, tz::TimeZone};
@@ -28,7 +28,7 @@ impl Statements {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         Client::open(settings, means).map(Self)
     }
 

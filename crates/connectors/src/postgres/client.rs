@@ -10,7 +10,7 @@
 //! There is no background task: the next statement reconnects, and a failed connect is cached for a moment.
 
 use super::{fault::Fault, target::Target};
-use crate::{CONNECT_WITHIN, Means};
+use crate::{CONNECT_WITHIN, ConnectorContext};
 use deadpool_postgres::{
     ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime, StatementCache, TimeoutType,
 };
@@ -43,7 +43,7 @@ pub struct Client(Arc<Inner>);
 
 struct Inner {
     target: Target,
-    means: Means,
+    means: ConnectorContext,
     pool: Pool,
     /// The connection on which reads are pipelined.
     reader: Mutex<Option<Arc<Object>>>,
@@ -69,7 +69,7 @@ impl Client {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         let target = Target::read(settings, means.origin())?;
         let tls = MakeRustlsConnect::new(target.tls.clone());
         let config = ManagerConfig { recycling_method: RecyclingMethod::Fast };
@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// What the component was given.
-    pub(super) fn means(&self) -> &Means {
+    pub(super) fn means(&self) -> &ConnectorContext {
         &self.0.means
     }
 

@@ -6,8 +6,8 @@ use super::{
     client::{Client, Notifications, Sql},
     tables::name,
 };
-use crate::Means;
-use outrigger_configuration::{GetError, OutsideStore, OutsideWatch, Version, limits};
+use crate::ConnectorContext;
+use outrigger_configuration::{ExternalStore, ExternalWatch, GetError, Version, limits};
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_resources::{Issue, Settings};
 use serde::Deserialize;
@@ -27,7 +27,7 @@ pub(crate) struct Configuration {
 }
 
 impl Configuration {
-    pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         settings.required("table")?;
         let table = name(settings, "table")?.unwrap_or_default();
         let channel = match name(settings, "notifyChannel")? {
@@ -88,7 +88,7 @@ fn texts(metadata: BTreeMap<String, Value>) -> BTreeMap<String, String> {
     metadata.into_iter().map(|(name, value)| (name, text(value))).collect()
 }
 
-impl OutsideStore for Configuration {
+impl ExternalStore for Configuration {
     fn get<'a>(
         &'a self,
         keys: &'a [String],
@@ -99,9 +99,9 @@ impl OutsideStore for Configuration {
     fn watch<'a>(
         &'a self,
         _: &'a [String],
-    ) -> BoxFuture<'a, Result<Box<dyn OutsideWatch>, GetError>> {
+    ) -> BoxFuture<'a, Result<Box<dyn ExternalWatch>, GetError>> {
         Box::pin(async move {
-            let watch: Box<dyn OutsideWatch> = match &self.channel {
+            let watch: Box<dyn ExternalWatch> = match &self.channel {
                 Some(channel) => Box::new(Listener {
                     heard: self.client.listen(channel).await?,
                     client: self.client.clone(),
@@ -135,7 +135,7 @@ struct ChangedRow {
     key: String,
 }
 
-impl OutsideWatch for Listener {
+impl ExternalWatch for Listener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
             let Some(notification) = self.heard.next().await else {
@@ -152,7 +152,7 @@ impl OutsideWatch for Listener {
 /// Watches by polling.
 struct Poller(Arc<dyn World>);
 
-impl OutsideWatch for Poller {
+impl ExternalWatch for Poller {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async {
             self.0.sleep(POLL_INTERVAL).await;

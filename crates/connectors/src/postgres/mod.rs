@@ -30,13 +30,13 @@ pub use outbox::Outbox;
 pub use server::Server;
 pub use state::StateStore;
 
-use crate::Means;
+use crate::ConnectorContext;
 use outrigger_bindings::{Binding, Input};
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
 
 /// The binding that a component describes: statements, and an outbox where it names one.
-pub(crate) fn binding(settings: &Settings<'_>, means: &Means) -> Result<Binding, Issue> {
+pub(crate) fn binding(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Binding, Issue> {
     let input = Outbox::open(settings, means)?.map(|outbox| Arc::new(outbox) as Arc<dyn Input>);
     Ok(Binding { output: Some(Arc::new(Statements::open(settings, means)?)), input })
 }

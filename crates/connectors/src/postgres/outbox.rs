@@ -12,7 +12,7 @@ use super::{
     fault::Fault,
     tables::name,
 };
-use crate::Means;
+use crate::ConnectorContext;
 use outrigger_bindings::{Event, Handler, Input, Metadata, Topic};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
@@ -56,7 +56,7 @@ impl Outbox {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &Means) -> Result<Option<Self>, Issue> {
+    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Option<Self>, Issue> {
         let Some(table) = name(settings, "outboxTable")? else { return Ok(None) };
         Ok(Some(Self {
             client: Client::open(settings, means)?,
@@ -67,7 +67,7 @@ impl Outbox {
     }
 
     async fn publish_all(&self, publisher: &dyn Handler) -> String {
-        let Means { world, component, .. } = self.client.means();
+        let ConnectorContext { world, component, .. } = self.client.means();
         let (mut pause, mut logged) = (BACKOFF.0, String::new());
         loop {
             let why = match self.follow(publisher, &mut pause).await {

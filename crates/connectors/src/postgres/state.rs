@@ -10,14 +10,14 @@ use super::{
     tables::{Tables, Version},
     target::time,
 };
-use crate::Means;
+use crate::ConnectorContext;
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline, TaskHandle, Wall, logical::HybridStamp};
 use outrigger_keyspace::limits;
 use outrigger_resources::{Issue, Settings};
 use outrigger_state::{
-    ApplyError, Change, Concurrency, GetError, IllegalKey, Item, KEYS_PER_READ_MAX, Listed,
-    Listing, OPERATIONS_MAX, OutsideStore, Ttl,
+    ApplyError, Change, Concurrency, ExternalStore, GetError, IllegalKey, Item, KEYS_PER_READ_MAX,
+    Listed, Listing, OPERATIONS_MAX, Ttl,
 };
 use serde::de::IgnoredAny;
 use std::{
@@ -99,7 +99,7 @@ impl StateStore {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         let version = if &*means.version == "v2" { Version::Two } else { Version::One };
         let tables = Tables::read(settings, version)?;
         let every = time(settings, &["cleanupInterval", "cleanupIntervalInSeconds"]);
@@ -392,7 +392,7 @@ fn item(row: &Row) -> Listed {
     Listed { key: row.get(0), item }
 }
 
-impl OutsideStore for StateStore {
+impl ExternalStore for StateStore {
     fn get_many<'a>(
         &'a self,
         keys: &'a [String],

@@ -64,7 +64,7 @@ pub(super) struct Target {
     pub(super) tls: ClientConfig,
     /// The addresses, for messages.
     pub(super) place: String,
-    /// See [`Means::origin`](crate::Means::origin).
+    /// See [`ConnectorContext::origin`](crate::ConnectorContext::origin).
     pub(super) origin: String,
     pub(super) user: String,
     pub(super) database: String,

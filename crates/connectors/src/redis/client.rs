@@ -14,7 +14,7 @@ use super::{
     fault::Fault,
     target::{Kind, Target, older},
 };
-use crate::Means;
+use crate::ConnectorContext;
 use arc_swap::ArcSwapOption;
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_resources::{Issue, Settings};
@@ -46,7 +46,7 @@ pub struct Client(Arc<Inner>);
 
 struct Inner {
     target: Target,
-    means: Means,
+    means: ConnectorContext,
     shared: ArcSwapOption<Shared>,
     /// Single flight for connecting, with the cached failure and its expiry.
     connecting: Mutex<Option<(Mono, Fault)>>,
@@ -72,7 +72,7 @@ impl Client {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         Ok(Self(Arc::new(Inner {
             target: Target::read(settings, means.origin())?,
             means: means.clone(),

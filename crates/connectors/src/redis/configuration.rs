@@ -5,7 +5,7 @@
 
 use super::{Client, Fault, state::literal};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use outrigger_configuration::{GetError, OutsideStore, OutsideWatch, Version, limits};
+use outrigger_configuration::{ExternalStore, ExternalWatch, GetError, Version, limits};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use redis::{
     aio::{PubSubSink, PubSubStream},
@@ -126,7 +126,7 @@ impl RedisConfiguration {
     }
 }
 
-impl OutsideStore for RedisConfiguration {
+impl ExternalStore for RedisConfiguration {
     fn get<'a>(
         &'a self,
         keys: &'a [String],
@@ -137,9 +137,9 @@ impl OutsideStore for RedisConfiguration {
     fn watch<'a>(
         &'a self,
         keys: &'a [String],
-    ) -> BoxFuture<'a, Result<Box<dyn OutsideWatch>, GetError>> {
+    ) -> BoxFuture<'a, Result<Box<dyn ExternalWatch>, GetError>> {
         Box::pin(async move {
-            Ok::<Box<dyn OutsideWatch>, _>(if self.client.is_cluster() {
+            Ok::<Box<dyn ExternalWatch>, _>(if self.client.is_cluster() {
                 Box::new(Poller(Arc::clone(&self.world)))
             } else {
                 Box::new(self.listen(keys).await?)
@@ -162,7 +162,7 @@ struct Listener {
     world: Arc<dyn World>,
 }
 
-impl OutsideWatch for Listener {
+impl ExternalWatch for Listener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
             loop {
@@ -191,7 +191,7 @@ impl OutsideWatch for Listener {
 /// Watches by polling.
 struct Poller(Arc<dyn World>);
 
-impl OutsideWatch for Poller {
+impl ExternalWatch for Poller {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async {
             self.0.sleep(CLUSTER_POLL_INTERVAL).await;

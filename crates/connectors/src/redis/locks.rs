@@ -2,7 +2,7 @@
 //! lifetime.
 
 use super::Client;
-use outrigger_coordination::{LockError, OutsideLocks, Released};
+use outrigger_coordination::{ExternalLocks, LockError, Released};
 use outrigger_kernel::BoxFuture;
 use redis::{Script, Value, cmd};
 use std::{sync::LazyLock, time::Duration};
@@ -31,7 +31,7 @@ return redis.call("PEXPIRE", KEYS[1], ARGV[2])
 /// A lock store in Redis.
 pub(crate) struct RedisLocks(pub(crate) Client);
 
-impl OutsideLocks for RedisLocks {
+impl ExternalLocks for RedisLocks {
     fn try_acquire<'a>(
         &'a self,
         resource: &'a str,

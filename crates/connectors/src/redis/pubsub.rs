@@ -8,9 +8,9 @@
 //! they check every `redeliverInterval`.
 
 use super::{Client, Connection, Fault};
-use crate::Means;
+use crate::ConnectorContext;
 use outrigger_events::{
-    NewMessage, OutsideBroker, PublishError, Reader, Receipt, Received, SubscribeError,
+    ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World};
 use outrigger_keyspace::StoreFault;
@@ -66,7 +66,7 @@ struct Options {
 }
 
 impl Streams {
-    pub(crate) fn open(settings: &Settings<'_>, means: &Means) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
         let time = |name, otherwise| match settings.text(name) {
             None => Ok(otherwise),
             Some(text) => match spellings::duration_or(text, Duration::from_millis(1)) {
@@ -115,7 +115,7 @@ impl Streams {
     }
 }
 
-impl OutsideBroker for Streams {
+impl ExternalBroker for Streams {
     fn publish<'a>(
         &'a self,
         topic: &'a str,
@@ -144,7 +144,7 @@ impl OutsideBroker for Streams {
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let refused = |fault: Fault| SubscribeError::Outside(fault.to_string());
+            let refused = |fault: Fault| SubscribeError::External(fault.to_string());
             let mut create = cmd("XGROUP");
             create.arg("CREATE").arg(topic).arg(group).arg("0").arg("MKSTREAM");
             match self.client.write::<Value>(&create).await {

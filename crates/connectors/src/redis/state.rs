@@ -1,4 +1,4 @@
-//! State in Redis, stored as the reference's component does: a hash for each key.
+//! State in Redis, stored as Dapr's component does: a hash for each key.
 //!
 //! | field | what |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | `version` | the etag: a number that grows with every change |
 //! | `first-write` | there once a change asked for the first write: from then on, changes have to name the etag |
 //!
-//! The lifetime is that of the key. What is stored otherwise (a plain string, a JSON document of the reference) is read too, and
+//! The lifetime is that of the key. What is stored otherwise (a plain string, a JSON document of Dapr) is read too, and
 //! replaced by a hash when it is written.
 
 use super::{Client, Fault};
@@ -15,8 +15,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
-    ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, GetError, Item, KEYS_PER_READ_MAX, Listed,
-    Listing, OPERATIONS_MAX, OutsideStore, Ttl,
+    ANSWER_BYTES_MAX, ApplyError, Change, Concurrency, ExternalStore, GetError, Item,
+    KEYS_PER_READ_MAX, Listed, Listing, OPERATIONS_MAX, Ttl,
 };
 use redis::{Script, ScriptInvocation, cmd, pipe};
 use std::{
@@ -201,7 +201,7 @@ impl RedisState {
     }
 }
 
-impl OutsideStore for RedisState {
+impl ExternalStore for RedisState {
     fn get_many<'a>(
         &'a self,
         keys: &'a [String],

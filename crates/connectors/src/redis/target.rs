@@ -34,7 +34,7 @@ pub(super) enum Kind {
 /// The addresses and credentials of a server, or of several.
 #[derive(Clone)]
 pub(super) struct Target {
-    /// See [`Means::origin`](crate::Means::origin).
+    /// See [`ConnectorContext::origin`](crate::ConnectorContext::origin).
     pub(super) origin: String,
     pub(super) kind: Kind,
     addresses: Vec<(String, u16)>,

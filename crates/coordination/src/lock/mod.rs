@@ -20,7 +20,7 @@
 //! | `status.rs` | [`Locks::status`], [`Locks::observe`] |
 //! | `sessions.rs` | locks under a [session](crate::Sessions): held as long as it lives |
 //! | `barrier.rs` | [`Locks::arrive`]: so many wait for each other, and go on together |
-//! | `outside.rs` | locks of other systems |
+//! | `external.rs` | locks of other systems |
 //! | `keys.rs`, `records.rs` | the layout |
 //!
 //! **Fencing.** No lock with a lifetime excludes others by itself: a holder may be paused past its end and go on
@@ -41,8 +41,8 @@ mod acquire;
 mod barrier;
 mod deadlock;
 mod error;
+mod external;
 mod keys;
-mod outside;
 mod queue;
 mod records;
 mod release;
@@ -56,7 +56,7 @@ mod wait;
 
 pub use barrier::{BarrierStatus, Passed};
 pub use error::LockError;
-pub use outside::{AnyLocks, OutsideLocks};
+pub use external::{AnyLocks, ExternalLocks};
 pub use release::Released;
 pub use status::{Holder, LockStatus};
 

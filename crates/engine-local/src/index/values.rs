@@ -24,9 +24,8 @@ use std::{collections::BTreeMap, io, sync::Arc};
 const MAGIC: [u8; 8] = *b"outr.val";
 /// What the names of such files begin with.
 pub(super) const FILE_PREFIX: &str = "values-";
-/// So much is written at once, and between two syncs.
+/// So much is written at once.
 const WRITE_BYTES: usize = 256 << 10;
-const SYNC_BYTES: u64 = 4 << 20;
 
 pub(super) fn file_name(id: u64) -> String {
     format!("{FILE_PREFIX}{id:020}")
@@ -157,7 +156,7 @@ impl ValuesWriter {
         self.file.write_at(&self.pending, self.pending_at)?;
         self.pending_at += self.pending.len() as u64;
         self.pending.clear();
-        if self.pending_at - self.synced_to >= SYNC_BYTES {
+        if self.pending_at - self.synced_to >= super::writer::SYNC_BYTES as u64 {
             self.file.sync()?;
             self.synced_to = self.pending_at;
         }

@@ -21,8 +21,8 @@ const KEY_BYTES_MAX: usize = u16::MAX as usize;
 const ENTRY_BYTES_MAX: usize = 1 << 30;
 /// So much is written at once.
 const WRITE_BYTES: usize = 256 << 10;
-/// So much is written between two syncs.
-const SYNC_BYTES: usize = 4 << 20;
+/// So much is written between two syncs. Commits wait behind each: with 4 MiB for 9 ms, which was their 99th percentile.
+pub(super) const SYNC_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct TableWriter {

@@ -2,7 +2,7 @@
 
 use super::{Setup, message};
 use crate::{
-    AnyBroker, NewMessage, Outside, OutsideBroker, PublishError, Reader, Relay, SubscribeError,
+    AnyBroker, External, ExternalBroker, NewMessage, PublishError, Reader, Relay, SubscribeError,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_sim::SimWorld;
@@ -17,7 +17,7 @@ struct Slow {
     got: Mutex<Vec<(String, String)>>,
 }
 
-impl OutsideBroker for Slow {
+impl ExternalBroker for Slow {
     fn publish<'a>(
         &'a self,
         _: &'a str,
@@ -54,9 +54,9 @@ async fn what_is_relayed_arrives_in_its_order_with_its_key() {
         let mut relays = Vec::new();
         // As two runtimes that share a store have them.
         for _ in 0..2 {
-            let shared = Arc::clone(&to) as Arc<dyn OutsideBroker>;
+            let shared = Arc::clone(&to) as Arc<dyn ExternalBroker>;
             let world = || Arc::clone(&setup.world) as Arc<dyn World>;
-            let to = AnyBroker::Outside(Outside::new(shared, world(), ""));
+            let to = AnyBroker::External(External::new(shared, world(), ""));
             relays.push(Relay::start(Arc::clone(&broker), "t", to, world()).await.unwrap());
         }
         let key = |n| if n % 3 == 0 { "k" } else { "" }.to_owned();

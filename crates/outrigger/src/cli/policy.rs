@@ -223,9 +223,9 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
                 Body::HttpEndpoint(endpoint) => endpoint.head.name == args.target,
                 _ => false,
             };
-            let is_outside = args.target.contains("://") || bodies.iter().any(named);
+            let is_external = args.target.contains("://") || bodies.iter().any(named);
             let end = end(&layers, &app);
-            of_calls(&policies, &args.target, end, is_outside)?
+            of_calls(&policies, &args.target, end, is_external)?
         }
     };
     print(args.output.form(), &rows);
@@ -287,7 +287,7 @@ fn of_calls(
     policies: &Policies<'_>,
     target: &str,
     end: Explained,
-    is_outside: bool,
+    is_external: bool,
 ) -> Result<Vec<Value>, Failure> {
     let effective = policies.app(Some(target))?;
     let mut parts = vec![end];
@@ -297,11 +297,11 @@ fn of_calls(
             .says
             .push_str("; one for each path, and one for all when no instance can be reached");
     }
-    if effective.policy.retry.is_none() && !is_outside {
+    if effective.policy.retry.is_none() && !is_external {
         parts.push(policies.reconnect_explained()?);
     }
     let mut rows: Vec<Value> = parts.iter().map(|part| explained("outbound", part)).collect();
-    if let Some(inbound) = policies.inbound(target)?.filter(|_| !is_outside) {
+    if let Some(inbound) = policies.inbound(target)?.filter(|_| !is_external) {
         rows.extend(inbound.explained().iter().map(|part| explained("inbound", part)));
     }
     Ok(rows)
@@ -355,9 +355,9 @@ mod tests {
 
     #[test]
     fn a_service_outside_is_not_waited_for() {
-        let parts = |is_outside| {
+        let parts = |is_external| {
             let end = Explained { part: "end", says: String::new(), from: String::new() };
-            let rows = of_calls(&Policies::new(Vec::new()), "shop", end, is_outside).unwrap();
+            let rows = of_calls(&Policies::new(Vec::new()), "shop", end, is_external).unwrap();
             rows.iter().map(|row| row["part"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(parts(false), ["end", "reconnect"]);

@@ -6,7 +6,7 @@
 
 use super::{
     cluster::{self, ClusterFile, NotStarted},
-    components::{backend::Backend, served_outside::ServedOutside},
+    components::{backend::Backend, served_externally::ServedExternally},
     peers::PeerProcesses,
 };
 use crate::{
@@ -50,7 +50,7 @@ pub(crate) struct Engines {
     /// The other processes of the folder; none where there is no folder.
     peers: Option<Arc<PeerProcesses>>,
     limits: OnceLock<Arc<SharedLimits>>,
-    outside: ServedOutside,
+    outside: ServedExternally,
 }
 
 /// The engine of the data folder.
@@ -91,7 +91,7 @@ struct Opened {
 impl Engines {
     pub(crate) fn new(settings: &NodeSettings, world: Arc<dyn World>) -> Self {
         let (place, cluster) = (settings.data.clone(), settings.cluster.clone());
-        let outside = ServedOutside::of(&place);
+        let outside = ServedExternally::of(&place);
         let folder = match &place {
             DataPlace::Folder(folder) => Some(folder.clone()),
             // Of its own for each process: there is nothing but sockets in it.
@@ -118,7 +118,7 @@ impl Engines {
     }
 
     /// The components that other systems serve.
-    pub(super) fn outside(&self) -> &ServedOutside {
+    pub(super) fn outside(&self) -> &ServedExternally {
         &self.outside
     }
 

@@ -115,7 +115,7 @@ pub struct ComponentType {
 impl ComponentType {
     /// Whether using it means talking to a system that Outrigger does not bring along.
     #[must_use]
-    pub fn is_outside(&self) -> bool {
+    pub fn is_external(&self) -> bool {
         matches!(self.provision, Provision::Server | Provision::Cloud)
     }
 }
@@ -146,8 +146,8 @@ mod tests {
     #[test]
     fn known_and_unknown() {
         assert_eq!(find("State.Redis").unwrap().block, Block::State);
-        assert!(find("state.redis").unwrap().is_outside());
-        assert!(!find("state.in-memory").unwrap().is_outside());
+        assert!(find("state.redis").unwrap().is_external());
+        assert!(!find("state.in-memory").unwrap().is_external());
         assert!(find("state.mine").is_none());
         assert_eq!(Block::of("state.mine"), Some(Block::State));
         assert_eq!(Block::of("state."), None);

@@ -212,7 +212,8 @@ impl Context {
         let mut pause = AWAY_PAUSES.0;
         let (span, verdicts) = loop {
             let span = self.begin(events);
-            let headers = &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
+            let headers =
+                &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
             let attempt = |_| async move {
                 let sent = transport.send(self, events, headers, due).await;
                 // What is left must be enough for the pause and an attempt: else the reason would be lost in a timeout.

@@ -9,7 +9,7 @@
 //! | a type or block this build does not have | left out | left out | left out |
 //! | any type that a pluggable component offers | outside | outside | as without it |
 //!
-//! *Outside* is the system that the component names; where this build has no connector for it, the start fails. A component
+//! *External* is the system that the component names; where this build has no connector for it, the start fails. A component
 //! that asks for the [embedded store](EMBEDDED) gets it, whatever listens. One that was served outside once stays there:
 //! a Redis that is away for a moment must not be replaced by an empty store.
 //!
@@ -38,7 +38,7 @@ const OF_THIS_MACHINE: [&str; 4] =
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Backend {
     /// The system that the component names, through a connector.
-    Outside,
+    External,
     /// The durable engine.
     Engine,
     /// The memory engine.
@@ -91,7 +91,7 @@ pub(super) struct Lookups<'a> {
     /// Whether something takes connections at an address.
     pub(super) listens: &'a dyn Fn(&HostPort) -> bool,
     /// Whether this component was served outside before.
-    pub(super) was_outside: bool,
+    pub(super) was_external: bool,
     /// The pluggable component that offers its type, or why one with the right name does not.
     pub(super) plugged: Option<Result<&'a Offer, &'a String>>,
 }
@@ -109,7 +109,7 @@ pub(super) fn decide(
         let (name, kind, socket) = (&component.head.name, &component.type_name, &offer.socket);
         let socket = socket.display();
         let message = format!("{name} ({kind}) is served by the pluggable component at {socket}");
-        return Ok((Backend::Outside, Some(message)));
+        return Ok((Backend::External, Some(message)));
     }
     let connected = outrigger_connectors::serves(&component.type_name);
     let known = type_catalog::find(&component.type_name).map(|known| known.provision);
@@ -125,7 +125,7 @@ pub(super) fn decide(
         Some(Provision::Local) if secrets || is_of_this_machine(&component.type_name) => {
             Ok((Backend::Local, None))
         }
-        _ if connected && !kept => Ok((Backend::Outside, None)),
+        _ if connected && !kept => Ok((Backend::External, None)),
         _ if kept && (known.is_some() || mode == ComponentsMode::Embedded) => {
             outside(component, mode, asked, connected)
         }
@@ -172,7 +172,7 @@ fn outside(
                 (_, Some(away)) => (format!("it points at {away}, and "), Some(away)),
                 (Some(first), None) => match taken() {
                     Some(taken) => (format!("something listens at {taken}, and "), Some(taken)),
-                    None if connected && asked.was_outside => (String::new(), Some(first)),
+                    None if connected && asked.was_external => (String::new(), Some(first)),
                     None => return embedded(&format!("nothing listens at {first}")),
                 },
             }
@@ -181,7 +181,7 @@ fn outside(
     if connected {
         let place = place.map_or_else(|| "the system it names".to_owned(), ToString::to_string);
         let message = format!("{} ({type_name}) is served by {place}", head.name);
-        return Ok((Backend::Outside, Some(message)));
+        return Ok((Backend::External, Some(message)));
     }
     if is_of_home(&component.origin) && mode == ComponentsMode::Auto {
         return embedded(
@@ -209,7 +209,7 @@ mod tests {
     use std::path::Path;
 
     const LISTENS: Lookups<'static> =
-        Lookups { listens: &|_| true, was_outside: false, plugged: None };
+        Lookups { listens: &|_| true, was_external: false, plugged: None };
 
     fn component(kind: &str, setting: &str, value: &str) -> Component {
         let text = format!(
@@ -235,7 +235,7 @@ mod tests {
             "state.cassandra" => "hosts",
             _ => "redisHost",
         };
-        let asked = Lookups { listens: &|_| listens, was_outside: false, plugged: None };
+        let asked = Lookups { listens: &|_| listens, was_external: false, plugged: None };
         let decided = decide(&component(kind, setting, host), mode, &asked);
         decided.map(|(backend, message)| (backend, message.is_some())).ok()
     }
@@ -250,9 +250,9 @@ mod tests {
             serving("secretstores.local.env", here, Real, false),
             Some((Backend::Local, false))
         );
-        assert_eq!(serving("state.redis", here, Real, false), Some((Backend::Outside, true)));
+        assert_eq!(serving("state.redis", here, Real, false), Some((Backend::External, true)));
         assert_eq!(serving("state.redis", here, Auto, false), Some((Backend::Engine, true)));
-        assert_eq!(serving("state.redis", here, Auto, true), Some((Backend::Outside, true)));
+        assert_eq!(serving("state.redis", here, Auto, true), Some((Backend::External, true)));
         assert_eq!(serving("state.cassandra", here, Real, false), None);
         assert_eq!(serving("state.cassandra", here, Auto, false), Some((Backend::Engine, true)));
         assert_eq!(serving("state.cassandra", here, Auto, true), None);
@@ -260,7 +260,7 @@ mod tests {
             serving("pubsub.kafka", "127.0.0.1:9092", Auto, false),
             Some((Backend::Engine, true))
         );
-        assert_eq!(serving("state.redis", away, Auto, false), Some((Backend::Outside, true)));
+        assert_eq!(serving("state.redis", away, Auto, false), Some((Backend::External, true)));
         assert_eq!(serving("state.cassandra", away, Auto, false), None);
         assert_eq!(serving("state.redis", away, Embedded, true), Some((Backend::Engine, true)));
         assert_eq!(serving("bindings.cron", here, Real, false), Some((Backend::Local, false)));

@@ -14,7 +14,7 @@ mod outbox;
 mod pipelines;
 mod references;
 mod retention;
-pub(super) mod served_outside;
+pub(super) mod served_externally;
 
 use super::{
     Node,
@@ -36,12 +36,12 @@ use outrigger_configuration::{
     AnyStore as AnyConfiguration, Store as ConfigurationStore, flags::Flags,
 };
 use outrigger_connectors::{
-    Means, claim_check, configuration, locks,
+    ConnectorContext, claim_check, configuration, locks,
     pluggable::{Link, Offer},
     pubsub, secrets, state,
 };
 use outrigger_coordination::{AnyLocks, Locks};
-use outrigger_events::Outside;
+use outrigger_events::External;
 use outrigger_keyspace::Durability;
 use outrigger_resources::{
     Body, Component, ComponentBlock, Configuration, Direction, Issue, Settings, Severity,
@@ -178,14 +178,14 @@ impl Builder<'_> {
             let decided = {
                 let asked = Lookups {
                     listens: &listens,
-                    was_outside: outside.knows(name),
+                    was_external: outside.knows(name),
                     plugged: self.offers.get(kind).map(Result::as_ref),
                 };
                 backend::decide(component, self.node.settings.components, &asked)
             };
             match decided {
                 Ok((backend, notice)) => {
-                    if backend == Backend::Outside {
+                    if backend == Backend::External {
                         outside.remember(name);
                     }
                     self.notices.extend(notice);
@@ -223,7 +223,7 @@ impl Builder<'_> {
     async fn add(&mut self, component: &Component, backend: Backend) -> Result<(), Failure> {
         let values = self.resolve(component)?;
         self.plugged = match backend {
-            Backend::Outside => {
+            Backend::External => {
                 let plugged = self.plug(component, &values).await;
                 plugged.map_err(|reason| unusable(component, &reason))?
             }
@@ -250,13 +250,13 @@ impl Builder<'_> {
         // The drivers of outside systems have settings of their own, which mean nothing here.
         let known = type_catalog::find(&component.type_name);
         let ours = known
-            .is_some_and(|known| !known.is_outside() && known.provision != Provision::SingleFile);
+            .is_some_and(|known| !known.is_external() && known.provision != Provision::SingleFile);
         let strangers = settings.unknown_keys(ours);
         if let Some(error) = strangers.iter().find(|issue| issue.severity == Severity::Error) {
             return Err(error.into());
         }
         self.issues.extend(strangers);
-        let addresses = (backend == Backend::Outside).then(|| {
+        let addresses = (backend == Backend::External).then(|| {
             let setting = |name: &str| {
                 let found = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
                 found.map(|(_, value)| value.clone())
@@ -325,8 +325,8 @@ impl Builder<'_> {
         if !from_app.exists() && beside.exists() { beside } else { from_app }
     }
 
-    fn means(&self, component: &Component) -> Means {
-        Means {
+    fn means(&self, component: &Component) -> ConnectorContext {
+        ConnectorContext {
             world: Arc::clone(&self.node.world),
             component: component.head.name.as_str().into(),
             version: component.version.as_str().into(),
@@ -379,9 +379,9 @@ impl Builder<'_> {
             Err(_) => return Err(settings.malformed("keyPrefix", "a prefix without ||").into()),
         };
         let store = match backend {
-            Backend::Outside => {
+            Backend::External => {
                 let opened = state::open(&component.type_name, settings, &self.means(component))?;
-                AnyStore::Outside(opened.ok_or_else(|| no_connector(component))?)
+                AnyStore::External(opened.ok_or_else(|| no_connector(component))?)
             }
             _ => {
                 let space = self.node.engines.space(backend)?.with_durability(durability);
@@ -389,7 +389,7 @@ impl Builder<'_> {
             }
         };
         let outside = match &store {
-            AnyStore::Outside(store) => {
+            AnyStore::External(store) => {
                 outbox.iter_mut().for_each(|outbox| self.start_courier(outbox, store));
                 Some(store.capabilities())
             }
@@ -433,12 +433,12 @@ impl Builder<'_> {
             return Err(settings.unusable(claim_check::STORE, why).into());
         }
         let (broker, usual) = match backend {
-            Backend::Outside => {
+            Backend::External => {
                 let opened = pubsub::open(&component.type_name, settings, &self.means(component))?;
                 let opened = opened.ok_or_else(|| no_connector(component))?;
                 let in_flight = opened.in_flight();
                 let mut broker =
-                    Outside::new(opened, Arc::clone(&self.node.world), &settings.whole());
+                    External::new(opened, Arc::clone(&self.node.world), &settings.whole());
                 if let Ok(space) = self.node.engines.space(Backend::Engine) {
                     // Other apps may call another system by this name.
                     broker = broker.keeping(space, &format!("{}/{name}", self.app.id));
@@ -483,11 +483,11 @@ impl Builder<'_> {
             Ok(KeyPrefix::Namespace) => KeyPrefix::Literal("namespace".to_owned()),
             prefix => prefix.map_err(|error| unusable(component, &error))?,
         };
-        let (locks, capabilities) = if backend == Backend::Outside {
+        let (locks, capabilities) = if backend == Backend::External {
             let opened = locks::open(&component.type_name, settings, &self.means(component))?;
             let locks = opened.ok_or_else(|| no_connector(component))?;
             let (capabilities, world) = (locks.capabilities(), Arc::clone(&self.node.world));
-            (AnyLocks::Outside { locks, world }, capabilities)
+            (AnyLocks::External { locks, world }, capabilities)
         } else {
             let locks = Locks::new(self.node.engines.space(backend)?, name);
             (AnyLocks::Embedded(locks), LOCK_CAPABILITIES)
@@ -505,7 +505,7 @@ impl Builder<'_> {
     ) -> Result<Vec<&'static str>, Failure> {
         let name = &component.head.name;
         let outside = match backend {
-            Backend::Outside => {
+            Backend::External => {
                 let opened =
                     configuration::open(&component.type_name, settings, &self.means(component))?;
                 Some(opened.ok_or_else(|| no_connector(component))?)
@@ -519,7 +519,9 @@ impl Builder<'_> {
         let capabilities =
             outside.as_ref().map_or(CONFIGURATION_CAPABILITIES, |store| store.capabilities());
         let store = match outside {
-            Some(store) => AnyConfiguration::Outside { store, world: Arc::clone(&self.node.world) },
+            Some(store) => {
+                AnyConfiguration::External { store, world: Arc::clone(&self.node.world) }
+            }
             None => AnyConfiguration::Embedded(embedded),
         };
         let configuration = ConfigurationComponent { name: name.as_str().into(), store, flags };

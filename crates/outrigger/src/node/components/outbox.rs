@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use outrigger_api::{Outbox, OutboxPublisher};
 use outrigger_events::{AnyBroker, Relay};
 use outrigger_resources::{Component, Settings};
-use outrigger_state::OutsideStore;
+use outrigger_state::ExternalStore;
 use std::sync::Arc;
 
 impl Builder<'_> {
@@ -55,7 +55,7 @@ impl Builder<'_> {
             ));
             return Ok(Outbox { pubsub, topic, relay: None, publisher: None });
         };
-        if backend == Backend::Outside {
+        if backend == Backend::External {
             return Ok(Outbox { pubsub, topic, relay: None, publisher: None });
         }
         let space = self.node.engines.space(backend)?;
@@ -72,7 +72,7 @@ impl Builder<'_> {
     }
 
     /// Has the events published that transactions write to a store of another system.
-    pub(super) fn start_courier(&self, outbox: &mut Outbox, store: &Arc<dyn OutsideStore>) {
+    pub(super) fn start_courier(&self, outbox: &mut Outbox, store: &Arc<dyn ExternalStore>) {
         let Some(broker) = self.built.pubsub.get(&outbox.pubsub) else { return };
         let to = (broker.broker.clone(), outbox.topic.clone());
         let (store, world) = (Arc::clone(store), Arc::clone(&self.node.world));

@@ -87,7 +87,7 @@ impl Stage {
     fn embedded(&self) -> &Broker {
         match &self.component.broker {
             AnyBroker::Embedded(broker) => broker,
-            AnyBroker::Outside(_) => panic!("the stage has an embedded broker"),
+            AnyBroker::External(_) => panic!("the stage has an embedded broker"),
         }
     }
 

@@ -16,7 +16,7 @@ mod driver;
 mod later;
 mod messages;
 
-pub use any::{AnyBroker, ForgetError, Outside};
+pub use any::{AnyBroker, External, ForgetError};
 
 use crate::{NewMessage, PublishError, SubscribeError};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A broker that another system runs.
-pub trait OutsideBroker: Send + Sync + 'static {
+pub trait ExternalBroker: Send + Sync + 'static {
     /// Appends messages to `topic`, in their order. The system has them durably, as far as it promises that, when this
     /// returns.
     ///
@@ -40,7 +40,7 @@ pub trait OutsideBroker: Send + Sync + 'static {
     /// Checks a message that is to be published later, when its publisher can no longer be told.
     ///
     /// # Errors
-    /// Why [`OutsideBroker::publish`] would refuse it.
+    /// Why [`ExternalBroker::publish`] would refuse it.
     fn check<'a>(
         &'a self,
         _topic: &'a str,
@@ -55,7 +55,7 @@ pub trait OutsideBroker: Send + Sync + 'static {
     /// reader failed and is replaced. A system that knows its members hands it at once what it held.
     ///
     /// # Errors
-    /// See [`SubscribeError`]; [`SubscribeError::Outside`] for what the system said. It is tried again.
+    /// See [`SubscribeError`]; [`SubscribeError::External`] for what the system said. It is tried again.
     fn read<'a>(
         &'a self,
         topic: &'a str,
@@ -70,7 +70,7 @@ pub trait OutsideBroker: Send + Sync + 'static {
     fn for_subscription(
         &self,
         _metadata: &BTreeMap<String, String>,
-    ) -> Result<Option<Arc<dyn OutsideBroker>>, String> {
+    ) -> Result<Option<Arc<dyn ExternalBroker>>, String> {
         Ok(None)
     }
 

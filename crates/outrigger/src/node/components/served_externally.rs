@@ -16,13 +16,13 @@ const FILE: &str = "served-outside.txt";
 
 /// The names of these components.
 #[derive(Debug, Default)]
-pub(crate) struct ServedOutside {
+pub(crate) struct ServedExternally {
     /// `None` where nothing is kept.
     file: Option<PathBuf>,
     here: Mutex<BTreeSet<String>>,
 }
 
-impl ServedOutside {
+impl ServedExternally {
     pub(crate) fn of(place: &DataPlace) -> Self {
         let file = match place {
             DataPlace::Folder(folder) => Some(folder.join(FILE)),
@@ -61,19 +61,19 @@ impl ServedOutside {
 
 #[cfg(test)]
 mod tests {
-    use super::ServedOutside;
+    use super::ServedExternally;
     use crate::settings::node::DataPlace;
 
     #[test]
     fn outlives_the_process() {
         let folder = tempfile::tempdir().unwrap();
         let place = DataPlace::Folder(folder.path().to_owned());
-        let first = ServedOutside::of(&place);
+        let first = ServedExternally::of(&place);
         assert!(!first.knows("shop"));
         first.remember("shop");
         first.remember("shop");
         first.remember("cart");
-        let next = ServedOutside::of(&place);
+        let next = ServedExternally::of(&place);
         assert!(next.knows("shop") && next.knows("cart") && !next.knows("sho"));
         assert_eq!(next.read(), "shop\ncart\n");
     }

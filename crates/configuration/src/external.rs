@@ -18,7 +18,7 @@ const AWAY: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(100), max: Duration::from_millis(1_500) };
 
 /// Values that another system keeps.
-pub trait OutsideStore: Send + Sync + 'static {
+pub trait ExternalStore: Send + Sync + 'static {
     /// The values of `keys`, or of all keys where none is named. Keys without a value are left out. Of a [`Version`], the value, the
     /// metadata and the `label` are used.
     ///
@@ -36,14 +36,14 @@ pub trait OutsideStore: Send + Sync + 'static {
     fn watch<'a>(
         &'a self,
         keys: &'a [String],
-    ) -> BoxFuture<'a, Result<Box<dyn OutsideWatch>, GetError>>;
+    ) -> BoxFuture<'a, Result<Box<dyn ExternalWatch>, GetError>>;
 
     /// What it can do beyond reading and following.
     fn capabilities(&self) -> &'static [&'static str];
 }
 
 /// Listens for changes. It need not know what has changed, or whether: the values are read again and compared.
-pub trait OutsideWatch: Send {
+pub trait ExternalWatch: Send {
     /// Waits for changes, and answers the keys that may have changed; none for any. Cancel-safe.
     ///
     /// # Errors
@@ -57,9 +57,9 @@ pub enum AnyStore {
     /// In our own key space.
     Embedded(Store),
     /// In another system.
-    Outside {
+    External {
         /// That system.
-        store: Arc<dyn OutsideStore>,
+        store: Arc<dyn ExternalStore>,
         /// Clocks, randomness and tasks.
         world: Arc<dyn World>,
     },
@@ -73,7 +73,7 @@ impl AnyStore {
     pub async fn get(&self, keys: &[String]) -> Result<BTreeMap<String, Version>, GetError> {
         match self {
             Self::Embedded(store) => store.get(keys).await,
-            Self::Outside { store, .. } => store.get(keys).await,
+            Self::External { store, .. } => store.get(keys).await,
         }
     }
 
@@ -84,7 +84,7 @@ impl AnyStore {
     pub async fn history(&self, key: &str, limit: usize) -> Result<Vec<Version>, GetError> {
         match self {
             Self::Embedded(store) => store.history(key, limit).await,
-            Self::Outside { .. } => Err(GetError::Elsewhere),
+            Self::External { .. } => Err(GetError::Elsewhere),
         }
     }
 
@@ -100,7 +100,7 @@ impl AnyStore {
     ) -> Result<BTreeMap<String, Version>, ApplyError> {
         match self {
             Self::Embedded(store) => Box::pin(store.apply(changes, signature, deadline)).await,
-            Self::Outside { .. } => Err(ApplyError::Elsewhere),
+            Self::External { .. } => Err(ApplyError::Elsewhere),
         }
     }
 
@@ -113,7 +113,7 @@ impl AnyStore {
             Self::Embedded(store) => {
                 return Ok(AnyFollower::Embedded(Box::new(store.follow(keys).await?)));
             }
-            Self::Outside { store, world } => (Arc::clone(store), Arc::clone(world)),
+            Self::External { store, world } => (Arc::clone(store), Arc::clone(world)),
         };
         // The watch first: what changes while we read is then read again, rather than missed.
         let watch = store.watch(keys).await?;
@@ -123,8 +123,8 @@ impl AnyStore {
             seen => seen?,
         };
         let (keys, watch) = (keys.to_vec(), Some(watch));
-        let follower = OutsideFollower { store, world, keys, watch, seen, due: None };
-        Ok(AnyFollower::Outside(Box::new(follower)))
+        let follower = ExternalFollower { store, world, keys, watch, seen, due: None };
+        Ok(AnyFollower::External(Box::new(follower)))
     }
 
     /// Whether both are the same store.
@@ -132,7 +132,7 @@ impl AnyStore {
     pub fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Embedded(one), Self::Embedded(other)) => one.is_same(other),
-            (Self::Outside { store, .. }, Self::Outside { store: other, .. }) => {
+            (Self::External { store, .. }, Self::External { store: other, .. }) => {
                 Arc::ptr_eq(store, other)
             }
             _ => false,
@@ -146,7 +146,7 @@ pub enum AnyFollower {
     /// Of our own store.
     Embedded(Box<Follower>),
     /// Of another system's.
-    Outside(Box<OutsideFollower>),
+    External(Box<ExternalFollower>),
 }
 
 impl AnyFollower {
@@ -154,24 +154,24 @@ impl AnyFollower {
     pub async fn changed(&mut self) -> BTreeMap<String, Version> {
         match self {
             Self::Embedded(follower) => follower.changed().await,
-            Self::Outside(follower) => follower.changed().await,
+            Self::External(follower) => follower.changed().await,
         }
     }
 }
 
 /// Follows another system's store. What changed while that was away is seen once it is back.
-pub struct OutsideFollower {
-    store: Arc<dyn OutsideStore>,
+pub struct ExternalFollower {
+    store: Arc<dyn ExternalStore>,
     world: Arc<dyn World>,
     keys: Vec<String>,
     /// `None` when the system has to be reached anew.
-    watch: Option<Box<dyn OutsideWatch>>,
+    watch: Option<Box<dyn ExternalWatch>>,
     seen: BTreeMap<String, Version>,
     /// What is to be read: nothing, some keys, or for an empty list all that are followed.
     due: Option<Vec<String>>,
 }
 
-impl OutsideFollower {
+impl ExternalFollower {
     async fn changed(&mut self) -> BTreeMap<String, Version> {
         let mut failures = 0_u32;
         loop {
@@ -244,9 +244,9 @@ impl OutsideFollower {
     }
 }
 
-impl fmt::Debug for OutsideFollower {
+impl fmt::Debug for ExternalFollower {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "OutsideFollower({} keys seen)", self.seen.len())
+        write!(f, "ExternalFollower({} keys seen)", self.seen.len())
     }
 }
 
@@ -254,7 +254,7 @@ impl fmt::Debug for AnyStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Embedded(store) => store.fmt(f),
-            Self::Outside { .. } => f.write_str("another system's configuration"),
+            Self::External { .. } => f.write_str("another system's configuration"),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{LONG, Recorder, Setup, message, numbers, options};
 use crate::{
-    AnyBroker, Batch, Left, NewMessage, Once, Outside, OutsideBroker, PublishError, Reader,
+    AnyBroker, Batch, External, ExternalBroker, Left, NewMessage, Once, PublishError, Reader,
     Receipt, Received, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World};
@@ -80,7 +80,7 @@ struct Hand {
 
 struct Shared(Arc<Log>);
 
-impl OutsideBroker for Shared {
+impl ExternalBroker for Shared {
     fn publish<'a>(
         &'a self,
         topic: &'a str,
@@ -109,7 +109,7 @@ impl OutsideBroker for Shared {
         Box::pin(async move {
             *self.0.asked.lock().unwrap() += 1;
             if !self.0.is_up() {
-                return Err(SubscribeError::Outside("it is down".to_owned()));
+                return Err(SubscribeError::External("it is down".to_owned()));
             }
             let (log, topic, member) = (Arc::clone(&self.0), topic.to_owned(), member.to_owned());
             let hand = Hand { log, topic, member };
@@ -206,7 +206,7 @@ impl Reader for Hand {
 
 fn outside(log: &Arc<Log>) -> AnyBroker {
     let broker = Arc::new(Shared(Arc::clone(log)));
-    AnyBroker::Outside(Outside::new(broker, Arc::clone(&log.world) as _, ""))
+    AnyBroker::External(External::new(broker, Arc::clone(&log.world) as _, ""))
 }
 
 async fn publish(setup: &Setup, broker: &AnyBroker, texts: &[String]) {
@@ -421,10 +421,10 @@ async fn messages_for_later_wait_in_our_store() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
     let open = || match outside(&log) {
-        AnyBroker::Outside(outside) => outside.keeping(setup.space(), "app/b"),
+        AnyBroker::External(outside) => outside.keeping(setup.space(), "app/b"),
         AnyBroker::Embedded(_) => unreachable!(),
     };
-    let (one, two) = (open(), AnyBroker::Outside(open()));
+    let (one, two) = (open(), AnyBroker::External(open()));
     let start = setup.world.wall();
     let later = |text: &str, seconds| NewMessage {
         not_before: Some(start.plus(Duration::from_secs(seconds))),
@@ -445,7 +445,7 @@ async fn messages_for_later_wait_in_our_store() {
     assert_eq!(log.texts("t"), ["0", "1", "2", "3"]);
     let all = vec![later("4", LONG.as_secs() * 2)];
     let refused = outside(&log).publish("t", all, setup.soon()).await;
-    assert!(matches!(refused, Err(PublishError::Outside(_))));
+    assert!(matches!(refused, Err(PublishError::External(_))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -454,8 +454,8 @@ async fn a_message_id_is_published_once_within_its_window() {
     let log = Log::new(&setup, 0);
     // Each call is another runtime of the app.
     let send = async |ids: &[&str]| {
-        let AnyBroker::Outside(broker) = outside(&log) else { unreachable!() };
-        let broker = AnyBroker::Outside(broker.keeping(setup.space(), "app/b"));
+        let AnyBroker::External(broker) = outside(&log) else { unreachable!() };
+        let broker = AnyBroker::External(broker.keeping(setup.space(), "app/b"));
         let once = |id: &str| Some(Once { id: id.to_owned(), within: Duration::from_secs(600) });
         let messages = ids.iter().map(|id| NewMessage { once: once(id), ..message(id) });
         broker.publish("t", messages.collect(), setup.soon()).await

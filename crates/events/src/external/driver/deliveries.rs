@@ -8,12 +8,12 @@ use crate::{
         deliveries::deliver,
     },
     envelope::Envelope,
-    message::{Delivery, NewMessage, Verdict},
-    outside::{
+    external::{
         Received,
         dead_letters::{REDRIVE_GROUP, keep_copy},
         messages::Item,
     },
+    message::{Delivery, NewMessage, Verdict},
 };
 use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::Stamp;

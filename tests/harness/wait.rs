@@ -1,4 +1,4 @@
-//! Waiting for something outside: ask again until it is so, or until patience runs out.
+//! Polling for a condition until it holds or a time limit passes.
 //!
 //! The pause between two questions is not synchronisation: it only keeps the asking from being the load.
 
@@ -11,10 +11,10 @@ pub const SOON: Duration = Duration::from_secs(30);
 
 /// A point in time after which waiting is pointless.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience(Instant);
+pub struct WaitLimit(Instant);
 
-impl Patience {
-    /// Patience for `time` from now.
+impl WaitLimit {
+    /// WaitLimit for `time` from now.
     #[must_use]
     #[expect(
         clippy::disallowed_methods,
@@ -65,7 +65,7 @@ impl Stopwatch {
 /// Asks until the answer is `Some`, at most [`SOON`].
 ///
 /// # Panics
-/// When patience runs out; the message names what was waited for.
+/// When the time limit passes; the message names what was waited for.
 pub fn eventually<T>(what: &str, question: impl FnMut() -> Option<T>) -> T {
     within(SOON, what, question)
 }
@@ -73,31 +73,19 @@ pub fn eventually<T>(what: &str, question: impl FnMut() -> Option<T>) -> T {
 /// Asks until the answer is `Some`, at most `time`.
 ///
 /// # Panics
-/// When patience runs out; the message names what was waited for.
+/// When the time limit passes; the message names what was waited for.
 pub fn within<T>(time: Duration, what: &str, question: impl FnMut() -> Option<T>) -> T {
     asked(time, question).unwrap_or_else(|| panic!("waited {time:?} in vain for {what}"))
 }
 
 /// Asks until the answer is `Some`, at most `time`; `None` when it never was.
 pub fn asked<T>(time: Duration, mut question: impl FnMut() -> Option<T>) -> Option<T> {
-    let patience = Patience::of(time);
+    let limit = WaitLimit::of(time);
     loop {
         let answer = question();
-        if answer.is_some() || patience.is_over() {
+        if answer.is_some() || limit.is_over() {
             return answer;
         }
-        patience.pause();
+        limit.pause();
     }
-}
-
-/// Whether `condition` keeps holding for `time`.
-pub fn holds_for(time: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let patience = Patience::of(time);
-    while !patience.is_over() {
-        if !condition() {
-            return false;
-        }
-        patience.pause();
-    }
-    true
 }

@@ -29,7 +29,7 @@ use std::{
 };
 
 /// An external service with connections of its own.
-pub struct Outside {
+pub struct External {
     name: String,
     base: Base,
     tls: Option<Arc<ClientTls>>,
@@ -74,7 +74,7 @@ pub enum ServiceLocation<'a> {
     Records(&'a str),
 }
 
-impl Outside {
+impl External {
     /// The service `base`. Who is asked for and who has to prove it is the host of `base`, wherever it is.
     pub(crate) fn new(
         name: &str,
@@ -239,7 +239,7 @@ impl Outside {
         } else {
             (Protocol::Http1, Security::Plain)
         };
-        let address = Address::Outside {
+        let address = Address::External {
             host: Arc::clone(&endpoint_host.host),
             home,
             proves: self.base.host().to_owned(),
@@ -260,8 +260,8 @@ fn version(hosts: &[EndpointHost]) -> u64 {
     hosts.iter().map(|endpoint_host| endpoint_host.host.version()).sum()
 }
 
-impl fmt::Debug for Outside {
+impl fmt::Debug for External {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Outside({})", self.base.as_str())
+        write!(f, "External({})", self.base.as_str())
     }
 }

@@ -4,7 +4,7 @@
 //! first puts it off by [`LEASE`], which no other one can do at the same time, then publishes it, then deletes it. If it fails
 //! in between, the message is due again and may be published twice.
 
-use super::OutsideBroker;
+use super::ExternalBroker;
 use crate::{
     NewMessage,
     later::{PAUSE, due, read, wait_for_first},
@@ -51,7 +51,7 @@ impl Waiting {
     }
 
     /// Publishes what is due until it is stopped.
-    pub(super) async fn run(self, broker: Arc<dyn OutsideBroker>) {
+    pub(super) async fn run(self, broker: Arc<dyn ExternalBroker>) {
         let world = Arc::clone(self.space.world());
         let mut changes = self.space.watch(LATER.range(&(self.name.to_string(),)));
         loop {
@@ -66,7 +66,7 @@ impl Waiting {
         }
     }
 
-    async fn publish(&self, broker: &dyn OutsideBroker) -> Result<(), StoreFault> {
+    async fn publish(&self, broker: &dyn ExternalBroker) -> Result<(), StoreFault> {
         let world = &**self.space.world();
         let deadline = Deadline::after(world, COMMIT_WITHIN);
         let leased = self.space.transact(deadline, |tx| self.lease(tx)).await;

@@ -11,7 +11,7 @@ use std::{fmt, sync::Arc};
 ///
 /// Errors carry what the system said, without secrets: [`StoreFault::Unavailable`](outrigger_keyspace::StoreFault) when it
 /// certainly did nothing and trying again may help, `Unknown` when it may have done it.
-pub trait OutsideStore: Send + Sync + 'static {
+pub trait ExternalStore: Send + Sync + 'static {
     /// The values at `keys`, in their order.
     ///
     /// # Errors
@@ -21,7 +21,7 @@ pub trait OutsideStore: Send + Sync + 'static {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>>;
 
-    /// Makes all changes, or none where the system has transactions ([`OutsideStore::capabilities`] says so); a single one
+    /// Makes all changes, or none where the system has transactions ([`ExternalStore::capabilities`] says so); a single one
     /// always happens whole or not at all.
     ///
     /// # Errors
@@ -50,7 +50,7 @@ pub enum AnyStore {
     /// In our own key space.
     Embedded(Store),
     /// In another system.
-    Outside(Arc<dyn OutsideStore>),
+    External(Arc<dyn ExternalStore>),
 }
 
 impl AnyStore {
@@ -61,7 +61,7 @@ impl AnyStore {
     pub async fn get(&self, key: &str) -> Result<Option<Item>, GetError> {
         match self {
             Self::Embedded(store) => store.get(key).await,
-            Self::Outside(store) => {
+            Self::External(store) => {
                 let mut items = store.get_many(&[key.to_owned()]).await?;
                 Ok(items.pop().flatten())
             }
@@ -75,7 +75,7 @@ impl AnyStore {
     pub async fn get_many(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
         match self {
             Self::Embedded(store) => store.get_many(keys).await,
-            Self::Outside(store) => store.get_many(keys).await,
+            Self::External(store) => store.get_many(keys).await,
         }
     }
 
@@ -90,7 +90,7 @@ impl AnyStore {
     ) -> Result<(Vec<Option<Item>>, u64), GetError> {
         match self {
             Self::Embedded(store) => store.read(keys, oldest).await,
-            Self::Outside(store) => Ok((store.get_many(keys).await?, 0)),
+            Self::External(store) => Ok((store.get_many(keys).await?, 0)),
         }
     }
 
@@ -127,9 +127,9 @@ impl AnyStore {
             (Self::Embedded(store), _) => {
                 Ok(Box::pin(store.apply_with(changes, fences, also, due)).await?.revision)
             }
-            (Self::Outside(_), Some(fence)) => elsewhere(fence.to_string()),
-            (Self::Outside(_), None) if !also.is_empty() => elsewhere("the outbox".to_owned()),
-            (Self::Outside(store), None) => store.apply(changes, due).await.map(|()| 0),
+            (Self::External(_), Some(fence)) => elsewhere(fence.to_string()),
+            (Self::External(_), None) if !also.is_empty() => elsewhere("the outbox".to_owned()),
+            (Self::External(store), None) => store.apply(changes, due).await.map(|()| 0),
         }
     }
 
@@ -138,11 +138,11 @@ impl AnyStore {
     pub fn is_transactional(&self) -> bool {
         match self {
             Self::Embedded(_) => true,
-            Self::Outside(store) => store.capabilities().contains(&"TRANSACTIONAL"),
+            Self::External(store) => store.capabilities().contains(&"TRANSACTIONAL"),
         }
     }
 
-    /// A page of entries, see [`OutsideStore::list`].
+    /// A page of entries, see [`ExternalStore::list`].
     ///
     /// # Errors
     /// See [`GetError`].
@@ -154,7 +154,7 @@ impl AnyStore {
     ) -> Result<Listing, GetError> {
         match self {
             Self::Embedded(store) => store.list(prefix, after, limit).await,
-            Self::Outside(store) => store.list(prefix, after, limit).await,
+            Self::External(store) => store.list(prefix, after, limit).await,
         }
     }
 }
@@ -163,7 +163,7 @@ impl fmt::Debug for AnyStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Embedded(store) => store.fmt(f),
-            Self::Outside(_) => f.write_str("another system's store"),
+            Self::External(_) => f.write_str("another system's store"),
         }
     }
 }

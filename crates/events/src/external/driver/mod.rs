@@ -8,7 +8,7 @@
 mod deliveries;
 
 use super::{
-    OutsideBroker, Reader, Receipt, Received,
+    ExternalBroker, Reader, Receipt, Received,
     messages::{Item, Messages},
 };
 use crate::{
@@ -49,7 +49,7 @@ struct Delivered {
 
 /// What a driver is started with.
 pub(super) struct Start {
-    pub(super) broker: Arc<dyn OutsideBroker>,
+    pub(super) broker: Arc<dyn ExternalBroker>,
     pub(super) world: Arc<dyn World>,
     pub(super) subscriber: Arc<Subscriber>,
     /// Where copies of dead letters are kept.
@@ -61,7 +61,7 @@ pub(super) struct Start {
 }
 
 pub(super) struct Driver {
-    broker: Arc<dyn OutsideBroker>,
+    broker: Arc<dyn ExternalBroker>,
     world: Arc<dyn World>,
     subscriber: Arc<Subscriber>,
     copies: Option<Arc<Broker>>,
@@ -241,7 +241,7 @@ impl Driver {
             let reading = broker.read(&options.topic, &options.group, &member);
             let deadline = Deadline::after(&*world, ANSWERED_WITHIN);
             let answer = within(&*world, deadline, reading).await;
-            answer.unwrap_or_else(|elapsed| Err(SubscribeError::Outside(elapsed.to_string())))
+            answer.unwrap_or_else(|elapsed| Err(SubscribeError::External(elapsed.to_string())))
         })
     }
 

@@ -1,7 +1,7 @@
 //! [`AnyBroker`]: one type for the embedded broker and external ones.
 
 use super::{
-    OutsideBroker,
+    ExternalBroker,
     deduplication::{LEASE, Reservation},
     driver::{Driver, Start},
     later::Waiting,
@@ -24,13 +24,13 @@ pub enum AnyBroker {
     /// In our own key space.
     Embedded(Arc<Broker>),
     /// In another system.
-    Outside(Outside),
+    External(External),
 }
 
 /// A broker of another system, with what it takes to subscribe to it.
 #[derive(Clone)]
-pub struct Outside {
-    pub(super) broker: Arc<dyn OutsideBroker>,
+pub struct External {
+    pub(super) broker: Arc<dyn ExternalBroker>,
     world: Arc<dyn World>,
     /// What it was made of.
     settings: Arc<str>,
@@ -56,7 +56,7 @@ impl Drop for Stopped {
 }
 
 impl AnyBroker {
-    /// Publishes `messages` to `topic`, in this order: see [`Broker::publish`] and [`OutsideBroker::publish`].
+    /// Publishes `messages` to `topic`, in this order: see [`Broker::publish`] and [`ExternalBroker::publish`].
     ///
     /// # Errors
     /// See [`PublishError`].
@@ -68,7 +68,7 @@ impl AnyBroker {
     ) -> Result<(), PublishError> {
         match self {
             Self::Embedded(broker) => broker.publish(topic, messages, due).await.map(drop),
-            Self::Outside(outside) => Box::pin(outside.publish(topic, messages, due)).await,
+            Self::External(outside) => Box::pin(outside.publish(topic, messages, due)).await,
         }
     }
 
@@ -84,7 +84,7 @@ impl AnyBroker {
     ) -> Result<SubscriptionHandle, SubscribeError> {
         match self {
             Self::Embedded(broker) => broker.subscribe(options, consumer).await,
-            Self::Outside(outside) => outside.subscribe(options, consumer).await,
+            Self::External(outside) => outside.subscribe(options, consumer).await,
         }
     }
 
@@ -95,16 +95,16 @@ impl AnyBroker {
     pub async fn forget(&self, topic: &str, group: &str) -> Result<(), ForgetError> {
         match self {
             Self::Embedded(broker) => Ok(broker.forget(topic, group).await?),
-            Self::Outside(outside) => {
-                outside.broker.forget(topic, group).await.map_err(ForgetError::Outside)
+            Self::External(outside) => {
+                outside.broker.forget(topic, group).await.map_err(ForgetError::External)
             }
         }
     }
 
     /// Whether another system keeps the topics.
     #[must_use]
-    pub fn is_outside(&self) -> bool {
-        matches!(self, Self::Outside(_))
+    pub fn is_external(&self) -> bool {
+        matches!(self, Self::External(_))
     }
 
     /// Whether both are the same broker.
@@ -112,7 +112,7 @@ impl AnyBroker {
     pub fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Embedded(one), Self::Embedded(two)) => Arc::ptr_eq(one, two),
-            (Self::Outside(one), Self::Outside(two)) => Arc::ptr_eq(&one.broker, &two.broker),
+            (Self::External(one), Self::External(two)) => Arc::ptr_eq(&one.broker, &two.broker),
             _ => false,
         }
     }
@@ -126,13 +126,13 @@ pub enum ForgetError {
     Store(#[from] StoreError),
     /// What the other system said.
     #[error("{0}")]
-    Outside(String),
+    External(String),
 }
 
-impl Outside {
+impl External {
     /// What `broker` offers, driven under `world`. `settings` is all that it was made of.
     #[must_use]
-    pub fn new(broker: Arc<dyn OutsideBroker>, world: Arc<dyn World>, settings: &str) -> Self {
+    pub fn new(broker: Arc<dyn ExternalBroker>, world: Arc<dyn World>, settings: &str) -> Self {
         Self { broker, world, settings: settings.into(), stored: None }
     }
 
@@ -151,10 +151,10 @@ impl Outside {
     #[must_use]
     pub fn or_same(self, old: Option<AnyBroker>) -> AnyBroker {
         match old {
-            Some(AnyBroker::Outside(old)) if old.settings == self.settings => {
-                AnyBroker::Outside(old)
+            Some(AnyBroker::External(old)) if old.settings == self.settings => {
+                AnyBroker::External(old)
             }
-            _ => AnyBroker::Outside(self),
+            _ => AnyBroker::External(self),
         }
     }
 
@@ -224,7 +224,7 @@ impl Outside {
             match &self.stored {
                 _ if later.is_empty() => Ok(()),
                 Some(stored) => Ok(stored.waiting.keep(later).await?),
-                None => Err(PublishError::Outside("it takes no messages for later".to_owned())),
+                None => Err(PublishError::External("it takes no messages for later".to_owned())),
             }
         };
         let published = within(&*self.world, due, publishing).await;
@@ -245,7 +245,7 @@ impl Outside {
             }
         }
         let own = self.broker.for_subscription(&options.metadata);
-        let own = own.map_err(SubscribeError::Outside)?;
+        let own = own.map_err(SubscribeError::External)?;
         let (broker, world) = (own.as_ref().unwrap_or(&self.broker), &self.world);
         let member = format!("{:016x}", world.random());
         let reader = broker.read(&options.topic, &options.group, &member).await?;
@@ -266,7 +266,7 @@ impl Outside {
     }
 }
 
-impl fmt::Debug for Outside {
+impl fmt::Debug for External {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("another system's broker")
     }

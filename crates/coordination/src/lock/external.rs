@@ -15,7 +15,7 @@ const AGAIN: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(20), max: Duration::from_millis(500) };
 
 /// The locks that another system keeps.
-pub trait OutsideLocks: Send + Sync + 'static {
+pub trait ExternalLocks: Send + Sync + 'static {
     /// Locks `resource` for `owner` alone and for `ttl`, if it is free; whether it was.
     ///
     /// # Errors
@@ -58,9 +58,9 @@ pub enum AnyLocks {
     /// In our own key space.
     Embedded(Locks),
     /// In another system.
-    Outside {
+    External {
         /// That system.
-        locks: Arc<dyn OutsideLocks>,
+        locks: Arc<dyn ExternalLocks>,
         /// Clocks, randomness and tasks.
         world: Arc<dyn World>,
     },
@@ -78,7 +78,7 @@ impl AnyLocks {
     ) -> Result<Option<Held>, LockError> {
         let (locks, world) = match self {
             Self::Embedded(locks) => return locks.try_acquire(request, deadline).await,
-            Self::Outside { locks, world } => (locks, &**world),
+            Self::External { locks, world } => (locks, &**world),
         };
         request.check()?;
         match (&request.session, request.mode, request.reentrant) {
@@ -105,7 +105,7 @@ impl AnyLocks {
     ) -> Result<Held, LockError> {
         let world = match self {
             Self::Embedded(locks) => return locks.acquire(request, deadline).await,
-            Self::Outside { world, .. } => &**world,
+            Self::External { world, .. } => &**world,
         };
         let mut tries = 0_u32;
         loop {
@@ -136,7 +136,7 @@ impl AnyLocks {
             Self::Embedded(locks) => {
                 return Box::pin(locks.renew(resource, owner, token, ttl, deadline)).await;
             }
-            Self::Outside { locks, world } => (locks, &**world),
+            Self::External { locks, world } => (locks, &**world),
         };
         check_names(resource, owner)?;
         check_ttl(ttl)?;
@@ -160,7 +160,7 @@ impl AnyLocks {
             Self::Embedded(locks) => {
                 return Box::pin(locks.release(resource, owner, token, deadline)).await;
             }
-            Self::Outside { locks, world } => (locks, &**world),
+            Self::External { locks, world } => (locks, &**world),
         };
         check_names(resource, owner)?;
         no_token(token)?;
@@ -174,7 +174,7 @@ impl AnyLocks {
     pub fn embedded(&self, what: &'static str) -> Result<&Locks, LockError> {
         match self {
             Self::Embedded(locks) => Ok(locks),
-            Self::Outside { .. } => Err(LockError::Elsewhere(what)),
+            Self::External { .. } => Err(LockError::Elsewhere(what)),
         }
     }
 }
@@ -200,7 +200,7 @@ impl fmt::Debug for AnyLocks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Embedded(locks) => locks.fmt(f),
-            Self::Outside { .. } => f.write_str("another system's locks"),
+            Self::External { .. } => f.write_str("another system's locks"),
         }
     }
 }

@@ -32,7 +32,7 @@ impl AnyBroker {
     pub fn dead_letter_store(&self) -> Option<&Arc<Broker>> {
         match self {
             Self::Embedded(broker) => Some(broker),
-            Self::Outside(outside) => Some(&outside.stored.as_ref()?.dead_letters),
+            Self::External(outside) => Some(&outside.stored.as_ref()?.dead_letters),
         }
     }
 
@@ -49,7 +49,7 @@ impl AnyBroker {
         fate: &Fate,
     ) -> Result<Moved, DeadLetterError> {
         let Some(store) = self.dead_letter_store() else { return Ok(Moved::default()) };
-        let (Self::Outside(outside), Fate::Redrive { delay, pause, data }) = (self, fate) else {
+        let (Self::External(outside), Fate::Redrive { delay, pause, data }) = (self, fate) else {
             return store.settle_dead_letters(topic, filter, limit, fate).await;
         };
         let DeadLetterPage { letters, next } = store.dead_letters(topic, filter, limit).await?;
