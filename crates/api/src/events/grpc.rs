@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 pub(crate) static RPCS: &[Rpc] = &[
-    rpc("PublishEvent", "publish", |x, request| x.unary(request, publish)),
+    rpc("PublishEvent", "publish", |x, request| x.unary(request, publish)).light(),
     rpc("BulkPublishEvent", "publish", |x, request| x.unary(request, publish_all)),
     rpc("BulkPublishEventAlpha1", "publish", |x, request| x.unary(request, publish_all)),
     rpc("SubscribeTopicEventsAlpha1", "subscribe", |x, request| {

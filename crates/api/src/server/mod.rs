@@ -133,6 +133,9 @@ pub fn serve_grpc(
     let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
     let front = GrpcRouter::new(host, stop.clone());
     let answer = move |request: Request<Incoming>| {
+        if grpc::is_light(request.uri().path()) {
+            streams::mark_light();
+        }
         let front = front.clone();
         // Boxed: every future around it would otherwise hold it twice, and copy it.
         Box::pin(async move { front.answer(request).await })

@@ -1,8 +1,8 @@
 //! Where the streams of an HTTP/2 connection run: in tasks of their own, or in the connection's task.
 //!
 //! All streams of a connection share one lock and one socket. In tasks of their own they contend for that lock, and every response
-//! is a write of its own. So streams that arrive together are polled by the connection's task, which then sends their responses in
-//! one write. A stream that arrives alone gets a task, in which its commit may block the thread.
+//! is a write of its own. So light requests that arrive together are polled by the connection's task, which then sends their
+//! responses in one write. All others get a task: they may calculate, read from the disk, or block on a lone commit.
 
 use super::unread_response::unless_unread;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
@@ -20,8 +20,20 @@ type Stream = BoxFuture<'static, ()>;
 const TASK: &str = "http2 stream";
 
 tokio::task_local! {
-    /// Streams that the connection which is being polled has accepted.
-    static ACCEPTED: RefCell<Vec<Stream>>;
+    /// Set while a connection is polled.
+    static ACCEPTED: RefCell<Accepted>;
+}
+
+#[derive(Default)]
+struct Accepted {
+    /// The light streams that the connection has accepted in this poll.
+    light: Vec<Stream>,
+    is_next_light: bool,
+}
+
+/// Marks the request that is being accepted as light. hyper calls the service with a request, and then the executor with its stream.
+pub(super) fn mark_light() {
+    let _is_inside = ACCEPTED.try_with(|accepted| accepted.borrow_mut().is_next_light = true);
 }
 
 /// Takes the future that hyper makes for each stream.
@@ -39,7 +51,10 @@ where
     fn execute(&self, stream: F) {
         let stream = unless_unread(Arc::clone(&self.world), self.unread, Box::pin(stream));
         let mut stream: Option<Stream> = Some(Box::pin(stream));
-        let _is_inside = ACCEPTED.try_with(|accepted| accepted.borrow_mut().extend(stream.take()));
+        let _is_inside = ACCEPTED.try_with(|accepted| {
+            let Accepted { light, is_next_light } = &mut *accepted.borrow_mut();
+            light.extend(stream.take_if(|_| std::mem::take(is_next_light)));
+        });
         drop(stream.map(|stream| self.world.spawn(TASK, stream)));
     }
 }
@@ -67,8 +82,9 @@ impl<'a> Streams<'a> {
         if !self.running.is_empty() {
             multiplexed(|| while let Poll::Ready(Some(_)) = self.running.poll_next_unpin(cx) {});
         }
-        let (polled, mut accepted) = ACCEPTED
-            .sync_scope(RefCell::default(), || (connection(cx), ACCEPTED.with(RefCell::take)));
+        let (polled, mut accepted) = ACCEPTED.sync_scope(RefCell::default(), || {
+            (connection(cx), ACCEPTED.with(RefCell::take).light)
+        });
         if accepted.len() > 1 {
             self.running
                 .extend(accepted.into_iter().map(|one| AssertUnwindSafe(one).catch_unwind()));
@@ -82,15 +98,16 @@ impl<'a> Streams<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{StreamExecutor, Streams};
+    use super::{StreamExecutor, Streams, mark_light};
     use hyper::rt::Executor;
     use outrigger_kernel::is_multiplexed;
     use outrigger_sim::SimWorld;
     use std::{future::poll_fn, task::Poll, time::Duration};
     use tokio::sync::mpsc;
 
-    /// Accepts so many streams at once, of which the first `panics` panic. For each of the others: whether it was multiplexed.
-    async fn accept(count: usize, panics: usize) -> Vec<bool> {
+    /// Accepts so many streams at once, of which the first `light` are light and the first `panics` panic. Answers how many of those
+    /// that finish were multiplexed.
+    async fn accept(count: usize, light: usize, panics: usize) -> usize {
         let world = SimWorld::new(1);
         let executor = StreamExecutor { world: world.clone(), unread: Duration::from_secs(1) };
         let (sender, mut seen) = mpsc::channel(count);
@@ -99,6 +116,9 @@ mod tests {
             streams.poll(cx, |cx| {
                 for number in &mut new {
                     let sender = sender.clone();
+                    if number < light {
+                        mark_light();
+                    }
                     executor.execute(async move {
                         assert!(number >= panics, "a handler with a bug");
                         sender.send(is_multiplexed()).await.unwrap();
@@ -111,18 +131,19 @@ mod tests {
             })
         })
         .await;
-        all
+        all.into_iter().filter(|is_multiplexed| *is_multiplexed).count()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_streams_that_arrive_together_share_the_task() {
-        assert_eq!(accept(1, 0).await, [false]);
-        assert_eq!(accept(300, 0).await, [true; 300]);
+    async fn only_light_streams_that_arrive_together_share_the_task() {
+        assert_eq!(accept(1, 1, 0).await, 0);
+        assert_eq!(accept(5, 1, 0).await, 0);
+        assert_eq!(accept(310, 300, 0).await, 300);
         assert!(!is_multiplexed());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_panic_ends_only_its_stream() {
-        assert_eq!(accept(3, 1).await, [true; 2]);
+        assert_eq!(accept(3, 3, 1).await, 2);
     }
 }

@@ -19,10 +19,10 @@ use tonic::{Request, Response, Status};
 
 pub(crate) static RPCS: &[Rpc] = &[
     rpc("Hello", "workflows", |x, request| x.unary(request, hello)),
-    rpc("StartInstance", "workflows", |x, request| x.unary(request, start)),
+    rpc("StartInstance", "workflows", |x, request| x.unary(request, start)).light(),
     rpc("GetInstance", "workflows", |x, request| x.unary(request, get)),
     rpc("WaitForInstanceStart", "workflows", |x, request| x.unary(request, started)),
-    rpc("WaitForInstanceCompletion", "workflows", |x, request| x.unary(request, completed)),
+    rpc("WaitForInstanceCompletion", "workflows", |x, request| x.unary(request, completed)).light(),
     rpc("RaiseEvent", "workflows", |x, request| x.unary(request, raise)),
     rpc("TerminateInstance", "workflows", |x, request| x.unary(request, terminate)),
     rpc("SuspendInstance", "workflows", |x, request| x.unary(request, suspend)),
@@ -30,10 +30,14 @@ pub(crate) static RPCS: &[Rpc] = &[
     rpc("PurgeInstances", "workflows", |x, request| x.unary(request, purge)),
     rpc("GetWorkItems", "workflows", |x, request| x.streaming(request, work)),
     rpc("CompleteActivityTask", "workflows", |x, request| x.unary(request, activity_done))
-        .of_many(),
+        .of_many()
+        .light(),
     rpc("CompleteOrchestratorTask", "workflows", |x, request| x.unary(request, turn_done))
-        .of_many(),
-    rpc("CompleteWorkflowTask", "workflows", |x, request| x.unary(request, turn_done)).of_many(),
+        .of_many()
+        .light(),
+    rpc("CompleteWorkflowTask", "workflows", |x, request| x.unary(request, turn_done))
+        .of_many()
+        .light(),
     rpc("RerunWorkflowFromEvent", "workflows", |x, request| x.unary(request, rerun)),
     rpc("ListInstanceIDs", "workflows", |x, request| x.unary(request, list)),
     rpc("GetInstanceHistory", "workflows", |x, request| x.unary(request, history)),

@@ -25,7 +25,7 @@ fn endpoint(node: &Node) -> Endpoint {
     Channel::builder(format!("http://127.0.0.1:{}", node.grpc).parse().unwrap())
 }
 
-async fn channel(node: &Node) -> Channel {
+pub(crate) async fn channel(node: &Node) -> Channel {
     endpoint(node).connect().await.unwrap()
 }
 

@@ -1,6 +1,9 @@
 //! The workers' side of the workflow protocol: answers that nothing waits for.
 
-use crate::node::{Node, Plan};
+use crate::{
+    grpc::channel,
+    node::{Node, Plan},
+};
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_proto::workflows::{
     self as pb, task_hub_sidecar_service_client::TaskHubSidecarServiceClient as Client,
@@ -23,7 +26,7 @@ async fn a_wrong_or_repeated_answer_is_refused_and_writes_no_history() {
     let workflows = node.host.workflows.get_or_init(|| Workflows::new(space, "compat"));
     let start = Start { id: "a".to_owned(), name: "order".to_owned(), ..Start::default() };
     workflows.start(start).await.unwrap();
-    let mut client = Client::connect(format!("http://127.0.0.1:{}", node.grpc)).await.unwrap();
+    let mut client = Client::new(channel(&node).await);
     let work = client.get_work_items(pb::GetWorkItemsRequest::default()).await;
     let mut work = work.unwrap().into_inner();
     let completion_token = work.message().await.unwrap().unwrap().completion_token;

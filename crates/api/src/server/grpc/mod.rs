@@ -59,6 +59,7 @@ pub(crate) struct Rpc {
     api: &'static str,
     /// How many times the size of a request body its message may have.
     bodies: usize,
+    is_light: bool,
     serve: fn(Call, Request<Arriving>) -> Serving,
 }
 
@@ -67,6 +68,11 @@ impl Rpc {
     pub(crate) const fn of_many(self) -> Self {
         Self { bodies: 16, ..self }
     }
+
+    /// The same for a frequent method whose handler only waits for other tasks: it [may share a task](super::streams) with others.
+    pub(crate) const fn light(self) -> Self {
+        Self { is_light: true, ..self }
+    }
 }
 
 pub(crate) const fn rpc(
@@ -74,7 +80,12 @@ pub(crate) const fn rpc(
     api: &'static str,
     serve: fn(Call, Request<Arriving>) -> Serving,
 ) -> Rpc {
-    Rpc { name, api, bodies: 1, serve }
+    Rpc { name, api, bodies: 1, is_light: false, serve }
+}
+
+/// Whether the method at `path` is [light](Rpc::light).
+pub(super) fn is_light(path: &str) -> bool {
+    METHODS.get(path).is_some_and(|rpc| rpc.is_light)
 }
 
 /// The service of the workflow SDKs.
