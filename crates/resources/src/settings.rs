@@ -15,7 +15,7 @@ use std::{
 };
 
 /// A component's resolved settings. Names are compared without regard to case, as the reference does. What was asked for is
-/// remembered, so that [`Settings::strangers`] can name the rest.
+/// remembered, so that [`Settings::unknown_keys`] can name the rest.
 #[derive(Debug)]
 pub struct Settings<'a> {
     component: &'a Component,

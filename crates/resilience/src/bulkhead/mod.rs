@@ -70,7 +70,7 @@ pub struct Entrant {
 /// use outrigger_resilience::{Bulkhead, BulkheadSettings, Entrant, Entry, Concurrency};
 ///
 /// let bulkhead = Bulkhead::new(BulkheadSettings {
-///     permits: Concurrency::Fixed(1),
+///     seats: Concurrency::Fixed(1),
 ///     queue_max: 0,
 ///     ..BulkheadSettings::default()
 /// });
