@@ -45,6 +45,10 @@ const SHARED_MIN: usize = 32;
 /// once, workers that gather them are better.
 const ALONE_MIN: u8 = 4;
 
+/// After so many, one commit goes to the workers again. Tasks that wait for the thread which a caller blocks cannot show that they
+/// have commits too: without this, each of them would look alone, and be synced by itself.
+const ALONE_MAX: u8 = 36;
+
 pub(crate) struct Pipeline {
     state: Mutex<PipelineState>,
     /// Idle workers wait here.
@@ -83,7 +87,7 @@ struct PipelineState {
     stuck: usize,
     /// How many commits the batch holds that is being answered.
     answering: usize,
-    /// How many batches in a row had one commit, up to [`ALONE_MIN`].
+    /// How many batches in a row had one commit, up to [`ALONE_MAX`].
     alone: u8,
     /// Whether callers may carry: not where a test is the only worker.
     lets_callers: bool,
@@ -390,7 +394,8 @@ impl Pipeline {
                 state.answering = commits;
                 state.alone = match commits {
                     0 => state.alone,
-                    1 => ALONE_MIN.min(state.alone + 1),
+                    1 if state.alone >= ALONE_MAX => ALONE_MIN - 1,
+                    1 => state.alone + 1,
                     _ => 0,
                 };
                 self.offer_stage(&state);

@@ -85,3 +85,19 @@ async fn each_is_answered_and_truly() {
         }
     }
 }
+
+/// On one thread, each commit that its caller carries is done before the next one is seen.
+#[tokio::test]
+async fn commits_that_queue_for_a_thread_come_to_share_batches() {
+    let (folder, clock) = (tempfile::tempdir().unwrap(), clock());
+    let engine = super::open(folder.path(), &clock);
+    let commit = |_| super::write(&engine, vec![put("key", "1")]);
+    for alone in 0..10 {
+        commit(alone).await.unwrap();
+    }
+    let before = engine.figures().batches;
+    assert!(join_all((0..1_000).map(commit)).await.iter().all(Result::is_ok));
+    let batches = engine.figures().batches - before;
+    assert!(batches < 900, "{batches}");
+    engine.close().await;
+}

@@ -99,7 +99,8 @@ pub(crate) async fn run(start: Start, mut inbox: mpsc::UnboundedReceiver<Order>)
     // Before the first read, so that nothing published after it goes unnoticed.
     let watch = start.shared.space.watch(topic_keys.all());
     let (own, over) = (start.shared.own(), start.over.as_ref());
-    match store::open(&start.shared.space, &topic_keys, &group_keys, own, over).await {
+    // Boxed: it is larger than the dispatcher, whose task would keep the room for as long as it lives.
+    match Box::pin(store::open(&start.shared.space, &topic_keys, &group_keys, own, over)).await {
         Ok(opened) => {
             Dispatcher::new(start, inbox, (topic_keys, group_keys), watch, opened).run().await;
         }

@@ -37,6 +37,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a subscription that is replaced or removed may finish what it is at.
 const CHANGE_GRACE: Duration = Duration::from_secs(30);
+/// Most subscriptions that are being opened at once; each takes some ten kilobytes meanwhile.
+const OPENING_MAX: usize = 500;
 /// How long opening a subscription may take before it counts as failed.
 const OPEN_WAIT: Duration = Duration::from_secs(10);
 /// How long, beyond the time of grace, the last verdicts may take to be committed.
@@ -237,11 +239,14 @@ impl Reconciler {
             }
         }
         let limit = slow_start::limit(&self.shared.target.world, opening.len());
-        let open = |(key, subscription, component)| {
-            self.open(key, subscription, component, channel, limit.clone())
-        };
-        let opening: Vec<_> = opening.into_iter().map(open).collect();
-        let opened = join_all(opening).await;
+        let mut opened = Vec::with_capacity(opening.len());
+        for part in opening.chunks(OPENING_MAX) {
+            let part = part.iter().map(|(key, subscription, component)| {
+                self.open(key.clone(), subscription, *component, channel, limit.clone())
+            });
+            let part = join_all(part);
+            opened.extend(part.await);
+        }
         let mut failed = false;
         for (key, opened) in opened {
             match opened {
