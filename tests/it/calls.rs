@@ -136,7 +136,7 @@ fn endpoints_outside_are_called_by_name_and_by_address() -> Result<()> {
         outside.port
     );
     let node = Start::sidecar("inside").resource("endpoint.yaml", &endpoint).ready()?;
-    let named = node.get("/v1.0/invoke/external/method/named")?;
+    let named = node.get("/v1.0/invoke/outside/method/named")?;
     ensure!(named.text() == "/named hello", "{named:?}");
     let address = format!("/v1.0/invoke/http:%2F%2F127.0.0.1:{}/method/direct", outside.port);
     let direct = node.get(&address)?;
