@@ -5,7 +5,8 @@ use std::time::Duration;
 /// Sizes of a local engine's parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Memory for pages of the index.
+    /// Most memory for the block maps and filters of the index, which take 1 % of the data and are loaded when needed; an eighth
+    /// more is for blocks. A read that finds no room for them is a hundred times slower. 128 MiB.
     pub cache_bytes: usize,
     /// Recent changes kept in memory before they are written into the index. About twice as much log may lie behind them,
     /// which is what is read when a store is opened after a crash.
@@ -40,7 +41,7 @@ const MIB: usize = 1024 * 1024;
 impl Default for Options {
     fn default() -> Self {
         Self {
-            cache_bytes: 32 * MIB,
+            cache_bytes: 128 * MIB,
             layer_bytes_max: 36 * MIB,
             layer_bytes_bound: 72 * MIB,
             log_bytes_kept: 64 * 1024 * 1024,
