@@ -80,8 +80,13 @@ pub(crate) fn command<S: AsRef<OsStr>>(program: &str, arguments: &[S]) -> Comman
 pub(crate) fn cargo<S: AsRef<OsStr>>(arguments: &[S]) -> Command {
     let program = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let mut command = command(&program, arguments);
-    // Set by `cargo run` for us; a nested cargo must find out for itself.
-    command.env_remove("CARGO_MANIFEST_DIR");
+    // Set by `cargo run` for us. Build scripts watch them, so with them cargo would compile again what a plain `cargo build` has.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
     command
 }
 
