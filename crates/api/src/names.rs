@@ -66,7 +66,7 @@ pub const ALREADY_DONE: &str = "outrigger-already-done";
 /// Request metadata of a state item over gRPC: what the bytes are.
 pub const CONTENT_TYPE: &str = "contentType";
 
-/// Header and gRPC metadata of a change of state: the lock or slot that must still be held; see `locks/store.rs`.
+/// Header and gRPC metadata of a change of state: the lock or slot that must still be held; see `locks/fence.rs`.
 pub const IF_FENCE: &str = "if-fence";
 /// Header and gRPC metadata of state. In an answer: the revision of the store that was read or written. In a read: the oldest
 /// revision that will do.

@@ -2,11 +2,10 @@
 
 use crate::{
     Action, ApplyError, Change, Signature, Store, Version,
-    keys::{CHANGED, HISTORY, STANDING},
     limits::{
         CHANGES_BYTES_MAX, CHANGES_KEPT, CHANGES_MAX, HISTORY_MAX, NOTE_BYTES_MAX, VALUE_BYTES_MAX,
     },
-    records::VersionRow,
+    tables::{CHANGED, HISTORY, STANDING, VersionRow},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, logical};

@@ -54,11 +54,10 @@ mod error;
 mod external;
 pub mod flags;
 mod follow;
-mod keys;
 pub mod limits;
 mod read;
-mod records;
 mod store;
+mod tables;
 #[cfg(test)]
 mod tests;
 

@@ -2,8 +2,8 @@
 
 use crate::{
     GetError, Store, Version,
-    keys::{CHANGED, HISTORY, STANDING},
     limits::{ANSWER_BYTES_MAX, CHANGES_KEPT, KEYS_MAX},
+    tables::{CHANGED, HISTORY, STANDING},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, logical};

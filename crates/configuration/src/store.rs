@@ -2,9 +2,8 @@
 
 use crate::{
     IllegalKey,
-    keys::{HISTORY, STANDING},
     limits::KEY_BYTES_MAX,
-    records::VersionRow,
+    tables::{HISTORY, STANDING, VersionRow},
 };
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{KeyRange, Space};

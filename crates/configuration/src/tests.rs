@@ -1,7 +1,7 @@
 //! The store over the memory engine and a simulated world.
 
 use crate::{
-    Action, ApplyError, Change, GetError, Signature, Store, Version, limits, records::VersionRow,
+    Action, ApplyError, Change, GetError, Signature, Store, Version, limits, tables::VersionRow,
 };
 use outrigger_kernel::{Deadline, World, logical::HybridStamp};
 use outrigger_keyspace::{Record, Space, memory::Memory};

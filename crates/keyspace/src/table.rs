@@ -1,6 +1,6 @@
 //! Typed tables: numbered regions of the key space whose keys are tuples and whose values are records.
 //!
-//! Each block declares its tables once, in its `keys.rs`. A number, once used, is never used for anything else.
+//! Each block declares its tables once, in its `tables.rs`. A number, once used, is never used for anything else.
 
 use crate::{Corrupt, KeyRange, KeyReader, KeyTuple, Stamp};
 use bytes::Bytes;

@@ -5,7 +5,7 @@
 //! plan with conditions (or fences) runs as a transaction: its conditions are checked against one snapshot, and the commit is
 //! refused if any of those keys has changed since.
 
-use crate::{ApplyError, Change, Concurrency, Set, Store, Ttl, etag, records::Entry};
+use crate::{ApplyError, Change, Concurrency, Set, Store, Ttl, etag, tables::Entry};
 use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::{

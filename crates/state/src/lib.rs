@@ -53,20 +53,19 @@ mod change;
 mod error;
 mod etag;
 mod external;
-mod keys;
 mod list;
 mod prefix;
 mod read;
-mod records;
 mod store;
+mod tables;
 #[cfg(test)]
 mod tests;
 
 pub use apply::OPERATIONS_MAX;
 pub use change::{Change, Concurrency, Delete, Set, Ttl};
 pub use error::{ApplyError, GetError, IllegalKey};
-pub use external::{AnyStore, ExternalStore};
+pub use external::ExternalStore;
 pub use list::{Listed, Listing};
 pub use prefix::{KEY_SEPARATOR, KeyPrefix};
 pub use read::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX};
-pub use store::{Item, Store};
+pub use store::{AnyStore, Item, Store};

@@ -1,12 +1,18 @@
-//! [`Store`], a named region of a key space, and [`Item`], the result of a read.
+//! State store handles: [`Store`], a named region of a key space; [`AnyStore`], an embedded or external store; and
+//! [`Item`], the result of a read.
 
-use crate::{GetError, IllegalKey, error::ApplyError, etag, keys::ENTRIES, keys::Region};
+use crate::{
+    ApplyError, Change, ExternalStore, GetError, IllegalKey, Listing, etag,
+    tables::{ENTRIES, Region},
+};
 use bytes::Bytes;
+use outrigger_coordination::Fence;
 use outrigger_kernel::{
-    Wall,
+    Deadline, Wall,
     logical::{self, HybridStamp},
 };
-use outrigger_keyspace::{Space, Value};
+use outrigger_keyspace::{Space, Value, Write};
+use std::{fmt, sync::Arc};
 
 /// A named region of a key space holding state entries. Cheap to clone; clones are the same store.
 #[derive(Clone, Debug)]
@@ -97,7 +103,137 @@ impl Store {
     }
 
     /// Fails if the deadline has already passed.
-    pub(crate) fn in_time(&self, deadline: outrigger_kernel::Deadline) -> Result<(), ApplyError> {
+    pub(crate) fn in_time(&self, deadline: Deadline) -> Result<(), ApplyError> {
         if deadline.expired(self.space.world().mono()) { Err(ApplyError::TooLate) } else { Ok(()) }
+    }
+}
+
+/// An embedded or external state store. Cheap to clone; clones are the same store.
+#[derive(Clone)]
+pub enum AnyStore {
+    /// In our own key space.
+    Embedded(Store),
+    /// In another system.
+    External(Arc<dyn ExternalStore>),
+}
+
+impl AnyStore {
+    /// The value at `key`.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    pub async fn get(&self, key: &str) -> Result<Option<Item>, GetError> {
+        match self {
+            Self::Embedded(store) => store.get(key).await,
+            Self::External(store) => {
+                let mut items = store.get_many(&[key.to_owned()]).await?;
+                Ok(items.pop().flatten())
+            }
+        }
+    }
+
+    /// The values at `keys`, in their order.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    pub async fn get_many(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
+        match self {
+            Self::Embedded(store) => store.get_many(keys).await,
+            Self::External(store) => store.get_many(keys).await,
+        }
+    }
+
+    /// As [`Store::read`]. Another system is read as ever, and its revision is 0.
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    pub async fn read(
+        &self,
+        keys: &[String],
+        oldest: Option<u64>,
+    ) -> Result<(Vec<Option<Item>>, u64), GetError> {
+        match self {
+            Self::Embedded(store) => store.read(keys, oldest).await,
+            Self::External(store) => Ok((store.get_many(keys).await?, 0)),
+        }
+    }
+
+    /// Makes all of `changes`, iff all of `fences` hold. Another system knows nothing of our locks, so it takes no fences.
+    ///
+    /// # Errors
+    /// See [`ApplyError`].
+    pub async fn apply(
+        &self,
+        changes: Vec<Change>,
+        fences: Vec<Fence>,
+        due: Deadline,
+    ) -> Result<(), ApplyError> {
+        self.apply_with(changes, fences, Vec::new(), due).await.map(drop)
+    }
+
+    /// The same, with `also` in the same commit, which only our own store can; see [`Store::apply_with`]. Returns the
+    /// revision of the commit, or 0 for another system.
+    ///
+    /// # Errors
+    /// See [`ApplyError`].
+    pub async fn apply_with(
+        &self,
+        changes: Vec<Change>,
+        fences: Vec<Fence>,
+        also: Vec<Write>,
+        due: Deadline,
+    ) -> Result<u64, ApplyError> {
+        let elsewhere = |what: String| Err(ApplyError::FenceElsewhere { what });
+        match (self, fences.first()) {
+            (Self::Embedded(store), None) if also.is_empty() => {
+                Ok(store.apply(changes, due).await?.revision)
+            }
+            (Self::Embedded(store), _) => {
+                Ok(Box::pin(store.apply_with(changes, fences, also, due)).await?.revision)
+            }
+            (Self::External(_), Some(fence)) => elsewhere(fence.to_string()),
+            (Self::External(_), None) if !also.is_empty() => elsewhere("the outbox".to_owned()),
+            (Self::External(store), None) => store.apply(changes, due).await.map(|()| 0),
+        }
+    }
+
+    /// Whether several changes happen together or not at all.
+    #[must_use]
+    pub fn is_transactional(&self) -> bool {
+        match self {
+            Self::Embedded(_) => true,
+            Self::External(store) => store.capabilities().contains(&"TRANSACTIONAL"),
+        }
+    }
+
+    /// A page of entries, see [`ExternalStore::list`].
+    ///
+    /// # Errors
+    /// See [`GetError`].
+    pub async fn list(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Listing, GetError> {
+        match self {
+            Self::Embedded(store) => store.list(prefix, after, limit).await,
+            Self::External(store) => store.list(prefix, after, limit).await,
+        }
+    }
+}
+
+impl fmt::Debug for AnyStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Embedded(store) => store.fmt(f),
+            Self::External(_) => f.write_str("another system's store"),
+        }
+    }
+}
+
+impl From<Store> for AnyStore {
+    fn from(store: Store) -> Self {
+        Self::Embedded(store)
     }
 }

@@ -1,14 +1,85 @@
-//! Lock operations shared by HTTP and gRPC: acquire, release, and mapping of lock errors to API errors.
+//! Lock store components and the operations that HTTP and gRPC share: key prefix, metrics, and mapping of lock errors to
+//! API errors.
 
 use crate::{
+    components,
     errors::{Entry, Fault, catalogue, malformed},
-    locks::LockStore,
+    host::Host,
+    metrics::ComponentKind,
 };
 use http::StatusCode;
-use outrigger_coordination::{Held, LockError, LockRequest, Released};
+use outrigger_coordination::{AnyLocks, Groups, Held, LockError, LockRequest, Locks, Released};
 use outrigger_kernel::Deadline;
-use std::time::Duration;
+use outrigger_state::KeyPrefix;
+use std::{fmt::Display, sync::Arc, time::Duration};
 use tonic::Code;
+
+/// What every lock store here can do.
+pub const LOCK_CAPABILITIES: &[&str] =
+    &["FENCING", "RENEW", "WAIT", "SHARED", "REENTRANT", "SESSIONS", "BARRIERS", "GROUPS"];
+
+/// A lock store.
+#[derive(Debug)]
+pub struct LockComponent {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its locks.
+    pub locks: AnyLocks,
+    /// The key prefix of resource and group names.
+    pub prefix: KeyPrefix,
+}
+
+/// A lock store, bound to one app.
+pub(crate) struct LockStore<'a> {
+    host: &'a Host,
+    pub(crate) component: Arc<LockComponent>,
+}
+
+impl<'a> LockStore<'a> {
+    /// The store called `name`.
+    pub(crate) fn find(host: &'a Host, name: &str) -> Result<Self, Fault> {
+        let entries = [&catalogue::LOCK_NOT_CONFIGURED, &catalogue::LOCK_NOT_FOUND];
+        let components = host.components.load();
+        let component = components::find(&components, |all| &all.locks, "lock", name, entries)?;
+        Ok(Self { host, component })
+    }
+
+    /// The name of a resource or group with its key prefix.
+    pub(crate) fn physical(&self, name: &str) -> Result<String, Fault> {
+        let Self { host, component } = self;
+        let physical =
+            component.prefix.physical(&host.app_id, &host.namespace, &component.name, name);
+        physical.map_err(|error| {
+            malformed(&format!("{name:?} cannot be the name of a lock or a group: {error}"))
+        })
+    }
+
+    /// The embedded locks, for a feature (`what`) that external lock stores lack.
+    pub(crate) fn embedded(&self, what: &'static str) -> Result<&Locks, Fault> {
+        let locks = self.component.locks.embedded(what);
+        locks.map_err(|error| self.fault(&catalogue::LOCK_NOT_SUPPORTED, &error))
+    }
+
+    /// Its groups.
+    pub(crate) fn groups(&self) -> Result<Groups, Fault> {
+        self.embedded("groups").map(Locks::groups)
+    }
+
+    /// Runs an operation on the store and records its metrics.
+    pub(crate) async fn counted<T, E>(
+        &self,
+        operation: &'static str,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let place = (ComponentKind::Locks, &self.component.name);
+        self.host.metrics.counted(&*self.host.world, place, operation, work).await
+    }
+
+    /// The error of an operation on the store.
+    pub(crate) fn fault(&self, entry: &'static Entry, error: &dyn Display) -> Fault {
+        Fault::new(entry, format!("lock store {}: {error}", self.component.name))
+    }
+}
 
 /// Acquires a lock, waiting in its queue until `until` if that is given; `None` if it was not acquired.
 pub(super) async fn take(

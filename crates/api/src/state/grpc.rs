@@ -1,13 +1,14 @@
 //! State over gRPC.
 
 use super::{
-    operation::{self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, find},
+    operation::{
+        self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, fences, find,
+    },
     outbox::Transaction,
 };
 use crate::{
     errors::{Fault, malformed},
     host::Host,
-    locks::fences,
     names,
     server::grpc::{Answer, Call, Rpc, rpc},
 };

@@ -2,14 +2,14 @@
 
 use super::{
     operation::{
-        self, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, check_consistency, find,
+        self, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, check_consistency, fences,
+        find,
     },
     outbox::Transaction as Changes,
 };
 use crate::{
     errors::{Fault, malformed},
     host::Host,
-    locks::fences,
     names,
     server::http::{
         Exchange, Reply, data, empty,

@@ -6,6 +6,7 @@ use crate::{
     components,
     errors::{Entry, Fault, catalogue, malformed},
     host::Host,
+    locks::parse_fence,
     metrics::ComponentKind,
     names,
     policies::{ComponentPolicy, given_up},
@@ -33,6 +34,8 @@ use tonic::Code;
 
 /// What every state store here can do.
 pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL", "DELETE_WITH_PREFIX"];
+/// Most fences of one request.
+const FENCES_MAX: usize = 8;
 
 /// A state store.
 pub struct StateComponent {
@@ -102,6 +105,20 @@ pub(super) fn check_consistency(consistency: Option<&str>) -> Result<(), Fault> 
         None | Some("" | "strong" | "eventual") => Ok(()),
         Some(other) => Err(malformed(&format!("consistency is strong or eventual, not {other:?}"))),
     }
+}
+
+/// Parses the fences in `headers`: the locks and slots that must still be held for a write to succeed.
+pub(super) fn fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
+    let given = headers.get_all(names::IF_FENCE).iter();
+    let fences = given.map(|value| parse_fence(host, value.to_str().ok()?));
+    let fences: Option<Vec<Result<Fence, Fault>>> = fences.collect();
+    let few = fences.filter(|fences| fences.len() <= FENCES_MAX).ok_or_else(|| {
+        malformed(&format!(
+            "{} is STORE/RESOURCE; token=N for a lock or STORE/GROUP/SLOT; epoch=N for a slot, {FENCES_MAX} times at most",
+            names::IF_FENCE
+        ))
+    })?;
+    few.into_iter().collect()
 }
 
 /// Whether a step of a transaction sets its key, or removes it.

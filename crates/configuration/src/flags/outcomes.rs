@@ -7,7 +7,7 @@ use super::{
     FlagError, Flags,
     rollout::{Rollout, Stopped, Tally, judge},
 };
-use crate::{ApplyError, Signature, keys::OUTCOMES};
+use crate::{ApplyError, Signature, tables::OUTCOMES};
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Durability, KeyRange, Level, Write};
 use std::collections::BTreeMap;

@@ -5,10 +5,8 @@
 //! together; when none is left, more groups are cleaned up, and sooner.
 
 use super::{
-    GroupError, Groups, Joining, MEMBERS_MAX, STORE_SLOTS_MAX,
-    keys::{GROUPS, MEMBERS, SLOTS},
-    ranges,
-    records::SlotRow,
+    GroupError, Groups, Joining, MEMBERS_MAX, STORE_SLOTS_MAX, ranges,
+    tables::{GROUPS, MEMBERS, SLOTS, SlotRow},
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, TransactError, Tx, Write};

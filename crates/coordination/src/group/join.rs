@@ -7,10 +7,9 @@ use super::{
     Assignment, CAPACITY_MAX, DRAIN_MAX, GroupError, Groups, MEMBER_BYTES_MAX, MEMBERS_MAX,
     ROWS_MAX, Running, check_name, check_slots,
     cleanup::{ROUTINE, WHEN_FULL},
-    keys::{GROUPS, MEMBERS, SLOTS},
     reconcile::{Reconciler, SlotChanges},
-    records::MemberRow,
     state::GroupState,
+    tables::{GROUPS, MEMBERS, MemberRow, SLOTS},
     view::GATHER,
 };
 use crate::{SESSION_TTL_MAX, SESSION_TTL_MIN, SessionError};

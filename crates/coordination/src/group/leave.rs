@@ -2,10 +2,9 @@
 
 use super::{
     GroupError, Groups, ROWS_MAX, check_name, check_slots,
-    keys::{GROUPS, MEMBERS, SLOTS},
     ranges::{self, Extent},
-    records::SlotRow,
     state::{GroupState, is_overdue},
+    tables::{GROUPS, MEMBERS, SLOTS, SlotRow},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Direction, Level, TransactError, Tx};

@@ -17,7 +17,7 @@
 //! | `state.rs`, `view.rs` | a group as it stands at one revision; one read of it for all who look at once |
 //! | `leave.rs` | [`Groups::release`], [`Groups::leave`], [`Groups::resize`] |
 //! | `status.rs` | [`Groups::status`], [`Groups::observe`], and what fences ask |
-//! | `keys.rs`, `records.rs` | the layout |
+//! | `tables.rs` | keys and stored records |
 //!
 //! **Ownership cannot split.** A slot's row names one session and one epoch, the revision of the commit that gave it. A commit
 //! that carries the epoch as a condition ([`crate::Fence`]) reads that row, so it cannot happen once another member has the slot,
@@ -33,14 +33,13 @@ mod assignment;
 mod cleanup;
 mod error;
 mod join;
-mod keys;
 mod leave;
 mod ranges;
 mod reconcile;
-mod records;
 mod score;
 mod state;
 mod status;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod view;

@@ -11,7 +11,7 @@
 //! A member changes only its own slots and free ones, so members do not disturb each other. What it does is decided
 //! on one view and committed on the condition that what it was decided on is still so.
 
-use super::{Assignment, Owned, Running, records::SlotRow, state::GroupState, view::GroupView};
+use super::{Assignment, Owned, Running, state::GroupState, tables::SlotRow, view::GroupView};
 use outrigger_kernel::Wall;
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 

@@ -3,9 +3,8 @@
 use super::{
     GroupError, Groups, MEMBERS_MAX, ROWS_MAX,
     assignment::{Candidate, Piece, plan},
-    keys::{GROUPS, MEMBERS, SLOTS},
     ranges::Extent,
-    records::{MemberRow, SlotRow},
+    tables::{GROUPS, MEMBERS, MemberRow, SLOTS, SlotRow},
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, TransactError, Tx};

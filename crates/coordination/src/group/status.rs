@@ -1,7 +1,7 @@
 //! Status queries of a group: slot owners, the slot of a key, and whether an epoch is still valid.
 
 use super::{
-    COMMIT_WITHIN, GroupError, Groups, Owned, check_name, keys::SLOTS, ranges, state::GroupState,
+    COMMIT_WITHIN, GroupError, Groups, Owned, check_name, ranges, state::GroupState, tables::SLOTS,
 };
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{TransactError, Tx};

@@ -2,7 +2,7 @@
 
 use super::{
     LimitName,
-    keys::{LEDGERS, LedgerRow},
+    tables::{LEDGERS, LedgerRow},
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};

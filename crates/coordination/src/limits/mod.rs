@@ -19,8 +19,8 @@
 //!
 //! Rows are written relaxed: a crash of the machine that loses them ends their holders, too.
 
-mod keys;
 mod ledger;
+mod tables;
 #[cfg(test)]
 mod tests;
 

@@ -188,7 +188,7 @@ async fn what_is_not_used_leaves_no_row() {
     machine.run(1_200, |_| 0).await;
     let rows = async |machine: &Machine| {
         let snapshot = machine.store.snapshot(Level::Linearizable).await.unwrap();
-        let key: Bytes = super::keys::LEDGERS.key(&(name().namespace, name().name));
+        let key: Bytes = super::tables::LEDGERS.key(&(name().namespace, name().name));
         snapshot.get(&key).await.unwrap().is_some()
     };
     assert!(rows(&machine).await);

@@ -1,15 +1,22 @@
-//! Acquiring a lock: at once, or by waiting in its queue.
+//! Acquiring a lock: at once, or by waiting in its queue; and undoing a request that is cancelled.
 
 use super::{
-    Held, LockError, LockRequest, Locks, Mode, WAIT_MAX,
-    keys::{AT_ONCE, OWNER_WAITS, WAITERS, WAITS},
-    queue::PendingRequest,
-    records::{OwnedRow, WaiterRow},
-    state::{HolderEntry, LockState},
+    Held, LockError, LockRequest, Locks, Mode, WAIT_MAX, WAITING_MAX,
+    state::{HolderEntry, LockState, Refused},
+    tables::{AT_ONCE, OWNER_WAITS, OwnedRow, WAITERS, WAITS, WaiterRow},
     upgrade,
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Record, Stamp, TransactError, Tx, Write};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+/// How long leaving the queue may take; the entry expires by itself.
+const LEAVE_WITHIN: Duration = Duration::from_secs(5);
+/// How long a commit may be under way whose sender has gone.
+const UNDER_WAY: Duration = Duration::from_secs(1);
 
 /// What a request for a lock came to.
 enum Outcome {
@@ -212,4 +219,163 @@ impl Held {
     pub(super) fn of(holder: &HolderEntry) -> Self {
         Self { token: holder.token, expires_at: holder.expires_at, depth: holder.row.depth }
     }
+}
+
+/// A request that has no answer yet, perhaps with an entry in the queue. Dropped without an answer, it is undone: its entry is
+/// removed, and the lock released.
+pub(super) struct PendingRequest {
+    locks: Locks,
+    request: LockRequest,
+    grant: u64,
+    stamp: OnceLock<Stamp>,
+    in_queue: bool,
+    ended: bool,
+}
+
+/// What has become of a request that was in the queue.
+pub(super) enum RequestState {
+    Holding(Held),
+    Waiting,
+    /// Neither in the queue nor holding the lock.
+    Gone,
+}
+
+impl PendingRequest {
+    /// One that does not wait.
+    pub(super) fn new(locks: &Locks, request: &LockRequest) -> Self {
+        let (locks, request, grant) = (locks.clone(), request.clone(), locks.grant());
+        Self { locks, request, grant, stamp: OnceLock::new(), in_queue: false, ended: false }
+    }
+
+    /// One that does.
+    pub(super) fn in_queue(locks: &Locks, request: &LockRequest) -> Result<Self, LockError> {
+        locks.queue.enter(locks, &request.resource)?;
+        let mut pending = Self::new(locks, request);
+        pending.in_queue = true;
+        Ok(pending)
+    }
+
+    /// The number of this request.
+    pub(super) fn grant(&self) -> u64 {
+        self.grant
+    }
+
+    /// It is in the queue, at `stamp`.
+    pub(super) fn queued(&self, stamp: Stamp) {
+        // Only ever set by the one commit that writes the entry.
+        let _first = self.stamp.set(stamp);
+    }
+
+    /// Where it is in the queue, once that is known.
+    pub(super) fn stamp(&self) -> Option<Stamp> {
+        self.stamp.get().copied()
+    }
+
+    /// There is an answer, and unless it is uncertain, nothing to be undone.
+    pub(super) fn answered<T>(self, answer: Result<T, LockError>) -> Result<T, LockError> {
+        if !matches!(&answer, Err(error) if error.is_uncertain()) {
+            self.end();
+        }
+        answer
+    }
+
+    /// Nothing of it is left in the store that is not wanted.
+    pub(super) fn end(mut self) {
+        self.ended = true;
+    }
+
+    /// Leaves the queue. Answers the lock if that was granted meanwhile.
+    pub(super) async fn leave(mut self) -> Result<Option<Held>, LockError> {
+        let left = leave(&self.locks, &self.request, self.grant, self.stamp(), false).await;
+        self.ended = left.is_ok();
+        left
+    }
+}
+
+impl Drop for PendingRequest {
+    fn drop(&mut self) {
+        if self.in_queue {
+            self.locks.queue.leave(&self.request.resource);
+        }
+        if self.ended {
+            return;
+        }
+        // The caller has hung up; the entry would hold up those behind until it expires.
+        let (locks, request) = (self.locks.clone(), self.request.clone());
+        let (grant, stamp) = (self.grant, self.stamp());
+        let world = Arc::clone(self.locks.space.world());
+        let leaving = async move {
+            if let Err(error) = leave(&locks, &request, grant, stamp, true).await {
+                let resource = request.resource;
+                tracing::debug!(resource, %error, "an entry of a lock's queue is left to expire");
+            }
+        };
+        drop(world.spawn("lock queue left", Box::pin(leaving)));
+    }
+}
+
+/// Removes a request from the queue. If the lock was granted to it already, that is answered, or with `and_lock` undone.
+async fn leave(
+    locks: &Locks,
+    request: &LockRequest,
+    grant: u64,
+    stamp: Option<Stamp>,
+    and_lock: bool,
+) -> Result<Option<Held>, LockError> {
+    let world = &**locks.space.world();
+    let left = async || {
+        let deadline = Deadline::after(world, LEAVE_WITHIN);
+        let body = async |tx: Tx| withdraw(locks, &tx, request, grant, stamp, and_lock).await;
+        Ok::<_, LockError>(locks.transact(deadline, body).await?.0)
+    };
+    let mut before = left().await?;
+    if stamp.is_none() && matches!(before, RequestState::Gone) {
+        // The caller went away before it heard that it is in the queue. The commit may still be under way.
+        world.sleep(UNDER_WAY).await;
+        before = left().await?;
+    }
+    match before {
+        RequestState::Holding(held) => Ok(Some(held)),
+        RequestState::Gone => Ok(None),
+        RequestState::Waiting => {
+            // Those behind may have waited for this one only. After the commit, since a transaction does not see its own writes.
+            locks.grant_next(&request.resource).await?;
+            Ok(None)
+        }
+    }
+}
+
+/// Removes the entry of a request. Answers what the request was until then.
+async fn withdraw(
+    locks: &Locks,
+    tx: &Tx,
+    request: &LockRequest,
+    grant: u64,
+    stamp: Option<Stamp>,
+    and_lock: bool,
+) -> Result<RequestState, Refused> {
+    tx.making_room();
+    let mut state = LockState::read(locks, tx, &request.resource).await?;
+    if let Some(holder) = state.holders.iter().find(|holder| holder.row.grant == grant).cloned() {
+        if !and_lock {
+            return Ok(RequestState::Holding(Held::of(&holder)));
+        }
+        // What the owner had before this request stays its own.
+        state.release(holder).await?;
+        return Ok(RequestState::Gone);
+    }
+    let key = (locks.store(), request.owner.clone(), request.resource.clone(), grant);
+    if tx.get(&OWNER_WAITS, &key).await?.is_none() {
+        return Ok(RequestState::Gone);
+    }
+    tx.delete(&OWNER_WAITS, &key);
+    match stamp {
+        Some(stamp) => tx.delete(&WAITERS, &(key.0, key.2, WAITS, stamp)),
+        None => {
+            let waiters = state.waiters(WAITING_MAX).await?;
+            let own = waiters.iter().filter(|(_, waiter)| waiter.grant == grant);
+            own.for_each(|(stamp, waiter)| state.remove_waiter(*stamp, waiter));
+        }
+    }
+    Ok(RequestState::Waiting)
 }

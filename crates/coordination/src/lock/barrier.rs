@@ -12,8 +12,7 @@
 
 use super::{
     COMMIT_WITHIN, LockError, Locks, PARTIES_MAX, WAIT_MAX, check_names,
-    keys::{ARRIVALS, PASSED},
-    records::{ArrivalRow, PassedRow},
+    tables::{ARRIVALS, ArrivalRow, PASSED, PassedRow},
     wait::{RENEWED_EVERY, RETRY_AFTER},
 };
 use outrigger_kernel::{Deadline, Wall, within};

@@ -3,8 +3,8 @@
 
 use super::{
     LockError, Locks, Mode,
-    keys::OWNER_WAITS,
     state::{HolderEntry, LockState, Refused},
+    tables::OWNER_WAITS,
 };
 use outrigger_keyspace::{Direction, Tx};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,14 +1,13 @@
-//! Locks in external systems, such as Redis: the trait that connectors implement, and one type for external and embedded
-//! locks.
+//! Locks in external systems, such as Redis: the trait that connectors implement, and its adapter.
 //!
 //! They are plain locks with a lifetime. What more our own can do (sharing, queues, sessions, fencing tokens) is refused, see
 //! [`LockError::Elsewhere`]. Waiting for one means to try again and again, in no order.
 
-use super::{Held, LockError, LockRequest, Locks, Mode, Released, check_names, check_ttl};
+use super::{Held, LockError, LockRequest, Mode, Released, check_names, check_ttl};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_keyspace::StoreFault;
 use outrigger_resilience::Backoff;
-use std::{fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 /// Pauses between two tries of a request that waits.
 const AGAIN: Backoff =
@@ -52,34 +51,24 @@ pub trait ExternalLocks: Send + Sync + 'static {
     fn capabilities(&self) -> &'static [&'static str];
 }
 
-/// A lock store, ours or another system's. Cheap to clone; clones are the same store.
-#[derive(Clone)]
-pub enum AnyLocks {
-    /// In our own key space.
-    Embedded(Locks),
-    /// In another system.
-    External {
-        /// That system.
-        locks: Arc<dyn ExternalLocks>,
-        /// Clocks, randomness and tasks.
-        world: Arc<dyn World>,
-    },
+/// An external lock store with the operations of [`Locks`](super::Locks): validates requests, enforces deadlines, and waits
+/// by polling.
+pub(super) struct Adapter<'a> {
+    locks: &'a dyn ExternalLocks,
+    world: &'a dyn World,
 }
 
-impl AnyLocks {
-    /// As [`Locks::try_acquire`].
-    ///
-    /// # Errors
-    /// See [`LockError`].
-    pub async fn try_acquire(
+impl<'a> Adapter<'a> {
+    pub(super) fn new(locks: &'a Arc<dyn ExternalLocks>, world: &'a Arc<dyn World>) -> Self {
+        Self { locks: &**locks, world: &**world }
+    }
+
+    pub(super) async fn try_acquire(
         &self,
         request: &LockRequest,
         deadline: Deadline,
     ) -> Result<Option<Held>, LockError> {
-        let (locks, world) = match self {
-            Self::Embedded(locks) => return locks.try_acquire(request, deadline).await,
-            Self::External { locks, world } => (locks, &**world),
-        };
+        let Self { locks, world } = *self;
         request.check()?;
         match (&request.session, request.mode, request.reentrant) {
             (None, Mode::Exclusive, false) => {}
@@ -94,19 +83,12 @@ impl AnyLocks {
         Ok(taken.then_some(held))
     }
 
-    /// As [`Locks::acquire`]; locks of another system are tried until they are free.
-    ///
-    /// # Errors
-    /// See [`LockError`].
-    pub async fn acquire(
+    pub(super) async fn acquire(
         &self,
         request: &LockRequest,
         deadline: Deadline,
     ) -> Result<Held, LockError> {
-        let world = match self {
-            Self::Embedded(locks) => return locks.acquire(request, deadline).await,
-            Self::External { world, .. } => &**world,
-        };
+        let world = self.world;
         let mut tries = 0_u32;
         loop {
             if let Some(held) = self.try_acquire(request, deadline).await? {
@@ -121,23 +103,15 @@ impl AnyLocks {
         }
     }
 
-    /// As [`Locks::renew`].
-    ///
-    /// # Errors
-    /// See [`LockError`].
-    pub async fn renew(
+    pub(super) async fn renew(
         &self,
-        (resource, owner): (&str, &str),
+        resource: &str,
+        owner: &str,
         token: Option<u64>,
         ttl: Duration,
         deadline: Deadline,
     ) -> Result<Option<Held>, LockError> {
-        let (locks, world) = match self {
-            Self::Embedded(locks) => {
-                return Box::pin(locks.renew(resource, owner, token, ttl, deadline)).await;
-            }
-            Self::External { locks, world } => (locks, &**world),
-        };
+        let Self { locks, world } = *self;
         check_names(resource, owner)?;
         check_ttl(ttl)?;
         no_token(token)?;
@@ -146,36 +120,16 @@ impl AnyLocks {
         Ok(renewed.then_some(held))
     }
 
-    /// As [`Locks::release`].
-    ///
-    /// # Errors
-    /// See [`LockError`].
-    pub async fn release(
+    pub(super) async fn release(
         &self,
-        (resource, owner): (&str, &str),
+        resource: &str,
+        owner: &str,
         token: Option<u64>,
         deadline: Deadline,
     ) -> Result<Released, LockError> {
-        let (locks, world) = match self {
-            Self::Embedded(locks) => {
-                return Box::pin(locks.release(resource, owner, token, deadline)).await;
-            }
-            Self::External { locks, world } => (locks, &**world),
-        };
         check_names(resource, owner)?;
         no_token(token)?;
-        in_time(world, deadline, locks.release(resource, owner)).await
-    }
-
-    /// Our own, for what only they can do; `what` that is.
-    ///
-    /// # Errors
-    /// [`LockError::Elsewhere`] for locks of another system.
-    pub fn embedded(&self, what: &'static str) -> Result<&Locks, LockError> {
-        match self {
-            Self::Embedded(locks) => Ok(locks),
-            Self::External { .. } => Err(LockError::Elsewhere(what)),
-        }
+        in_time(self.world, deadline, self.locks.release(resource, owner)).await
     }
 }
 
@@ -194,19 +148,4 @@ async fn in_time<T>(
     work: impl Future<Output = Result<T, LockError>>,
 ) -> Result<T, LockError> {
     within(world, deadline, work).await.unwrap_or(Err(LockError::Store(StoreFault::Elapsed)))
-}
-
-impl fmt::Debug for AnyLocks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Embedded(locks) => locks.fmt(f),
-            Self::External { .. } => f.write_str("another system's locks"),
-        }
-    }
-}
-
-impl From<Locks> for AnyLocks {
-    fn from(locks: Locks) -> Self {
-        Self::Embedded(locks)
-    }
 }

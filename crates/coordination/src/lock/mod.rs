@@ -21,7 +21,7 @@
 //! | `sessions.rs` | locks under a [session](crate::Sessions): held as long as it lives |
 //! | `barrier.rs` | [`Locks::arrive`]: so many wait for each other, and go on together |
 //! | `external.rs` | locks of other systems |
-//! | `keys.rs`, `records.rs` | the layout |
+//! | `tables.rs` | keys and stored records |
 //!
 //! **Fencing.** No lock with a lifetime excludes others by itself: a holder may be paused past its end and go on
 //! as if nothing had happened. The *fencing token* excludes it. It is the revision of the commit that granted the lock, so
@@ -42,13 +42,12 @@ mod barrier;
 mod deadlock;
 mod error;
 mod external;
-mod keys;
 mod queue;
-mod records;
 mod release;
 mod sessions;
 mod state;
 mod status;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -56,15 +55,16 @@ mod wait;
 
 pub use barrier::{BarrierStatus, Passed};
 pub use error::LockError;
-pub use external::{AnyLocks, ExternalLocks};
+pub use external::ExternalLocks;
 pub use release::Released;
 pub use status::{Holder, LockStatus};
 
 use crate::{Groups, Sessions};
-use keys::{HOLDERS, HOLDS};
-use outrigger_kernel::{Deadline, Wall};
+use external::Adapter;
+use outrigger_kernel::{Deadline, Wall, World};
 use outrigger_keyspace::{KeyRange, Space, TransactError, Tx};
 use std::{fmt, sync::Arc, time::Duration};
+use tables::{HOLDERS, HOLDS};
 
 /// The longest name of a resource.
 pub const RESOURCE_BYTES_MAX: usize = 1_024;
@@ -215,6 +215,123 @@ impl Locks {
 impl fmt::Debug for Locks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Locks({})", self.store)
+    }
+}
+
+/// A lock store, ours or another system's. Cheap to clone; clones are the same store.
+#[derive(Clone)]
+pub enum AnyLocks {
+    /// In our own key space.
+    Embedded(Locks),
+    /// In another system.
+    External {
+        /// That system.
+        locks: Arc<dyn ExternalLocks>,
+        /// Clocks, randomness and tasks.
+        world: Arc<dyn World>,
+    },
+}
+
+impl AnyLocks {
+    /// See [`Locks::try_acquire`].
+    ///
+    /// # Errors
+    /// See [`LockError`].
+    pub async fn try_acquire(
+        &self,
+        request: &LockRequest,
+        deadline: Deadline,
+    ) -> Result<Option<Held>, LockError> {
+        match self {
+            Self::Embedded(locks) => locks.try_acquire(request, deadline).await,
+            Self::External { locks, world } => {
+                Adapter::new(locks, world).try_acquire(request, deadline).await
+            }
+        }
+    }
+
+    /// See [`Locks::acquire`]. An external lock is polled until it is free.
+    ///
+    /// # Errors
+    /// See [`LockError`].
+    pub async fn acquire(
+        &self,
+        request: &LockRequest,
+        deadline: Deadline,
+    ) -> Result<Held, LockError> {
+        match self {
+            Self::Embedded(locks) => locks.acquire(request, deadline).await,
+            Self::External { locks, world } => {
+                Adapter::new(locks, world).acquire(request, deadline).await
+            }
+        }
+    }
+
+    /// See [`Locks::renew`].
+    ///
+    /// # Errors
+    /// See [`LockError`].
+    pub async fn renew(
+        &self,
+        (resource, owner): (&str, &str),
+        token: Option<u64>,
+        ttl: Duration,
+        deadline: Deadline,
+    ) -> Result<Option<Held>, LockError> {
+        match self {
+            Self::Embedded(locks) => {
+                Box::pin(locks.renew(resource, owner, token, ttl, deadline)).await
+            }
+            Self::External { locks, world } => {
+                Adapter::new(locks, world).renew(resource, owner, token, ttl, deadline).await
+            }
+        }
+    }
+
+    /// See [`Locks::release`].
+    ///
+    /// # Errors
+    /// See [`LockError`].
+    pub async fn release(
+        &self,
+        (resource, owner): (&str, &str),
+        token: Option<u64>,
+        deadline: Deadline,
+    ) -> Result<Released, LockError> {
+        match self {
+            Self::Embedded(locks) => {
+                Box::pin(locks.release(resource, owner, token, deadline)).await
+            }
+            Self::External { locks, world } => {
+                Adapter::new(locks, world).release(resource, owner, token, deadline).await
+            }
+        }
+    }
+
+    /// Returns the embedded store, for a `feature` that external stores lack.
+    ///
+    /// # Errors
+    /// [`LockError::Elsewhere`] for an external store.
+    pub fn embedded(&self, feature: &'static str) -> Result<&Locks, LockError> {
+        match self {
+            Self::Embedded(locks) => Ok(locks),
+            Self::External { .. } => Err(LockError::Elsewhere(feature)),
+        }
+    }
+}
+
+impl fmt::Debug for AnyLocks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Embedded(locks) => locks.fmt(f),
+            Self::External { .. } => f.write_str("another system's locks"),
+        }
+    }
+}
+
+impl From<Locks> for AnyLocks {
+    fn from(locks: Locks) -> Self {
+        Self::Embedded(locks)
     }
 }
 

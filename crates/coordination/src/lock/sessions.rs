@@ -5,7 +5,7 @@
 //! Closing does that at once. When a session ends by itself, the queue of a lock sees to that lock, and what has no queue
 //! is removed along with later sessions.
 
-use super::{LockError, LockRequest, Locks, keys::SESSION_LOCKS, state::LockState};
+use super::{LockError, LockRequest, Locks, state::LockState, tables::SESSION_LOCKS};
 use crate::{Session, SessionError};
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Direction, KeyRange, Level, Tx};

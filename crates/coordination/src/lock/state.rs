@@ -2,8 +2,9 @@
 
 use super::{
     HOLDERS_MAX, LockError, Locks, Mode,
-    keys::{HOLDERS, HOLDS, OWNER_WAITS, SESSION_LOCKS, WAITERS, WAITS},
-    records::{HolderRow, OwnedRow, WaiterRow},
+    tables::{
+        HOLDERS, HOLDS, HolderRow, OWNER_WAITS, OwnedRow, SESSION_LOCKS, WAITERS, WAITS, WaiterRow,
+    },
     upgrade,
 };
 use outrigger_kernel::Wall;

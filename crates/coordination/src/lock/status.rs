@@ -2,8 +2,8 @@
 
 use super::{
     COMMIT_WITHIN, LockError, Locks, Mode, WAIT_MAX, WAITING_MAX, check_names,
-    records::HolderRow,
     state::{HolderEntry, LockState},
+    tables::HolderRow,
 };
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Tx;

@@ -8,8 +8,8 @@
 //! one, and not know yet that they have lost it. The old token is stale from then on.
 
 use super::{
-    records::{HolderRow, WaiterRow},
     state::{HolderEntry, LockState},
+    tables::{HolderRow, WaiterRow},
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::Stamp;

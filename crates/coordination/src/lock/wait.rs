@@ -6,10 +6,9 @@
 
 use super::{
     COMMIT_WITHIN, Held, LockError, LockRequest, Locks,
-    keys::{HOLDERS, HOLDS, OWNER_WAITS, WAITERS, WAITS},
-    queue::{PendingRequest, RequestState},
-    records::OwnedRow,
+    acquire::{PendingRequest, RequestState},
     state::LockState,
+    tables::{HOLDERS, HOLDS, OWNER_WAITS, OwnedRow, WAITERS, WAITS},
 };
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Durability, Tx};

@@ -3,21 +3,19 @@
 //! Everything that a process says about itself changes in one commit, so a reader never sees a process without its apps
 //! or apps without their process.
 
-mod keys;
 mod profile;
-mod records;
+mod tables;
 #[cfg(test)]
 mod tests;
 
 pub use profile::{Profile, ProfileError};
 
-use keys::{APPS, INSTANCES, STARTS, everything};
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, Snapshot, Space, StoreFault, TransactError, Tx, Watch,
 };
-use records::{AppRow, InstanceRow, StartsRow};
 use std::{collections::BTreeMap, time::Duration};
+use tables::{APPS, AppRow, INSTANCES, InstanceRow, STARTS, StartsRow, everything};
 
 /// How long conflicting writers may keep a change of the registry from happening.
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);

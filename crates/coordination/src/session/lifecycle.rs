@@ -2,7 +2,8 @@
 
 use super::{
     RENEWED_PER_COMMIT, SESSION_NAME_BYTES_MAX, SESSION_TTL_MAX, SESSION_TTL_MIN, SESSIONS_MAX,
-    SessionError, Sessions, keys::SESSIONS, records::SessionRow,
+    SessionError, Sessions,
+    tables::{SESSIONS, SessionRow},
 };
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Space, StoreFault, TransactError, Tx, Watch};

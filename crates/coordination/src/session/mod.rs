@@ -11,7 +11,7 @@
 //! | `lifecycle.rs` | [`Sessions::open`], [`Sessions::renew`], [`Sessions::close`], [`Sessions::read`], ... |
 //! | `lease.rs` | how long a session may be relied on, and what is left of that in a process that suspects itself |
 //! | `renewal.rs` | [`SessionRenewer`]: renews the sessions of a process, and tells their owners in time when one must be taken for lost |
-//! | `keys.rs`, `records.rs` | the layout |
+//! | `tables.rs` | keys and stored records |
 //!
 //! **How to bind a record to a session.** Write the session's id into the record. A transaction that uses the record asks
 //! [`Sessions::read`] for the session in the same transaction: `None` means that the record is void and may be removed,
@@ -29,11 +29,10 @@
 //! [`RenewedSession`] session counts as lost to its owner a little before it ends for others.
 
 mod error;
-mod keys;
 mod lease;
 mod lifecycle;
-mod records;
 mod renewal;
+mod tables;
 #[cfg(test)]
 mod tests;
 

@@ -4,8 +4,7 @@ use super::{Fixture, SECOND, Worker, fixture};
 use crate::group::{
     GroupError, Joining, SLOTS_MAX, STORE_SLOTS_MAX,
     cleanup::REMEMBERED_FOR,
-    keys::{GROUPS, MEMBERS, SLOTS},
-    records::{GroupRow, SlotRow},
+    tables::{GROUPS, GroupRow, MEMBERS, SLOTS, SlotRow},
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{Direction, Level, Tx};

@@ -3,7 +3,7 @@
 use super::{Fixture, MINUTE, SECOND, fixture, request};
 use crate::{
     Fence, Session,
-    lock::{LockError, LockRequest, Released, keys::SESSION_LOCKS},
+    lock::{LockError, LockRequest, Released, tables::SESSION_LOCKS},
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{Direction, Level};

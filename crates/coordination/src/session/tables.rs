@@ -6,11 +6,29 @@
 //!
 //! An id is a random name. The row is the session: a transaction that reads it commits only if the session lives until
 //! then, since its expiry counts as a change like any other.
+//!
+//! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
-use super::records::SessionRow;
 use outrigger_keyspace::Table;
 
 pub(super) const SESSIONS: Table<(String, String), SessionRow> = Table::new(0x0321);
+
+/// A session that lives.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct SessionRow {
+    /// What its owner calls it.
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    /// How long it lives after each renewal, in milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub(super) ttl_ms: u64,
+    /// The revision of the commit that opened it; 0 where that is the one that wrote this row.
+    #[prost(uint64, tag = "3")]
+    pub(super) token: u64,
+    /// Since when, in the store's time.
+    #[prost(uint64, tag = "4")]
+    pub(super) since_ms: u64,
+}
 
 #[cfg(test)]
 mod tests {

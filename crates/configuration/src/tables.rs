@@ -11,10 +11,12 @@
 //! A store has sections so that documents of different kinds share its code but not its names: section 0 has what apps read as
 //! configuration,
 //! section 1 feature flags.
+//!
+//! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
-use crate::records::VersionRow;
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, Record, Stamp, Table};
+use std::collections::BTreeMap;
 
 /// What stands.
 pub(crate) const STANDING: Table<(String, u8, String), VersionRow> = Table::new(0x0500);
@@ -38,4 +40,30 @@ impl Record for Count {
         let bytes = bytes[..].try_into().map_err(|_| Corrupt("not a counter of 8 bytes"))?;
         Ok(Self(u64::from_le_bytes(bytes)))
     }
+}
+
+/// A version of a key.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct VersionRow {
+    /// Its number, from 1.
+    #[prost(uint64, tag = "1")]
+    pub(crate) number: u64,
+    /// The value; absent for a deletion.
+    #[prost(string, optional, tag = "2")]
+    pub(crate) value: Option<String>,
+    /// What was said beside the value.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub(crate) metadata: BTreeMap<String, String>,
+    /// When, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub(crate) at: u64,
+    /// The author; empty where none was given.
+    #[prost(string, tag = "5")]
+    pub(crate) author: String,
+    /// The reason; empty where none was given.
+    #[prost(string, tag = "6")]
+    pub(crate) note: String,
+    /// The hybrid clock of the process that made it; 0 in versions of releases that stamped none.
+    #[prost(fixed64, tag = "7")]
+    pub(crate) stamp: u64,
 }

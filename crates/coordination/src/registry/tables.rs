@@ -1,8 +1,27 @@
-//! What the tables of the registry store. Protocol-buffer fields, so that later releases can add some; the number of a
-//! removed field is never used again.
+//! The tables of the registry. Numbers `0x0300` to `0x03ff` are this crate's; one that was used is never used again.
+//!
+//! | number | key | value |
+//! |---|---|---|
+//! | `0x0300` | instance | [`InstanceRow`]: a process that shares this key space |
+//! | `0x0301` | instance, namespace, app | [`AppRow`]: an app that the process hosts |
+//! | `0x0302` | empty | [`StartsRow`]: how many processes have come so far |
+//!
+//! The instance comes first in both, so that what a process left behind is one range of each.
+//!
+//! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
 use super::{App, Profile};
+use outrigger_keyspace::{KeyRange, Table};
 use std::collections::BTreeMap;
+
+pub(super) const INSTANCES: Table<(String,), InstanceRow> = Table::new(0x0300);
+pub(super) const APPS: Table<(String, String, String), AppRow> = Table::new(0x0301);
+pub(super) const STARTS: Table<(String,), StartsRow> = Table::new(0x0302);
+
+/// Everything in the registry that watches are told of.
+pub(super) fn everything() -> KeyRange {
+    KeyRange { start: INSTANCES.range(&()).start, end: APPS.range(&()).end }
+}
 
 /// A process that shares the key space.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -86,4 +105,21 @@ impl AppRow {
 pub(super) struct StartsRow {
     #[prost(uint64, tag = "1")]
     pub(super) count: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{APPS, INSTANCES, everything};
+
+    #[test]
+    fn keys_are_where_they_always_were() {
+        assert_eq!(&INSTANCES.key(&("a".to_owned(),))[..2], [3, 0]);
+        let app = APPS.key(&("a".to_owned(), "prod".to_owned(), "shop".to_owned()));
+        assert_eq!(&app[..2], [3, 1]);
+        assert_eq!(APPS.decode_key(&app).unwrap().2, "shop");
+        assert!(everything().contains(&app));
+        assert!(everything().contains(&INSTANCES.key(&("z".to_owned(),))));
+        assert!(!everything().contains(&[3, 2]));
+        assert!(!everything().contains(&[2, 255, 255]));
+    }
 }
