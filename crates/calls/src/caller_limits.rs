@@ -150,7 +150,7 @@ pub(crate) struct Counted([Option<HeaderValue>; 2]);
 
 impl Counted {
     /// Adds it to what other hops say of limits of theirs.
-    pub(crate) fn tell(self, answer: &mut Response<Body>) {
+    pub(crate) fn write_headers(self, answer: &mut Response<Body>) {
         for (name, value) in [RATE_LIMIT_POLICY, RATE_LIMIT].into_iter().zip(self.0) {
             if let Some(value) = value {
                 answer.headers_mut().append(name, value);
@@ -175,7 +175,7 @@ impl CallPolicy {
             let values = [quota.field(target).to_string(), decision.field(target).to_string()];
             return Ok(Some(Counted(values.map(|text| HeaderValue::try_from(text).ok()))));
         }
-        self.tell(reason::RATE_LIMITED);
+        self.report_decision(reason::RATE_LIMITED);
         Err(CallError::NotAdmitted {
             target: target.to_owned(),
             reason: reason::RATE_LIMITED,

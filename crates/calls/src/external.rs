@@ -242,7 +242,7 @@ impl External {
         let address = Address::External {
             host: Arc::clone(&endpoint_host.host),
             home,
-            proves: self.base.host().to_owned(),
+            server_name: self.base.host().to_owned(),
             authority: self.base.authority().clone(),
         };
         let (connections, world) = (self.connections.clone(), Arc::clone(&self.world));

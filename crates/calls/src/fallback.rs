@@ -23,7 +23,9 @@ mod replayable;
 use crate::{
     Body, CallError, CallPolicy, CanonicalPath, HeaderEdits, Invocation, Invoker, Target, body,
     grpc,
-    invoke::{CallKind, NEVER, check_access, grpc_class, is_grpc, name_deadline, named_deadline},
+    invoke::{
+        CallKind, NEVER, check_access, grpc_class, is_grpc, named_deadline, rewrite_timeout_headers,
+    },
     response_cache::DEGRADED,
 };
 use bytes::Bytes;
@@ -266,7 +268,7 @@ fn switched_off(
 ) -> Result<CallError, CallError> {
     // A caller that may not call gets nothing that others were given.
     check_access(call)?;
-    policy.tell(reason::FALLBACK_FLAGGED);
+    policy.report_decision(reason::FALLBACK_FLAGGED);
     Ok(CallError::SwitchedOff { target: call.target.id().to_owned(), flag: flag.to_owned() })
 }
 
@@ -347,16 +349,16 @@ impl Invoker {
             let given_at = last_answer.as_ref().map(|(at, _)| *at);
             match fallback.steps(kind).next(&mut at, world.mono(), deadline, given_at) {
                 None => {
-                    policy.tell(reason::FALLBACK_EXHAUSTED);
+                    policy.report_decision(reason::FALLBACK_EXHAUSTED);
                     return ended;
                 }
                 Some(Degraded::LastGood(age)) => {
                     let Some((_, answer)) = &last_answer else { continue };
-                    policy.tell(reason::FALLBACK_LAST_GOOD);
+                    policy.report_decision(reason::FALLBACK_LAST_GOOD);
                     return Ok(aged(answer, age));
                 }
                 Some(Degraded::Answer(answer)) => {
-                    policy.tell(reason::FALLBACK_ANSWER);
+                    policy.report_decision(reason::FALLBACK_ANSWER);
                     return Ok(answer.given("static"));
                 }
                 Some(Degraded::Alternate(name)) => {
@@ -369,7 +371,7 @@ impl Invoker {
                     let Some(mut answer) = answer else { continue };
                     let name = name.replace(['"', '\\'], "");
                     mark(&mut answer, &format!("alternate; target=\"{name}\""));
-                    policy.tell(reason::FALLBACK_ALTERNATE);
+                    policy.report_decision(reason::FALLBACK_ALTERNATE);
                     return Ok(answer);
                 }
             }
@@ -385,7 +387,7 @@ impl Invoker {
         kind: CallKind,
     ) -> Option<Response<Body>> {
         let alternate = call.alternates?.find(name, deadline).await.ok()?;
-        name_deadline(&mut call.headers, deadline, self.world().mono());
+        rewrite_timeout_headers(&mut call.headers, deadline, self.world().mono());
         let call = Invocation {
             target: &alternate.target,
             edits: alternate.edits,

@@ -19,7 +19,7 @@
 use crate::{
     Body, BoxError, CallError, CallPolicy, Invoker, Phase, Target, Timeouts, body,
     fault_injection::is_fault_injected,
-    invoke::{Outgoing, Question, Terms, Upload},
+    invoke::{AccessQuery, Outgoing, Terms, Upload},
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
@@ -280,7 +280,7 @@ impl Invoker {
         let is_plain = method == Method::GET && matches!(request.upload, Upload::Empty);
         match is_plain.then(|| state.cache.look(&asked.head(), now, world.random())) {
             None | Some(Lookup::Bypass) => {
-                policy.tell(reason::CACHE_BYPASS);
+                policy.report_decision(reason::CACHE_BYPASS);
                 let writes = state.writes(terms.target, &request);
                 let mut answer = self.send(request, terms).await?;
                 if !is_plain {
@@ -304,7 +304,11 @@ impl Invoker {
             }
             Some(Lookup::Hit(hit)) => {
                 let is_stale = !hit.late.is_zero();
-                policy.tell(if is_stale { reason::CACHE_STALE } else { reason::CACHE_HIT });
+                policy.report_decision(if is_stale {
+                    reason::CACHE_STALE
+                } else {
+                    reason::CACHE_HIT
+                });
                 let answer = from_cache(&hit, now, "hit", "");
                 if hit.is_due {
                     self.refresh(state, policy, request, asked, &terms);
@@ -347,7 +351,7 @@ impl Invoker {
                 })?;
                 landed.unwrap_or(Fetched::NotShared)
             } else {
-                policy.tell(reason::COALESCE_CROWDED);
+                policy.report_decision(reason::COALESCE_CROWDED);
                 Fetched::NotShared
             };
             rounds += 1;
@@ -359,7 +363,7 @@ impl Invoker {
             }
         };
         let fetched = if is_first { fetched } else { fetched.fitting(&asked.headers) };
-        policy.tell(if is_first { fetched.reason() } else { reason::COALESCED });
+        policy.report_decision(if is_first { fetched.reason() } else { reason::COALESCED });
         let (now, collapsed) = (world.mono(), if is_first { "" } else { "; collapsed" });
         match fetched {
             Fetched::Kept { stored, confirmed } => {
@@ -405,7 +409,7 @@ impl Invoker {
         let begin = || self.load(state, Some(request), asked, terms, due, None);
         let Ok(joined) = state.flights.join(key, self.world().mono(), begin) else { return };
         if joined.is_first() {
-            policy.tell(reason::CACHE_REFRESH);
+            policy.report_decision(reason::CACHE_REFRESH);
             let task = async move { drop(joined.await) };
             drop(self.world().spawn("cache refresh", Box::pin(task)));
         }
@@ -422,7 +426,8 @@ impl Invoker {
         own: Option<Own>,
     ) -> impl Future<Output = Fetched> + Send + use<> {
         let (invoker, state, policy) = (self.own(), Arc::clone(state), terms.policy.cloned());
-        let (target, Question { caller, path, operation }) = (terms.target.clone(), terms.question);
+        let (target, AccessQuery { caller, path, operation }) =
+            (terms.target.clone(), terms.access);
         let (caller, path, operation) = (caller.cloned(), path.clone(), operation.cloned());
         let (reconnect, classify) = (terms.reconnect.cloned(), terms.classify);
         let Timeouts { idle, stream_idle, .. } = terms.timeouts;
@@ -431,7 +436,7 @@ impl Invoker {
         async move {
             let terms = Terms {
                 target: &target,
-                question: Question {
+                access: AccessQuery {
                     caller: caller.as_ref(),
                     path: &path,
                     operation: operation.as_ref(),
@@ -441,7 +446,7 @@ impl Invoker {
                 timeouts,
                 classify,
                 context,
-                named: None,
+                header_deadline: None,
             };
             state.load(&invoker, request, &asked, terms, own).await
         }

@@ -3,7 +3,7 @@
 //! [`AppService`] calls the sidecar's own app. [`OnInvoke`] calls any app through the invoker, under access list and policy
 //! like every other invocation.
 
-use super::operation::{Callee, ended, invocation};
+use super::operation::{Callee, invocation, record_result};
 use crate::{errors::grpc_of, host::Host, trace::Trace};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, metadata::MetadataMap};
 use tower_service::Service;
 
-/// Largest message to or from an app that is held in memory, unless bodies may be larger.
+/// The maximum size of a buffered message to or from an app, unless the body limit is larger.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 fn message_bytes_max(host: &Host) -> usize {
@@ -38,14 +38,14 @@ fn message_bytes_max(host: &Host) -> usize {
 pub(crate) struct AppService {
     channel: Arc<AppChannel>,
     deadline: Deadline,
-    past_the_limit: bool,
+    bypasses_limit: bool,
     withdrawn: Option<CancellationToken>,
 }
 
 impl AppService {
     pub(crate) fn new(channel: &Arc<AppChannel>, deadline: Deadline) -> Self {
         let channel = Arc::clone(channel);
-        Self { channel, deadline, past_the_limit: false, withdrawn: None }
+        Self { channel, deadline, bypasses_limit: false, withdrawn: None }
     }
 
     /// Cancels the call if it is `withdrawn` while it waits for the app's concurrency limit, and turns off the idle
@@ -65,13 +65,13 @@ impl Service<Request<tonic::body::Body>> for AppService {
     }
 
     fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
-        let Self { channel, deadline, past_the_limit, withdrawn } = self.clone();
+        let Self { channel, deadline, bypasses_limit, withdrawn } = self.clone();
         let request = request.map(body::streamed);
         Box::pin(async move {
             if let Some(withdrawn) = withdrawn {
                 let timeouts = Timeouts::until(deadline).end_by(deadline);
                 channel.send_unless(withdrawn.cancelled(), request, timeouts).await
-            } else if past_the_limit {
+            } else if bypasses_limit {
                 channel.probe(request, deadline).await
             } else {
                 channel.send(request, deadline).await
@@ -87,9 +87,9 @@ pub(crate) fn call_error(status: &Status) -> Option<&CallError> {
 
 /// Probes the health of the sidecar's app, bypassing its concurrency limit.
 pub(crate) async fn probe(channel: &Arc<AppChannel>, deadline: Deadline) -> Result<(), String> {
-    let service = AppService { past_the_limit: true, ..AppService::new(channel, deadline) };
-    let answer = AppCallbackHealthCheckClient::new(service).health_check(()).await;
-    answer.map(drop).map_err(|status| match call_error(&status) {
+    let service = AppService { bypasses_limit: true, ..AppService::new(channel, deadline) };
+    let response = AppCallbackHealthCheckClient::new(service).health_check(()).await;
+    response.map(drop).map_err(|status| match call_error(&status) {
         Some(error) => error.to_string(),
         None => format!("{}: {}", status.code(), status.message()),
     })
@@ -102,12 +102,13 @@ pub(super) struct OnInvoke<'a> {
     pub(super) trace: &'a Trace,
     pub(super) named_deadline: Option<Deadline>,
     pub(super) callee: &'a Callee,
-    /// What the access list looks at.
+    /// The operation that the access list checks.
     pub(super) operation: &'a CanonicalPath,
 }
 
 impl OnInvoke<'_> {
-    /// Returns the headers too. A status that has a [`call_error`] is ours; others are the app's.
+    /// Sends the call and returns the response with its headers. An error status that has a [`call_error`] comes from
+    /// this runtime; any other is the app's.
     pub(super) async fn send(
         self,
         headers: HeaderMap,
@@ -119,13 +120,13 @@ impl OnInvoke<'_> {
             request.set_timeout(deadline.remaining(self.host.world.mono()));
         }
         let max = message_bytes_max(self.host);
-        let answer = AppCallbackClient::new(self)
+        let response = AppCallbackClient::new(self)
             .max_decoding_message_size(max)
             .max_encoding_message_size(max)
             .on_invoke(request)
             .await?;
-        let (metadata, answer, _) = answer.into_parts();
-        Ok((answer, metadata.into_headers()))
+        let (metadata, response, _) = response.into_parts();
+        Ok((response, metadata.into_headers()))
     }
 }
 
@@ -147,42 +148,43 @@ impl<'a> Service<Request<tonic::body::Body>> for OnInvoke<'a> {
             let max = message_bytes_max(host) + 5;
             let message = body::collect(body::streamed(message), max).await;
             let message = message.map_err(|error| CallError::RequestBody(error.into()))?;
-            let usual = invocation(host, trace, callee, &path, named_deadline);
-            let answer = host.invoker.invoke(Invocation {
+            let defaults = invocation(host, trace, callee, &path, named_deadline);
+            let response = host.invoker.invoke(Invocation {
                 operation: Some(operation),
                 headers: head.headers,
                 body: body::full(message),
-                // One message is no stream, so the stream idle timeout does not apply.
-                timeouts: usual.timeouts.stream_idle(host.settings.call_timeout),
-                ..usual
+                // The response is a single message, so the stream idle timeout does not apply.
+                timeouts: defaults.timeouts.stream_idle(host.settings.call_timeout),
+                ..defaults
             });
-            let answer = answer.await;
-            ended(host, trace, &answer);
-            Ok(explained(answer?))
+            let response = response.await;
+            record_result(host, trace, &response);
+            Ok(errors_as_status(response?))
         })
     }
 }
 
-/// An answer that is no gRPC, or breaks off, as a status of ours.
-fn explained(answer: Response<Body>) -> Response<Body> {
-    if answer.status() != StatusCode::OK {
-        let message = format!("the app answered with the HTTP status {}", answer.status());
-        let status = Status::new(grpc_of(answer.status()), message);
+/// Converts a response that is not gRPC, or an error of its body, into a gRPC status.
+fn errors_as_status(response: Response<Body>) -> Response<Body> {
+    if response.status() != StatusCode::OK {
+        let message = format!("the app answered with the HTTP status {}", response.status());
+        let status = Status::new(grpc_of(response.status()), message);
         return status.into_http();
     }
-    answer.map(|rest| {
+    response.map(|rest| {
         body::streamed(http_body_util::BodyExt::map_err(rest, |error: BoxError| {
-            let late = matches!(
+            let timed_out = matches!(
                 error.downcast_ref(),
                 Some(BodyError::Stalled { .. } | BodyError::OutOfTime { .. })
             );
-            let code = if late { tonic::Code::DeadlineExceeded } else { tonic::Code::Unavailable };
+            let code =
+                if timed_out { tonic::Code::DeadlineExceeded } else { tonic::Code::Unavailable };
             Status::new(code, error.to_string())
         }))
     })
 }
 
-/// An HTTP request as the message that `OnInvoke` takes.
+/// Converts an HTTP request into the message that `OnInvoke` takes.
 pub(super) fn http_request(
     verb: &Method,
     path: &CanonicalPath,
@@ -203,7 +205,7 @@ pub(super) fn http_request(
 }
 
 /// The headers that may be forwarded to another call: text only, and none that describe the first call itself.
-pub(super) fn passable(headers: &HeaderMap) -> HeaderMap {
+pub(super) fn forwardable_headers(headers: &HeaderMap) -> HeaderMap {
     let kept =
         |(name, value): &(&HeaderName, &HeaderValue)| !is_reserved(name) && value.to_str().is_ok();
     let pairs = headers.iter().filter(kept);

@@ -2,7 +2,7 @@
 
 use super::{
     app_grpc,
-    operation::{Callee, FallbackTargets, ended, fault, invocation, resolve},
+    operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
     errors::{Fault, catalogue, grpc_of, http_of, malformed},
@@ -13,7 +13,7 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use outrigger_calls::{CallError, CanonicalPath, Invocation, Timeouts, body, grpc as passing};
+use outrigger_calls::{CallError, CanonicalPath, Invocation, Timeouts, body, grpc as proxy_grpc};
 use outrigger_proto::{
     common::v1::{self as common, http_extension::Verb},
     rpc,
@@ -35,10 +35,11 @@ async fn invoke(
     request: Request<pb::InvokeServiceRequest>,
 ) -> Answer<common::InvokeResponse> {
     let started = Started::now(&*x.host.world);
-    let (metadata, _, asked) = request.into_parts();
-    let mut message = asked.message.ok_or_else(|| malformed("the request has no message"))?;
+    let (metadata, _, invoke_request) = request.into_parts();
+    let mut message =
+        invoke_request.message.ok_or_else(|| malformed("the request has no message"))?;
     split_query(&mut message);
-    let id = &*asked.id;
+    let id = &*invoke_request.id;
     if id.is_empty() {
         let message = "the request names no app";
         return Err(Fault::new(&catalogue::DIRECT_INVOKE_NO_APP, message).into());
@@ -46,21 +47,21 @@ async fn invoke(
     let callee = resolve(&x.host, id, x.named_deadline).await;
     let callee = callee.map_err(|error| fault(id, &error))?;
     let path = CanonicalPath::parse(&message.method).map_err(|bad| fault(id, &bad.into()))?;
-    let headers = app_grpc::passable(metadata.as_ref());
+    let headers = app_grpc::forwardable_headers(metadata.as_ref());
     let (status, answer) = if callee.is_grpc_app() {
         to_grpc(&x, id, &callee, &path, headers, message).await
     } else {
         let answer = to_http(&x, id, &callee, &path, headers, message).await;
         let status = answer.as_ref().map_or_else(Fault::http, |(head, _)| head.status);
         let answer = answer.map_err(Status::from);
-        (status, answer.and_then(|(head, content)| http_answer(&head, &content)))
+        (status, answer.and_then(|(head, content)| convert_http_response(&head, &content)))
     };
     let took = started.elapsed(&*x.host.world);
     x.host.metrics.invoked(callee.label(), &Method::POST, status, took);
     answer
 }
 
-/// A query may stand behind the method, as it would in a path; it goes in front of the one that has a field of its own.
+/// Moves a query that follows the method name to the front of the `querystring` field.
 fn split_query(message: &mut common::InvokeRequest) {
     if let Some((method, query)) = message.method.split_once('?') {
         let (method, mut query) = (method.to_owned(), query.to_owned());
@@ -74,7 +75,7 @@ fn split_query(message: &mut common::InvokeRequest) {
     }
 }
 
-/// The status for metrics, and the answer.
+/// Calls a gRPC app. Returns the HTTP status for metrics, and the result.
 async fn to_grpc(
     x: &Call,
     id: &str,
@@ -120,20 +121,20 @@ async fn to_http(
         headers.insert(header::CONTENT_TYPE, content_type);
     }
     let content = message.data.map(|data| Bytes::from(data.value)).unwrap_or_default();
-    let elsewhere = FallbackTargets { host: &x.host, trace: &x.trace, is_grpc: false };
-    let usual = invocation(&x.host, &x.trace, callee, path, x.named_deadline);
+    let fallback_targets = FallbackTargets { host: &x.host, trace: &x.trace, is_grpc: false };
+    let defaults = invocation(&x.host, &x.trace, callee, path, x.named_deadline);
     let answer = x.host.invoker.invoke(Invocation {
         method,
         query: Some(extension.querystring.as_str()).filter(|query| !query.is_empty()),
         headers,
         body: if content.is_empty() { body::empty() } else { body::full(content) },
-        // What comes back is one message and no stream, so the stream idle timeout does not apply.
-        timeouts: usual.timeouts.stream_idle(x.host.settings.call_timeout),
-        alternates: Some(&elsewhere),
-        ..usual
+        // The response is a single message, so the stream idle timeout does not apply.
+        timeouts: defaults.timeouts.stream_idle(x.host.settings.call_timeout),
+        alternates: Some(&fallback_targets),
+        ..defaults
     });
     let answer = answer.await;
-    ended(&x.host, &x.trace, &answer);
+    record_result(&x.host, &x.trace, &answer);
     let (head, content) =
         answer.map_err(|error| fault(id, &callee.reported_error(error)))?.into_parts();
     let content = body::collect(content, x.host.settings.max_body_bytes).await;
@@ -144,7 +145,7 @@ async fn to_http(
     Ok((head, content))
 }
 
-fn http_answer(
+fn convert_http_response(
     head: &http::response::Parts,
     content: &Bytes,
 ) -> Result<Response<common::InvokeResponse>, Status> {
@@ -154,7 +155,7 @@ fn http_answer(
         metadata.insert(names::HTTP_STATUS, status);
     }
     if !head.status.is_success() {
-        return Err(http_refusal(head.status, content, metadata));
+        return Err(http_error_status(head.status, content, metadata));
     }
     let content_type = head.headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok());
     let data = prost_types::Any { type_url: String::new(), value: content.to_vec() };
@@ -166,13 +167,13 @@ fn http_answer(
     Ok(response)
 }
 
-/// An HTTP status that is no success, as the gRPC status clients know it by.
-fn http_refusal(status: StatusCode, content: &[u8], metadata: MetadataMap) -> Status {
-    let words = status.canonical_reason().unwrap_or("Unknown");
+/// Converts an unsuccessful HTTP status into the gRPC status that clients expect.
+fn http_error_status(status: StatusCode, content: &[u8], metadata: MetadataMap) -> Status {
+    let reason_phrase = status.canonical_reason().unwrap_or("Unknown");
     let shown = String::from_utf8_lossy(content);
     let end = shown.floor_char_boundary(1024);
     let info = rpc::ErrorInfo {
-        reason: words.to_owned(),
+        reason: reason_phrase.to_owned(),
         domain: names::ERROR_DOMAIN.to_owned(),
         metadata: BTreeMap::from([
             ("http.code".to_owned(), status.as_u16().to_string()),
@@ -184,13 +185,14 @@ fn http_refusal(status: StatusCode, content: &[u8], metadata: MetadataMap) -> St
         type_url: "type.googleapis.com/google.rpc.ErrorInfo".to_owned(),
         value: info.encode_to_vec(),
     };
-    let all = rpc::Status { code: code as i32, message: words.to_owned(), details: vec![detail] };
-    Status::with_details_and_metadata(code, words, all.encode_to_vec().into(), metadata)
+    let all =
+        rpc::Status { code: code as i32, message: reason_phrase.to_owned(), details: vec![detail] };
+    Status::with_details_and_metadata(code, reason_phrase, all.encode_to_vec().into(), metadata)
 }
 
-/// The app's headers as metadata of the answer.
+/// Copies the app's response headers into the response metadata.
 fn copy_headers(headers: &HeaderMap, metadata: &mut MetadataMap) {
-    let mut kept = app_grpc::passable(headers);
+    let mut kept = app_grpc::forwardable_headers(headers);
     kept.remove(header::DATE);
     // The map is built whole, because its typed view refuses binary entries that are not base64.
     let mut all = std::mem::take(metadata).into_headers();
@@ -209,7 +211,7 @@ fn copy_headers(headers: &HeaderMap, metadata: &mut MetadataMap) {
     }
 }
 
-/// Why nothing answers a call that names no app.
+/// The error message for a call of an unknown service that names no app.
 fn no_service(path: &str) -> String {
     format!(
         "there is no service {path} here; to call another app's, name the app in the metadata {}",
@@ -218,7 +220,7 @@ fn no_service(path: &str) -> String {
 }
 
 /// Proxies a call of an unknown service, undecoded, to the app that its metadata names.
-pub(crate) async fn pass_on(
+pub(crate) async fn proxy(
     x: Call,
     request: http::Request<Arriving>,
 ) -> http::Response<tonic::body::Body> {
@@ -233,7 +235,7 @@ pub(crate) async fn pass_on(
         return Status::unimplemented(no_service(head.uri.path())).into_http();
     };
     let refuse = |error: &CallError| {
-        passing::refusal(passing::code(error), &error.to_string()).map(tonic::body::Body::new)
+        proxy_grpc::refusal(proxy_grpc::code(error), &error.to_string()).map(tonic::body::Body::new)
     };
     let callee = match resolve(host, address, x.named_deadline).await {
         Ok(callee) => callee,
@@ -249,19 +251,19 @@ pub(crate) async fn pass_on(
         return Status::unimplemented(message).into_http();
     }
     head.headers.remove(names::STREAM);
-    let elsewhere = FallbackTargets { host, trace: &x.trace, is_grpc: true };
+    let fallback_targets = FallbackTargets { host, trace: &x.trace, is_grpc: true };
     let answer = host.invoker.proxy(Invocation {
         method: head.method,
         headers: head.headers,
         body: body::streamed(content),
-        // A call that names its time is held to it by the proxy, which also tells the callee.
+        // The proxy enforces a `grpc-timeout` and forwards it to the callee.
         timeouts: Timeouts::stream(host.settings.stream_idle_timeout),
-        alternates: Some(&elsewhere),
+        alternates: Some(&fallback_targets),
         ..invocation(host, &x.trace, &callee, &path, None)
     });
     let answer = answer.await;
-    ended(host, &x.trace, &answer);
-    let answer = answer.unwrap_or_else(|error| passing::refused(&callee.reported_error(error)));
+    record_result(host, &x.trace, &answer);
+    let answer = answer.unwrap_or_else(|error| proxy_grpc::refused(&callee.reported_error(error)));
     let took = x.started.elapsed(&*host.world);
     let refused = answer.headers().get("grpc-status").is_some_and(|code| code != "0");
     let status = if refused { SpanStatus::Error("refused".to_owned()) } else { SpanStatus::Unset };

@@ -6,7 +6,7 @@
 
 use super::{
     app_grpc,
-    operation::{Callee, FallbackTargets, ended, fault, invocation, resolve},
+    operation::{Callee, FallbackTargets, fault, invocation, record_result, resolve},
 };
 use crate::{
     errors::{Fault, catalogue, http_of},
@@ -30,11 +30,11 @@ pub(crate) static ROUTES: &[Route] =
         Box::pin(by_path(x, body))
     })];
 
-/// Any path that is no route, when a header says whom to call.
+/// Handles a path that matches no route, when a header names the app to call.
 pub(crate) static BY_HEADER: Route =
     route(ANY, &[], "", "InvokeService", |x, body| Box::pin(by_header(x, body)));
 
-/// Any path that is no route, where invocations are not served either.
+/// Handles a path that matches no route, when invocations are not served either.
 pub(crate) static NOT_FOUND: Route =
     route(ANY, &[], "", "InvokeService", |_, _| Box::pin(async { Err(no_target()) }));
 
@@ -97,17 +97,17 @@ async fn call(
             send_to_grpc(x, address, &callee, &path, &headers, body).await
         }
         Ok(path) => {
-            let elsewhere = FallbackTargets { host: x.host, trace: x.trace, is_grpc: false };
+            let fallback_targets = FallbackTargets { host: x.host, trace: x.trace, is_grpc: false };
             let answer = x.host.invoker.invoke(Invocation {
                 method: x.parts.method.clone(),
                 query: Some(x.query.0).filter(|query| !query.is_empty()),
                 headers,
                 body,
-                alternates: Some(&elsewhere),
+                alternates: Some(&fallback_targets),
                 ..invocation(x.host, x.trace, &callee, &path, x.named_deadline)
             });
             let answer = answer.await;
-            ended(x.host, x.trace, &answer);
+            record_result(x.host, x.trace, &answer);
             answer.map_err(|error| fault(address, &callee.reported_error(error)))
         }
     };
@@ -134,14 +134,14 @@ async fn send_to_grpc(
         callee,
         operation: path,
     };
-    match call.send(app_grpc::passable(headers), request).await {
+    match call.send(app_grpc::forwardable_headers(headers), request).await {
         Ok((answer, headers)) => {
             let content_type = Some(answer.content_type.as_str()).filter(|t| !t.is_empty());
             let mut reply = data(answer.data.unwrap_or_default().value.into(), content_type);
-            let mut passed = app_grpc::passable(&headers);
-            strip_hop_by_hop(&mut passed);
-            passed.remove(header::DATE);
-            reply.headers_mut().extend(passed);
+            let mut forwarded = app_grpc::forwardable_headers(&headers);
+            strip_hop_by_hop(&mut forwarded);
+            forwarded.remove(header::DATE);
+            reply.headers_mut().extend(forwarded);
             Ok(reply)
         }
         Err(status) => {

@@ -5,6 +5,6 @@ mod grpc;
 mod http;
 mod operation;
 
-pub(crate) use grpc::{RPCS, pass_on};
+pub(crate) use grpc::{RPCS, proxy};
 pub(crate) use http::{BY_HEADER, NOT_FOUND, ROUTES};
 pub(crate) use operation::{CallerIdentity, fault, policy};

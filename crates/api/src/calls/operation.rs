@@ -30,7 +30,7 @@ static CALLEE_APP_ID: HeaderName = HeaderName::from_static(names::CALLEE_APP_ID)
 
 /// The identity of an app towards the apps it calls.
 pub(crate) struct CallerIdentity {
-    /// As the callee's access list sees it. Apps of one process know each other for certain.
+    /// The identity that the callee's access list sees. Within one process it needs no authentication.
     caller: Caller,
     /// Id and namespace as header values, made once.
     headers: [HeaderValue; 2],
@@ -43,7 +43,7 @@ impl CallerIdentity {
         let namespace = Some(&*parts.namespace).filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or("default").to_owned();
         let trust_domain = parts.configuration.access_control.trust_domain.clone();
-        // Ids come from the command line and are plain; what cannot be a header value is left empty.
+        // Ids come from the command line and are plain; one that is not a valid header value becomes empty.
         let value = |text: &str| {
             HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
         };
@@ -68,15 +68,15 @@ pub(crate) struct Callee {
     is_absent: bool,
 }
 
-/// What `address` stands for. An app of another host may have to be looked for first, for as long as the call has.
+/// Resolves `address` to a target and its policy. Looking up an app on another host is bounded by the call's deadline.
 pub(crate) async fn resolve(
     host: &Host,
     address: &str,
     named: Option<Deadline>,
 ) -> Result<Callee, CallError> {
     let Settings { call_timeout, request_timeout, .. } = host.settings;
-    let usual = Deadline::after(&*host.world, call_timeout.min(request_timeout));
-    let deadline = named.map_or(usual, |named| named.earliest(usual));
+    let default_deadline = Deadline::after(&*host.world, call_timeout.min(request_timeout));
+    let deadline = named.map_or(default_deadline, |named| named.earliest(default_deadline));
     let found = host.directory.find(address, &host.namespace, deadline).await;
     let components = host.components.load();
     let (target, is_absent) = match found {
@@ -112,7 +112,7 @@ pub(crate) async fn policy(
     address: &str,
     deadline: Deadline,
 ) -> Result<Option<Arc<CallPolicy>>, CallError> {
-    // One that a resource names, or that was called before, may be away for the time being.
+    // An app that a resource names, or that was called before, may be temporarily absent.
     if let Some(known) = host.components.load().calls.known(address) {
         return Ok(Some(known));
     }
@@ -121,17 +121,17 @@ pub(crate) async fn policy(
 }
 
 impl Callee {
-    /// Whether it leads to an app that speaks gRPC.
+    /// Whether the target is an app that speaks gRPC.
     pub(crate) fn is_grpc_app(&self) -> bool {
         self.app_protocol().is_some_and(AppProtocol::is_grpc)
     }
 
-    /// Whether it leads to an app that cannot be spoken to in HTTP/2, which gRPC needs.
+    /// Whether the target is an app that does not speak HTTP/2, which gRPC needs.
     pub(crate) fn speaks_http1(&self) -> bool {
         matches!(self.app_protocol(), Some(AppProtocol::Http | AppProtocol::Https))
     }
 
-    /// The error that the caller sees: for an unknown app that it is unknown, whatever failed after that.
+    /// The error that the caller sees: `NotFound` for an unknown app, whatever else failed.
     pub(crate) fn reported_error(&self, error: CallError) -> CallError {
         match &self.target {
             Target::App(instances) if self.is_absent => CallError::NotFound {
@@ -142,7 +142,7 @@ impl Callee {
         }
     }
 
-    /// What metrics call it. URLs are as many as callers like, and share one label.
+    /// The target's label in metrics. All URLs share one label, because callers can use any number of them.
     pub(crate) fn label(&self) -> &str {
         match &self.target {
             Target::App(_) | Target::Endpoint(_) => self.target.id(),
@@ -158,7 +158,7 @@ impl Callee {
     }
 }
 
-/// What every call that `host` makes has in common.
+/// An invocation with the defaults of every call that `host` makes.
 pub(super) fn invocation<'a>(
     host: &'a Host,
     trace: &Trace,
@@ -166,7 +166,7 @@ pub(super) fn invocation<'a>(
     path: &'a CanonicalPath,
     named_deadline: Option<Deadline>,
 ) -> Invocation<'a> {
-    // As long as its caller says, else as long as the settings say.
+    // The caller's deadline applies if there is one, else the configured timeouts.
     let Settings { call_timeout, stream_idle_timeout, .. } = host.settings;
     let timeouts = Timeouts::idle(call_timeout).stream_idle(stream_idle_timeout);
     Invocation {
@@ -207,10 +207,14 @@ fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> 
 
 /// Records the end of a call that the app made. The callee's retry advice also applies to the app's own callers, if the
 /// trace shows that they wait for this call.
-pub(crate) fn ended(host: &Host, trace: &Trace, answer: &Result<Response<Body>, CallError>) {
+pub(crate) fn record_result(
+    host: &Host,
+    trace: &Trace,
+    result: &Result<Response<Body>, CallError>,
+) {
     // In a trace that begins here, no caller waits for the app.
     if let Some(app) = host.app.as_ref().filter(|_| trace.parent.is_some()) {
-        app.remember_no_retry(&trace.context, answer);
+        app.remember_no_retry(&trace.context, result);
     }
 }
 
@@ -218,7 +222,7 @@ pub(crate) fn ended(host: &Host, trace: &Trace, answer: &Result<Response<Body>, 
 pub(crate) struct FallbackTargets<'a> {
     pub(crate) host: &'a Host,
     pub(crate) trace: &'a Trace,
-    /// Whether the call is one of gRPC.
+    /// Whether the call is a gRPC call.
     pub(crate) is_grpc: bool,
 }
 
@@ -272,7 +276,7 @@ pub(crate) fn fault(address: &str, error: &CallError) -> Fault {
     let fault = fault.headers(error.advice());
     match (error.root(), error.kind()) {
         (CallError::NotAdmitted { retry_after: Some(wait), .. }, _) => fault.retry_after(*wait),
-        // What another process advises stands in the headers already.
+        // The other process's retry advice is in the headers already.
         (CallError::Relayed { advice, .. }, _) if !advice.is_empty() => fault,
         (_, Kind::Exhausted) => fault.retry_after(Duration::from_secs(1)),
         _ => fault,

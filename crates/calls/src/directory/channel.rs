@@ -25,19 +25,19 @@ use std::{
     time::Duration,
 };
 
-/// What an app speaks on its port.
+/// The protocol that an app serves on its port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AppProtocol {
     /// HTTP/1.1.
     #[default]
     Http,
-    /// HTTP/1.1 over TLS. The certificate is not checked: it is the app beside us, and it made the certificate itself.
+    /// HTTP/1.1 over TLS. The certificate is not verified: it is the local app's, and self-signed.
     Https,
-    /// HTTP/2 without TLS, known beforehand.
+    /// HTTP/2 without TLS, with prior knowledge.
     H2c,
     /// gRPC.
     Grpc,
-    /// gRPC over TLS, the certificate unchecked.
+    /// gRPC over TLS; the certificate is not verified.
     Grpcs,
 }
 
@@ -54,7 +54,7 @@ impl AppProtocol {
         self.wire().0 == Protocol::Http2
     }
 
-    /// Its name in settings.
+    /// The protocol's name in settings.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -76,7 +76,7 @@ impl AppProtocol {
     }
 }
 
-/// Not the name of a protocol.
+/// The error for an unknown protocol name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an app protocol: http, https, h2c, grpc or grpcs")]
 pub struct UnknownProtocol(pub String);
@@ -100,7 +100,7 @@ impl fmt::Display for AppProtocol {
 /// Where an app listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppTarget {
-    /// What it speaks.
+    /// The app's protocol.
     pub protocol: AppProtocol,
     /// Its host, usually `127.0.0.1`.
     pub host: String,
@@ -113,20 +113,20 @@ pub struct AppTarget {
 /// How an app is called.
 #[derive(Clone, Debug)]
 pub struct ChannelSettings {
-    /// How many calls may be under way at once; `None` for [`ChannelSettings::CALLS_MAX`].
+    /// The maximum number of calls in flight; `None` for [`ChannelSettings::CALLS_MAX`].
     pub max_concurrency: Option<u32>,
-    /// How many more may wait before the next one is refused.
+    /// How many more calls may wait; further ones are rejected.
     pub queue: u32,
-    /// Set on every request, such as the app's token.
+    /// Headers set on every request, such as the app's token.
     pub headers: Vec<(HeaderName, HeaderValue)>,
-    /// How long making a connection may take, also when the call has more time.
+    /// The connect timeout; it applies even if the call has more time.
     pub connect_timeout: Duration,
     /// How long a connection may be unused before it is closed.
     pub idle_for: Duration,
 }
 
 impl ChannelSettings {
-    /// How many calls may be under way at once when no smaller number is set.
+    /// The default limit on calls in flight.
     pub const CALLS_MAX: u32 = 4096;
 }
 
@@ -149,14 +149,14 @@ pub struct AppChannel {
     admission: Admission,
     connections: PoolSettings,
     healthy: AtomicBool,
-    /// Whether the app takes calls, as it says itself.
-    willing: AtomicBool,
-    /// What the app does not do at the moment, by its own account.
+    /// Whether the app reports itself as ready for calls.
+    ready: AtomicBool,
+    /// The capabilities that the app reports as not ready.
     unready: ArcSwapOption<BTreeSet<String>>,
     access: ArcSwapOption<AccessList>,
-    /// What invocations pass first.
+    /// The filter that invocations pass first.
     pub(crate) request_filter: ArcSwapOption<Arc<dyn RequestFilter>>,
-    /// The app's own limits.
+    /// The app's inbound limits.
     pub(crate) inbound: ArcSwapOption<Opaque<Arc<Inbound>>>,
     pub(crate) response_hook: OnceLock<ResponseHook>,
     pub(crate) no_retry: NoRetryTraces,
@@ -197,11 +197,11 @@ impl AppChannel {
     /// A channel to the app at `target`. No connection is made before the first call.
     #[must_use]
     pub fn new(target: AppTarget, settings: ChannelSettings, world: Arc<dyn World>) -> Arc<Self> {
-        Self::leading_to(target, None, settings, (None, None), world)
+        Self::build(target, None, settings, (None, None), world)
     }
 
-    /// A channel to an app that another process of this machine hosts and that speaks `protocol` there, by way of that
-    /// process, which listens at `socket`. Concurrency, health, tokens and access are that process's business.
+    /// A channel to an app that speaks `protocol` and is hosted by another process of this machine, through that
+    /// process's `socket`. That process handles concurrency, health, tokens and access.
     #[must_use]
     pub fn to_local_peer(
         protocol: AppProtocol,
@@ -209,19 +209,18 @@ impl AppChannel {
         app: PeerApp,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        // Between the two processes there is no TLS, whatever the app insists on.
+        // The two processes use no TLS between them, even if the app does.
         let protocol = match protocol {
             AppProtocol::Https => AppProtocol::Http,
             AppProtocol::Grpcs => AppProtocol::Grpc,
             plain => plain,
         };
         let target = AppTarget { protocol, host: String::new(), port: 0, socket: Some(socket) };
-        Self::leading_to(target, None, ChannelSettings::default(), (Some(app), None), world)
+        Self::build(target, None, ChannelSettings::default(), (Some(app), None), world)
     }
 
-    /// A channel to the app `app_id` of `namespace`, which a runtime of another host has and which speaks `protocol`
-    /// there, by way of that runtime at `address`. The caller is proved by `credentials`; concurrency, health, tokens and
-    /// access are that runtime's business.
+    /// A channel to the app `app_id` of `namespace`, which speaks `protocol`, through its runtime on another host at
+    /// `address`. `credentials` authenticate the caller; that runtime handles concurrency, health, tokens and access.
     #[must_use]
     pub fn to_remote_peer(
         protocol: AppProtocol,
@@ -234,38 +233,39 @@ impl AppChannel {
         let app = PeerApp::new(app_id, namespace, || ());
         let remote = RemoteApp::new(address, namespace, app_id, credentials);
         let peer = (Some(app), Some(remote));
-        Self::leading_to(target, None, ChannelSettings::default(), peer, world)
+        Self::build(target, None, ChannelSettings::default(), peer, world)
     }
 
-    /// A channel to whatever speaks HTTP/2 inside `tls` at `address`.
+    /// A channel to any server that speaks HTTP/2 over `tls` at `address`.
     #[must_use]
     pub fn secured(address: PeerAddress, tls: Arc<ClientTls>, world: Arc<dyn World>) -> Arc<Self> {
         let target = address.into_target(AppProtocol::H2c);
-        Self::leading_to(target, Some(tls), ChannelSettings::default(), (None, None), world)
+        Self::build(target, Some(tls), ChannelSettings::default(), (None, None), world)
     }
 
-    /// A channel to one endpoint of an external service, whose connections bound the calls.
+    /// A channel to one endpoint of an external service. The pool's connection limit bounds the calls.
     pub(crate) fn outside(pool: Arc<Pool>, world: Arc<dyn World>) -> Arc<Self> {
-        // Where it leads is the pool's business, and stays so: an outside service is never given another port.
+        // The pool has the address. The placeholder target is never used, because an external service's port never
+        // changes.
         let (protocol, host) = (AppProtocol::Http, String::new());
         let target = AppTarget { protocol, host, port: 0, socket: None };
         let settings =
             ChannelSettings { max_concurrency: Some(u32::MAX), ..ChannelSettings::default() };
-        let channel = Self::leading_to(target.clone(), None, settings, (None, None), world);
+        let channel = Self::build(target.clone(), None, settings, (None, None), world);
         channel.route.store(Arc::new(Route { target, pool: Opaque::new(pool) }));
         channel
     }
 
-    fn leading_to(
+    fn build(
         target: AppTarget,
         tls: Option<Arc<ClientTls>>,
         settings: ChannelSettings,
         (peer, remote): (Option<PeerApp>, Option<RemoteApp>),
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let kept =
+        let pool_settings =
             if remote.is_some() || tls.is_some() { PoolSettings::peer } else { PoolSettings::near };
-        let connections = kept(settings.connect_timeout, settings.idle_for);
+        let connections = pool_settings(settings.connect_timeout, settings.idle_for);
         let limit = settings.max_concurrency.unwrap_or(ChannelSettings::CALLS_MAX);
         Arc::new(Self {
             route: ArcSwap::new(Route::new(target, tls, &connections, &world)),
@@ -273,7 +273,7 @@ impl AppChannel {
             connections,
             headers: settings.headers,
             healthy: AtomicBool::new(true),
-            willing: AtomicBool::new(true),
+            ready: AtomicBool::new(true),
             unready: ArcSwapOption::empty(),
             access: ArcSwapOption::empty(),
             request_filter: ArcSwapOption::empty(),
@@ -292,32 +292,32 @@ impl AppChannel {
         self.route.load().target.clone()
     }
 
-    /// What the app speaks.
+    /// The app's protocol.
     #[must_use]
     pub fn protocol(&self) -> AppProtocol {
         self.route.load().target.protocol
     }
 
-    /// Leads it to another port from now on: an app's port may become known only once it runs, and may be another one
-    /// when it runs again. Calls under way stay on their connections; unused connections to the old port are closed.
+    /// Changes the app's port, which may become known only once the app runs, and may change when it restarts. Calls in
+    /// flight stay on their connections; idle connections to the old port are closed.
     pub fn set_port(&self, port: u16) {
-        self.lead_to(AppTarget { port, ..self.target() });
+        self.set_target(AppTarget { port, ..self.target() });
     }
 
-    fn lead_to(&self, target: AppTarget) {
+    fn set_target(&self, target: AppTarget) {
         if self.target() != target {
             self.route.store(Route::new(target, None, &self.connections, &self.world));
         }
     }
 
-    /// The external host that it leads to, and which of its addresses, once that is known.
+    /// The channel's external host, and its home address once that is known.
     pub(crate) fn home(&self) -> Option<(Arc<Host>, Option<SocketAddr>)> {
         let route = self.route.load();
         route.pool.home().map(|(host, address)| (Arc::clone(host), address))
     }
 
-    /// Whether `other` leads to an address of the same host, so that neither can be reached when the other one cannot:
-    /// connections that do not come up at their own address have tried all.
+    /// Whether `other` leads to the same external host. If one of the two cannot connect, neither can the other: a
+    /// failed connection attempt has tried all of the host's addresses.
     pub(crate) fn shares_host(&self, other: &Self) -> bool {
         let hosts = self.home().zip(other.home());
         hosts.is_some_and(|((own, _), (other, _))| Arc::ptr_eq(&own, &other))
@@ -327,12 +327,12 @@ impl AppChannel {
         Arc::clone(&*self.route.load().pool)
     }
 
-    /// Sends a request whose answer must begin by `deadline`; both bodies stream. Of the request's URI only path and
-    /// query count; of its headers, those that belong to a single connection stay behind. Dropping the future, or later
-    /// the response's body, cancels the call.
+    /// Sends a request whose response headers must arrive by `deadline`; both bodies stream. Only path and query of the
+    /// URI are used, and hop-by-hop headers are removed. Dropping the future, or later the response's body, cancels the
+    /// call.
     ///
     /// # Errors
-    /// [`CallError`] when there is no answer. Any status is an answer.
+    /// [`CallError`] when there is no response. An error status is returned as a response.
     pub async fn send(
         &self,
         request: Request<Body>,
@@ -341,10 +341,10 @@ impl AppChannel {
         self.send_with(request, Timeouts::until(deadline)).await
     }
 
-    /// Sends a request with time limits of its own.
+    /// Like [`AppChannel::send`], with explicit timeouts.
     ///
     /// # Errors
-    /// [`CallError`] when there is no answer.
+    /// [`CallError`] when there is no response.
     pub async fn send_with(
         &self,
         mut request: Request<Body>,
@@ -354,11 +354,11 @@ impl AppChannel {
         self.exchange(&mut Outgoing::new(request).await, timeouts).await
     }
 
-    /// Like [`AppChannel::send_with`] to the app beside us, unless `withdrawn` ends before the call is admitted: then the
-    /// app sees nothing of it, and the error is that of a call whose turn did not come.
+    /// Like [`AppChannel::send_with`], for the local app. If `withdrawn` completes before the call is admitted, nothing
+    /// is sent and the call fails with a timeout in `Phase::Turn`.
     ///
     /// # Errors
-    /// [`CallError`] when there is no answer.
+    /// [`CallError`] when there is no response.
     pub async fn send_unless(
         &self,
         withdrawn: impl Future<Output = ()>,
@@ -380,10 +380,11 @@ impl AppChannel {
         pool.exchange(&mut request, timeouts, Some(permit)).await
     }
 
-    /// Sends a request past the concurrency limit: for health probes, which must not fail because the app is busy.
+    /// Sends a request that bypasses the concurrency limit: for health probes, which must not fail because the app is
+    /// busy.
     ///
     /// # Errors
-    /// [`CallError`] when there is no answer.
+    /// [`CallError`] when there is no response.
     pub async fn probe(
         &self,
         request: Request<Body>,
@@ -411,16 +412,16 @@ impl AppChannel {
         let Some(peer) = &self.peer else {
             return pool.exchange(request, timeouts, Some(permit)).await;
         };
-        // The other runtime may have taken the request and say that the app has not; it is sent to another one then.
+        // The peer may consume the request and report that the app received nothing; keep a copy for failover.
         let spare = request.replay();
         peer.address(request, timeouts, &*self.world);
         let refused = match pool.exchange(request, timeouts, Some(permit)).await {
-            Ok(answer) => match peers::read(answer, &*self.world) {
-                Ok(answer) => return Ok(answer),
+            Ok(response) => match peers::read(response, &*self.world) {
+                Ok(response) => return Ok(response),
                 Err(refused) => refused,
             },
             Err(mut error) => {
-                // Another host that does not answer may do so in a moment, and discovery knows of its endpoints.
+                // A remote host that does not respond may recover soon, and discovery tracks its endpoints.
                 if self.remote.is_none() && peer.is_gone(&error) {
                     self.set_healthy(false);
                     error = CallError::Away { app: peer.app_id().to_owned() };
@@ -430,55 +431,55 @@ impl AppChannel {
         };
         match spare.filter(|_| refused.nothing_sent()) {
             Some(spare) => *request = spare,
-            // What the next one gets is as it was, but for a stream that is gone.
+            // Restore the headers for the next instance; a streamed body cannot be restored.
             None => peers::strip(request.headers_mut()),
         }
         Err(refused)
     }
 
-    /// Asks the runtime of another host, as `caller`, what the app speaks there, and takes that for granted from now on.
-    /// The runtime answers itself and at once, so this also tells whether it is there, and its time.
+    /// Asks the remote runtime, as `caller`, for the app's protocol, and uses that protocol from now on. The runtime
+    /// responds itself and at once, so the response also shows that it is reachable, and its clock.
     ///
     /// # Errors
-    /// [`CallError`] when there is no answer, or there is no such app.
+    /// [`CallError`] when there is no response, or there is no such app.
     pub async fn learn(
         &self,
         caller: Caller,
         deadline: Deadline,
     ) -> Result<AppDescription, CallError> {
-        let mut question = Request::new(body::empty());
-        *question.uri_mut() = http::Uri::from_static("/");
-        let mut question = Outgoing::new(question).await;
-        question.info = Some(Arc::new(CallInfo::question(caller)));
-        let answer = self.exchange(&mut question, Timeouts::until(deadline)).await?;
-        let described = answer.extensions().get::<AppDescription>();
-        let described = *described.ok_or_else(|| CallError::Broken {
+        let mut request = Request::new(body::empty());
+        *request.uri_mut() = http::Uri::from_static("/");
+        let mut request = Outgoing::new(request).await;
+        request.info = Some(Arc::new(CallInfo::describe(caller)));
+        let response = self.exchange(&mut request, Timeouts::until(deadline)).await?;
+        let description = response.extensions().get::<AppDescription>();
+        let description = *description.ok_or_else(|| CallError::Broken {
             target: self.pool().name().to_owned(),
             nothing_sent: true,
             source: "it does not say what the app speaks".into(),
         })?;
-        self.lead_to(AppTarget { protocol: described.protocol, ..self.target() });
-        Ok(described)
+        self.set_target(AppTarget { protocol: description.protocol, ..self.target() });
+        Ok(description)
     }
 
-    /// Whether it leads to an app of another process.
+    /// Whether the app belongs to another process.
     #[must_use]
     pub fn is_peer(&self) -> bool {
         self.peer.is_some()
     }
 
-    /// Whether it leads to an app of another host.
+    /// Whether the app is on another host.
     pub(crate) fn is_remote(&self) -> bool {
         self.remote.is_some()
     }
 
-    /// Whether the process that has the app was found to be gone. How well the app is, that process would know.
+    /// Whether the app's process was found to be gone. The app's own health is tracked by that process.
     pub(crate) fn is_gone(&self) -> bool {
         self.is_peer() && !self.healthy.load(Ordering::Acquire)
     }
 
-    /// Whether no connection came up lately, or its process is silent: another instance, if there is one, is the better
-    /// choice for a while.
+    /// Whether connecting failed recently, or the app's process is suspected to be down. Other instances are then
+    /// preferred.
     pub(crate) fn is_away(&self) -> bool {
         match &self.remote {
             _ if self.peer.as_ref().is_some_and(PeerApp::is_suspected) => true,
@@ -493,35 +494,35 @@ impl AppChannel {
         }
     }
 
-    /// Waits until something listens at the app's address, trying every `every`. Never returns if nothing ever does.
+    /// Waits until something listens at the app's address, trying at intervals of `every`. It has no timeout.
     pub async fn wait_until_open(&self, every: Duration) {
         while self.pool().probe().await.is_err() {
             self.world.sleep(every.max(Duration::from_millis(1))).await;
         }
     }
 
-    /// Whether calls are let through: the app is well and takes some. True until something else is known.
+    /// Whether the app gets invocations: it is healthy and ready. Initially true.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        self.healthy.load(Ordering::Acquire) && self.willing.load(Ordering::Acquire)
+        self.healthy.load(Ordering::Acquire) && self.ready.load(Ordering::Acquire)
     }
 
     /// Sets whether the app reports itself as ready for calls. Its health is separate: [`AppChannel::set_healthy`].
-    pub fn set_ready(&self, willing: bool) {
-        self.willing.store(willing, Ordering::Release);
+    pub fn set_ready(&self, ready: bool) {
+        self.ready.store(ready, Ordering::Release);
     }
 
-    /// Says what the app does not do at the moment, though it takes calls.
+    /// Sets the capabilities that the app reports as not ready, while it still accepts other calls.
     pub fn set_unready(&self, unready: &BTreeSet<String>) {
         self.unready.store((!unready.is_empty()).then(|| Arc::new(unready.clone())));
     }
 
-    /// Whether calls are let through that have these requirements.
+    /// Whether the app accepts calls with these requirements.
     pub(crate) fn takes(&self, required: &Requirements) -> bool {
         self.is_healthy() && self.missing(required).is_none()
     }
 
-    /// What is required and the app does not do at the moment.
+    /// The first required capability that the app reports as not ready.
     pub(crate) fn missing(&self, required: &Requirements) -> Option<String> {
         if required.is_empty() {
             return None;
@@ -530,23 +531,23 @@ impl AppChannel {
         required.missing(unready.as_deref()?).map(ToOwned::to_owned)
     }
 
-    /// Says whether calls are let through. [`AppChannel::send`] does not look at it; invocation does.
+    /// Sets whether the app is healthy. Invocations check this; [`AppChannel::send`] does not.
     pub fn set_healthy(&self, healthy: bool) {
         self.healthy.store(healthy, Ordering::Release);
     }
 
-    /// Who may invoke the app; `None` for all callers.
+    /// The app's access list; `None` allows all callers.
     #[must_use]
     pub fn access(&self) -> Option<Arc<AccessList>> {
         self.access.load_full()
     }
 
-    /// Replaces the list of who may invoke the app.
+    /// Replaces the app's access list.
     pub fn set_access(&self, access: Option<Arc<AccessList>>) {
         self.access.store(access);
     }
 
-    /// How many calls are under way.
+    /// The number of calls in flight.
     #[must_use]
     pub fn calls(&self) -> usize {
         self.admission.in_flight()

@@ -6,11 +6,11 @@
 //!                                    +--- the directory <----+ instances elsewhere, whenever the set changes
 //! ```
 //!
-//! The first call to an app waits until the first lookup is over, a later one takes what is kept. A name that is not
-//! called for [`LookupSettings::idle_for`] is forgotten, and so is the one called longest ago when there are too many.
+//! The first call to an app waits for the first lookup; later calls use the cached result. A name that is not called
+//! for [`LookupSettings::idle_for`] is evicted, and so is the least recently called one when the cache is full.
 //!
-//! The invariant: an instance that was found stays callable until its source says that it is gone. A source that is down,
-//! or a connection that cannot be made again, takes nothing away.
+//! The invariant: an instance that was found stays callable until its source says that it is gone. A source that is
+//! down, or a failed reconnect, removes nothing.
 
 use crate::{
     AppChannel, CallError, Directory, PeerConnector,
@@ -31,31 +31,31 @@ use std::{
     time::Duration,
 };
 
-/// How long connecting may take within one look and for one endpoint, how long it goes on once there is one channel, and how
-/// many endpoints are connected to at once. What is not done by then is for the next look.
+/// The limits on connecting in one lookup: the total time, the time for one endpoint, the extra time once there is a
+/// channel, and the number of concurrent attempts. Endpoints still unconnected then are left for the next lookup.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 const CONNECT_ONE_WITHIN: Duration = Duration::from_secs(1);
 const CONNECT_MORE_WITHIN: Duration = Duration::from_millis(500);
 const CONNECTS_AT_ONCE: usize = 16;
-/// When an endpoint that could not be connected to is tried again.
+/// The delay before an endpoint that could not be connected to is tried again.
 const CONNECT_RETRY: Duration = Duration::from_secs(5);
 
 /// How apps of other hosts are resolved.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LookupSettings {
-    /// How many names are kept.
+    /// The maximum number of cached names.
     pub names_max: usize,
-    /// For how long a name is kept that is not called.
+    /// How long a name stays cached without a call.
     pub idle_for: Duration,
     /// The zone of this machine.
     pub zone: Option<Arc<str>>,
-    /// How the sources are asked.
+    /// How the sources are queried.
     pub discovery: DiscoverySettings,
 }
 
 impl Default for LookupSettings {
     fn default() -> Self {
-        // A caller waits for a name that could not be found so far.
+        // Retry soon: callers are waiting for a name that has not resolved yet.
         let discovery = DiscoverySettings {
             retry_max: Duration::from_secs(10),
             ..DiscoverySettings::default()
@@ -74,7 +74,7 @@ pub struct Lookup {
     sweeping: AtomicBool,
 }
 
-/// An app that is looked for.
+/// An app whose name is cached and kept up to date.
 pub(crate) struct ResolvedApp {
     discovery: Discovery,
     source: Arc<ConnectedSource>,
@@ -82,7 +82,7 @@ pub(crate) struct ResolvedApp {
 }
 
 impl Lookup {
-    /// Looks in `sources`.
+    /// A resolver that queries `sources`.
     #[must_use]
     pub fn new(
         world: Arc<dyn World>,
@@ -98,27 +98,27 @@ impl Lookup {
         self.settings.zone.as_ref()
     }
 
-    /// Resolves once, without calling. Channels are not made.
+    /// Resolves an app once, without caching the result or making channels.
     ///
     /// # Errors
-    /// [`FindError`] when it cannot be found out.
+    /// [`FindError`] when the source fails or times out.
     pub async fn look(&self, app_id: &str, namespace: &str) -> Result<Found, FindError> {
         let Some(source) = self.sources.source(app_id, namespace) else {
             return Ok(Found { endpoints: Vec::new(), valid_for: None });
         };
         let deadline = Deadline::after(&*self.world, self.settings.discovery.look_within);
-        let looked = within(&*self.world, deadline, source.find()).await;
-        looked.unwrap_or_else(|_| Err(FindError("no answer in time".to_owned())))
+        let found = within(&*self.world, deadline, source.find()).await;
+        found.unwrap_or_else(|_| Err(FindError("no answer in time".to_owned())))
     }
 
-    /// Says that a call waits for an app that is not found at the moment.
+    /// Requests an early refresh, because a call is waiting for an app that has no instances.
     pub(crate) fn refresh_soon(&self, key: &str) {
         if let Some(app) = lock(&self.known).get(key) {
             app.refresh_soon();
         }
     }
 
-    /// The app as it is kept; from now on, if it was not. `None` when there certainly is no such app.
+    /// The cache entry for an app, created if needed. `None` when no source can have such an app.
     pub(crate) fn resolve(
         self: &Arc<Self>,
         directory: &Arc<Directory>,
@@ -132,14 +132,14 @@ impl Lookup {
             return Some(Arc::clone(app));
         }
         let source = self.sources.source(app_id, namespace)?;
-        let over = (known.len() >= self.settings.names_max.max(1)).then(|| {
-            // Names that lead nowhere first: made-up ones should not push out those that are in use.
-            let worth = |app: &ResolvedApp| {
+        let evicted = (known.len() >= self.settings.names_max.max(1)).then(|| {
+            // Evict names without endpoints first, so that nonexistent names do not push out those in use.
+            let eviction_order = |app: &ResolvedApp| {
                 (app.discovery.has_endpoints(), app.used.load(Ordering::Relaxed))
             };
-            known.iter().min_by_key(|(_, app)| worth(app)).map(|(key, _)| key.clone())
+            known.iter().min_by_key(|(_, app)| eviction_order(app)).map(|(key, _)| key.clone())
         });
-        let over = over.flatten().and_then(|key| known.remove_entry(&key));
+        let evicted = evicted.flatten().and_then(|key| known.remove_entry(&key));
         let source = Arc::new(ConnectedSource {
             app_id: app_id.to_owned(),
             namespace: namespace.to_owned(),
@@ -154,27 +154,27 @@ impl Lookup {
             (Arc::downgrade(directory), key.to_owned(), Arc::downgrade(&source));
         let changed = move |set: &EndpointSet| {
             if let Some(directory) = to.upgrade() {
-                directory.set_elsewhere(&own_key, &own, &set.endpoints);
+                directory.set_resolved(&own_key, &own, &set.endpoints);
             }
         };
-        // Made while the directory waits, so that what is found first is not found too early.
-        let made = directory.begin_elsewhere(key, || {
-            let (world, found_by) = (Arc::clone(&self.world), Arc::clone(&source) as _);
+        // Created under the directory's lock, so that the first result cannot arrive before the entry exists.
+        let made = directory.add_resolved(key, || {
+            let (world, app_source) = (Arc::clone(&self.world), Arc::clone(&source) as _);
             let settings = self.settings.discovery.clone();
-            let discovery = Discovery::start(world, found_by, settings, changed);
+            let discovery = Discovery::start(world, app_source, settings, changed);
             let used = AtomicU64::new(self.world.mono().0);
             Arc::new(ResolvedApp { discovery, source, used })
         });
         known.insert(key.to_owned(), Arc::clone(&made));
         drop(known);
-        if let Some((key, _)) = over {
-            directory.end_elsewhere(&[key]);
+        if let Some((key, _)) = evicted {
+            directory.remove_resolved(&[key]);
         }
         self.sweep_later(directory);
         Some(made)
     }
 
-    /// Forgets names in time that are not called, with one task while there are any.
+    /// Starts the task that evicts idle names, unless it is running. The task ends when the cache is empty.
     fn sweep_later(self: &Arc<Self>, directory: &Arc<Directory>) {
         if self.sweeping.swap(true, Ordering::AcqRel) {
             return;
@@ -194,7 +194,7 @@ impl Lookup {
         drop(self.world.spawn("names of apps elsewhere", Box::pin(sweep)));
     }
 
-    /// True when nothing is left to look after.
+    /// Evicts idle names. Returns whether the cache is empty.
     fn sweep(&self, directory: &Directory) -> bool {
         let now = self.world.mono();
         let mut known = lock(&self.known);
@@ -205,7 +205,7 @@ impl Lookup {
         if empty {
             self.sweeping.store(false, Ordering::Release);
         }
-        directory.end_elsewhere(&keys);
+        directory.remove_resolved(&keys);
         drop(known);
         drop(gone);
         empty
@@ -221,23 +221,23 @@ impl ResolvedApp {
         &self.source.namespace
     }
 
-    /// Whether `source` is what finds its endpoints.
+    /// Whether `source` is this app's source.
     pub(crate) fn is_found_by(&self, source: &Weak<ConnectedSource>) -> bool {
         std::ptr::eq(Arc::as_ptr(&self.source), source.as_ptr())
     }
 
-    /// Says that it is called.
+    /// Records that the app was called.
     pub(crate) fn used(&self) {
         self.used.store(self.source.world.mono().0, Ordering::Relaxed);
         self.discovery.used();
     }
 
-    /// Says that an instance was not reached: perhaps there are others by now.
+    /// Requests an early refresh, because an instance was unreachable.
     pub(crate) fn refresh_soon(&self) {
         self.discovery.refresh();
     }
 
-    /// Waits for the end of the first lookup. Answers why nothing is known, if nothing is.
+    /// Waits for the first lookup to finish. Fails if no lookup has succeeded yet.
     pub(crate) async fn settled(&self, deadline: Deadline) -> Result<(), CallError> {
         let set = self.discovery.settled(deadline).await;
         if set.found_at.is_some() {
@@ -245,7 +245,7 @@ impl ResolvedApp {
         }
         let reason = match &set.stale {
             Some(error) => {
-                // The next call need not wait for the end of a long pause.
+                // Cut the backoff short for the next call.
                 self.discovery.refresh();
                 error.to_string()
             }
@@ -271,13 +271,13 @@ pub(crate) struct ConnectedSource {
     directory: Weak<Directory>,
     world: Arc<dyn World>,
     channels: Mutex<Channels>,
-    /// Endpoints that could not be connected to the last time; they come last the next time.
+    /// Endpoints whose last connection attempt failed; they are tried last.
     failed: Mutex<HashSet<Arc<str>>>,
     /// An endpoint to which there is no channel because this runtime has no connector.
     unconnected: Mutex<Option<String>>,
 }
 
-/// Said of endpoints when there is no connector.
+/// The error message for endpoints that cannot be reached because there is no connector.
 const NO_CONNECTOR: &str = "this runtime has no identity that runtimes of other hosts would know it by; give it one, and them \
                             (see \"several hosts\" in the documentation)";
 
@@ -314,8 +314,8 @@ impl ConnectedSource {
         Ok(Found { endpoints, valid_for })
     }
 
-    /// Makes channels to endpoints that have none yet, and keeps each as soon as it is there. Answers why one is missing,
-    /// if one is.
+    /// Connects to the endpoints that have no channel yet, and stores each channel as soon as it is made. Returns the
+    /// error of a missing one, if any is missing.
     async fn connect(
         &self,
         endpoints: &[Endpoint],
@@ -327,11 +327,11 @@ impl ConnectedSource {
         };
         let (connected, mut rest): (Vec<&Endpoint>, Vec<&Endpoint>) =
             endpoints.iter().partition(has_channel);
-        self.put_in_order(&mut rest);
+        self.sort_failed_last(&mut rest);
         let (mut missing, world) = (rest.len(), &*self.world);
         let connect = |endpoint: &Endpoint| {
             let endpoint = endpoint.clone();
-            // Until it is there.
+            // The endpoint counts as failed until it has connected.
             lock(&self.failed).insert(Arc::clone(&endpoint.name));
             async move {
                 let connecting = connector.connect(&self.app_id, &self.namespace, &endpoint);
@@ -365,8 +365,8 @@ impl ConnectedSource {
         failure.or_else(|| (missing > 0).then(|| "its endpoints do not answer".to_owned()))
     }
 
-    /// Those that did not fail come first. When all have, every one gets another chance.
-    fn put_in_order(&self, endpoints: &mut [&Endpoint]) {
+    /// Sorts endpoints that failed last. When all have failed, the failures are forgotten.
+    fn sort_failed_last(&self, endpoints: &mut [&Endpoint]) {
         let mut failed = lock(&self.failed);
         failed.retain(|name| endpoints.iter().any(|endpoint| endpoint.name == *name));
         endpoints.sort_by_key(|endpoint| failed.contains(&endpoint.name));

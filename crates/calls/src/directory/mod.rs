@@ -1,8 +1,8 @@
 //! The service directory: the apps that can be called, by id and namespace, and external services, by name.
 //!
 //! An app is known because this process hosts it ([`Directory::register`]), because another one of this machine does
-//! ([`Directory::set_peer_instances`]), or because name resolution has found it on other hosts ([`Directory::find`]). Instances
-//! of this machine are called round-robin; those of other hosts get what these cannot take.
+//! ([`Directory::set_peer_instances`]), or because name resolution has found it on other hosts ([`Directory::find`]).
+//! Instances on this machine are called round-robin; those on other hosts get the calls that these cannot take.
 //!
 //! Read on every call and written when something starts or stops, so readers take a snapshot without a lock and writers
 //! replace it whole.
@@ -37,11 +37,11 @@ const DEFAULT: &str = "default";
 /// The apps and external services that can be called.
 #[derive(Default)]
 pub struct Directory {
-    /// For what asks again later.
+    /// Given to `Instances`, so that a retry can look the app up again.
     own: Weak<Self>,
     table: ArcSwap<Table>,
     registered: Mutex<Registered>,
-    /// A box of its own, because what is swapped has to have a size.
+    /// Boxed, because `ArcSwap` needs a sized type.
     connector: ArcSwapOption<Box<dyn PeerConnector>>,
     lookup: ArcSwapOption<Lookup>,
 }
@@ -52,16 +52,16 @@ struct Registered {
     apps: Vec<Entry>,
     peers: Vec<Entry>,
     /// By `id.namespace`.
-    elsewhere: HashMap<String, Elsewhere>,
-    /// The zone of this machine, as name resolution has it.
+    elsewhere: HashMap<String, Resolved>,
+    /// The zone of this machine, from the name resolution settings.
     zone: Option<Arc<str>>,
-    /// The zone of this process, as its settings have it.
+    /// The zone of this process, from its own settings.
     own_zone: Option<Arc<str>>,
     endpoints: Vec<Arc<HttpEndpoint>>,
 }
 
-/// What name resolution has found of an app.
-struct Elsewhere {
+/// The endpoints that name resolution has found for an app.
+struct Resolved {
     app: Arc<ResolvedApp>,
     discovered: Arc<[Endpoint]>,
 }
@@ -76,7 +76,7 @@ struct Entry {
     leaving: bool,
 }
 
-/// An instance of an app that another process of this machine has.
+/// An instance of an app that another process of this machine hosts.
 #[derive(Debug)]
 pub struct PeerInstance {
     /// Its id.
@@ -105,28 +105,29 @@ impl Directory {
         Arc::new_cyclic(|own| Self { own: Weak::clone(own), ..Self::default() })
     }
 
-    /// Makes an instance of an app callable for as long as the registration lives. Instances of one app take turns.
+    /// Makes an instance of an app callable for as long as the registration lives. Instances of one app are called
+    /// round-robin.
     pub fn register(
         self: &Arc<Self>,
         app_id: &str,
         namespace: &str,
         channel: Arc<AppChannel>,
     ) -> Registration {
-        self.enter(app_id, namespace, Some(channel), false)
+        self.add_entry(app_id, namespace, Some(channel), false)
     }
 
-    /// Makes an app known that has no port: calling it says so, instead of that there is no such app.
+    /// Registers an app that has no port, so that calls to it report that and not an unknown app.
     pub fn register_without_port(self: &Arc<Self>, app_id: &str, namespace: &str) -> Registration {
-        self.enter(app_id, namespace, None, false)
+        self.add_entry(app_id, namespace, None, false)
     }
 
-    /// Makes it known of an app that it takes no new calls: it is not found here any more, and callers that have found it
-    /// before are told to go elsewhere, or to come back.
+    /// Marks an app as accepting no new calls: it is no longer found here, and callers that resolved it earlier get an
+    /// error that lets them fail over or retry.
     pub fn register_leaving(self: &Arc<Self>, app_id: &str, namespace: &str) -> Registration {
-        self.enter(app_id, namespace, None, true)
+        self.add_entry(app_id, namespace, None, true)
     }
 
-    fn enter(
+    fn add_entry(
         self: &Arc<Self>,
         app_id: &str,
         namespace: &str,
@@ -149,7 +150,7 @@ impl Directory {
         })
     }
 
-    /// Replaces what is known of the apps of other processes.
+    /// Replaces the instances of apps of other processes.
     pub fn set_peer_instances(&self, apps: Vec<PeerInstance>) {
         self.change(|registered| {
             let entry = |app: PeerInstance| Entry {
@@ -165,12 +166,13 @@ impl Directory {
         });
     }
 
-    /// Says where this process stands. Apps of the same machine that stand elsewhere get what those that are near cannot take.
+    /// Sets the zone of this process. Instances on this machine in another zone get only the calls that those in this
+    /// zone cannot take.
     pub fn set_zone(&self, zone: Option<Arc<str>>) {
         self.change(|registered| registered.own_zone = zone);
     }
 
-    /// Says how large the share of this process's own instances of an app is in relation to others.
+    /// Sets the weight of a registered instance: its share of the calls relative to other instances.
     pub fn set_weight(&self, registration: &Registration, weight: u32) {
         self.change(|registered| {
             let own = registered.apps.iter_mut().filter(|app| app.number == registration.number);
@@ -178,18 +180,17 @@ impl Directory {
         });
     }
 
-    /// Says how apps of other hosts are reached from now on; `None` for not at all.
+    /// Sets the connector for apps on other hosts; with `None` they are unreachable.
     pub fn set_peer_connector(&self, connector: Option<Box<dyn PeerConnector>>) {
         self.connector.store(connector.map(Arc::new));
     }
 
-    /// How apps of other hosts are reached.
+    /// The connector for apps on other hosts.
     pub(crate) fn peer_connector(&self) -> Option<Arc<Box<dyn PeerConnector>>> {
         self.connector.load_full()
     }
 
-    /// Says where apps are looked for that this machine does not have; `None` for nowhere. What was found elsewhere
-    /// before is forgotten.
+    /// Sets the resolver for apps on other hosts; `None` turns resolution off. Earlier results are discarded.
     pub fn set_lookup(&self, lookup: Option<Arc<Lookup>>) {
         let zone = lookup.as_ref().and_then(|lookup| lookup.zone().cloned());
         self.lookup.store(lookup);
@@ -200,28 +201,24 @@ impl Directory {
         drop(before);
     }
 
-    /// Where apps are looked for that this machine does not have.
+    /// The resolver for apps on other hosts.
     #[must_use]
     pub fn lookup(&self) -> Option<Arc<Lookup>> {
         self.lookup.load_full()
     }
 
-    /// A name is looked for from now on.
-    fn begin_elsewhere(
-        &self,
-        key: &str,
-        make: impl FnOnce() -> Arc<ResolvedApp>,
-    ) -> Arc<ResolvedApp> {
+    /// Adds a name that is resolved from now on.
+    fn add_resolved(&self, key: &str, make: impl FnOnce() -> Arc<ResolvedApp>) -> Arc<ResolvedApp> {
         self.change(|registered| {
             let app = make();
-            let found = Elsewhere { app: Arc::clone(&app), discovered: Arc::default() };
+            let found = Resolved { app: Arc::clone(&app), discovered: Arc::default() };
             registered.elsewhere.insert(key.to_owned(), found);
             app
         })
     }
 
-    /// What `source` has found of a name that is looked for.
-    fn set_elsewhere(
+    /// Stores the endpoints that `source` has found for a name.
+    fn set_resolved(
         &self,
         key: &str,
         source: &Weak<ConnectedSource>,
@@ -235,8 +232,8 @@ impl Directory {
         });
     }
 
-    /// These names are not looked for any more.
-    fn end_elsewhere(&self, keys: &[String]) {
+    /// Removes resolved names.
+    fn remove_resolved(&self, keys: &[String]) {
         if keys.is_empty() {
             return;
         }
@@ -261,15 +258,15 @@ impl Directory {
         }
     }
 
-    /// Replaces the external services that have names. Of two with the same name the later one holds.
+    /// Replaces the named external services. Of two with the same name the later one wins.
     pub fn set_endpoints(&self, endpoints: Vec<HttpEndpoint>) {
         self.change(|registered| {
             registered.endpoints = endpoints.into_iter().map(Arc::new).collect();
         });
     }
 
-    /// What `address` (an app id, `id.namespace`, an endpoint's name, or a URL, percent-encoded or not) stands for when
-    /// an app of `namespace` says it.
+    /// Resolves `address` (an app id, `id.namespace`, an endpoint's name, or a URL, percent-encoded or not) for a
+    /// caller in `namespace`.
     ///
     /// # Errors
     /// [`CallError::NotFound`] and [`CallError::BadTarget`].
@@ -291,7 +288,7 @@ impl Directory {
         found.map(|app| Target::App(Arc::clone(app))).ok_or_else(|| not_found(app, namespace))
     }
 
-    /// The app of `before` as it is now. One that restarts comes back as another instance, perhaps of another process.
+    /// The current instances of the app of `before`. A restarted app is a new instance, perhaps of another process.
     pub(crate) fn again(&self, before: &Arc<Instances>) -> Arc<Instances> {
         let key = key(before.app_id(), before.namespace());
         let now = self.table.load().app(&key).map_or_else(|| Arc::clone(before), Arc::clone);
@@ -303,31 +300,32 @@ impl Directory {
         now
     }
 
-    /// The same as [`Directory::resolve`], and an app that is not here is looked for where [`Directory::set_lookup`] says.
-    /// The first call waits for what the first look brings, until `deadline`; where the app is here as well, the call does
-    /// not wait. Last, an id without a namespace finds an app of this machine in another one.
+    /// Like [`Directory::resolve`], but also looks the app up on other hosts with the resolver of
+    /// [`Directory::set_lookup`]. The first call waits for the first lookup, until `deadline`, unless the app also has
+    /// an instance on this machine. As a last resort, an id without a namespace matches an app of this machine in any
+    /// namespace.
     ///
     /// # Errors
-    /// The same, and [`CallError::Unresolved`] or [`CallError::NoRouteToPeer`] when nothing could be found out.
+    /// As `resolve`, and [`CallError::Unresolved`] or [`CallError::NoRouteToPeer`] when the lookup fails.
     pub async fn find(
         self: &Arc<Self>,
         address: &str,
         namespace: &str,
         deadline: Deadline,
     ) -> Result<Target, CallError> {
-        let found = self.look_for(address, namespace, deadline).await;
+        let found = self.resolve_with_lookup(address, namespace, deadline).await;
         let is_unknown = matches!(
             found,
             Err(CallError::NotFound { .. }
                 | CallError::Unresolved { .. }
                 | CallError::NoRouteToPeer { .. })
         );
-        // What has a dot names its namespace, and no app id has one.
+        // An address with a dot names its namespace and matches nothing here, since no app id has a dot.
         let elsewhere = is_unknown.then(|| self.table.load().of_any_namespace(address).cloned());
         elsewhere.flatten().map_or(found, |app| Ok(Target::App(app)))
     }
 
-    async fn look_for(
+    async fn resolve_with_lookup(
         self: &Arc<Self>,
         address: &str,
         namespace: &str,
@@ -345,11 +343,11 @@ impl Directory {
         };
         let Some(lookup) = self.lookup.load_full() else { return known };
         let (key, own_namespace) = (key(app, own_namespace), named(own_namespace));
-        let Some(looked_for) = lookup.resolve(self, &key, app, own_namespace) else { return known };
+        let Some(resolved) = lookup.resolve(self, &key, app, own_namespace) else { return known };
         if matches!(&known, Ok(Target::App(app)) if !app.channels().is_empty()) {
             return known;
         }
-        let settled = Box::pin(looked_for.settled(deadline)).await;
+        let settled = Box::pin(resolved.settled(deadline)).await;
         match (self.resolve(address, namespace), settled) {
             (Err(CallError::NotFound { .. }), Err(unknown)) => Err(unknown),
             (found, _) => found,
@@ -381,12 +379,12 @@ fn not_found(app: &str, namespace: &str) -> CallError {
     CallError::NotFound { app: app.to_owned(), namespace: named(namespace).to_owned() }
 }
 
-/// An app without a namespace is in the one called `default`, and may be called there by its full name.
+/// The key `id.namespace`. An app without a namespace is in `default`, and can be called by that full name.
 pub(crate) fn key(app_id: &str, namespace: &str) -> String {
     [app_id, ".", named(namespace)].concat()
 }
 
-/// The namespace's name, also where it is left out.
+/// The namespace, or `default` if it is empty.
 pub(crate) fn named(namespace: &str) -> &str {
     if namespace.is_empty() { DEFAULT } else { namespace }
 }
@@ -414,7 +412,7 @@ mod tests {
     use super::Directory;
 
     #[test]
-    fn without_a_namespace_is_in_the_default_one() {
+    fn an_app_without_a_namespace_is_in_the_default_one() {
         let directory = Directory::new();
         let _here = directory.register_without_port("shop", "");
         for (address, from) in

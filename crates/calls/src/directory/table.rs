@@ -1,7 +1,7 @@
 //! An immutable snapshot of the directory: the instances of each app, and the apps that lost their last one recently.
 
 use super::{
-    DEFAULT, Directory, Elsewhere, Entry, HttpEndpoint, Instances, Member, Registered, key,
+    DEFAULT, Directory, Entry, HttpEndpoint, Instances, Member, Registered, Resolved, key,
 };
 use crate::discovery::{Endpoint, EndpointAddress};
 use outrigger_resilience::WEIGHT_MAX;
@@ -10,8 +10,8 @@ use std::{
     sync::{Arc, Weak},
 };
 
-/// Most apps that are remembered though they have no instance any more.
-const AWAY_MAX: usize = 1_000;
+/// The maximum number of apps remembered without an instance.
+const ABSENT_APPS_MAX: usize = 1_000;
 
 type Apps = HashMap<String, Arc<Instances>>;
 
@@ -19,62 +19,62 @@ type Apps = HashMap<String, Arc<Instances>>;
 pub(super) struct Table {
     /// By `id.namespace`.
     pub(super) apps: Apps,
-    /// The same without what other processes host.
+    /// The same, for the apps of this process only.
     pub(super) hosted: Apps,
-    /// Those that had an instance before and have none: they may only be starting again.
-    away: Apps,
-    /// Apps of this process that take no new calls.
+    /// Apps that have lost their last instance; they may only be restarting.
+    absent: Apps,
+    /// Apps of this process that accept no new calls.
     pub(super) leaving: HashSet<String>,
     pub(super) endpoints: HashMap<String, Arc<HttpEndpoint>>,
 }
 
 impl Table {
-    /// What follows from `registered` after `self`, in the directory `own`.
+    /// The table that succeeds `self`, built from `registered`, for the directory `own`.
     pub(super) fn next(&self, registered: &Registered, own: &Weak<Directory>) -> Self {
-        let nowhere = HashMap::new();
+        let no_remote_apps = HashMap::new();
         let apps = || registered.apps.iter().filter(|entry| !entry.leaving);
-        let hosted = registered.instances(apps(), &nowhere, own);
+        let hosted = registered.instances(apps(), &no_remote_apps, own);
         let leaving = registered.apps.iter().filter(|entry| entry.leaving);
         let leaving = leaving.map(|entry| key(&entry.app_id, &entry.namespace)).collect();
         let apps = match registered.peers.is_empty() && registered.elsewhere.is_empty() {
             true => hosted.clone(),
-            // Those of this process first: theirs are the access lists that hold here.
+            // This process's instances come first: their access lists are the ones that apply here.
             false => {
                 registered.instances(apps().chain(&registered.peers), &registered.elsewhere, own)
             }
         };
-        let away = self.away(&apps);
+        let absent = self.absent(&apps);
         let named = |endpoint: &Arc<HttpEndpoint>| (endpoint.name.clone(), Arc::clone(endpoint));
         let endpoints = registered.endpoints.iter().map(named).collect();
-        Self { apps, hosted, away, leaving, endpoints }
+        Self { apps, hosted, absent, leaving, endpoints }
     }
 
-    /// Those of before that have no instance among `apps`.
-    fn away(&self, apps: &Apps) -> Apps {
-        let is_away = |key: &String| apps.get(key).is_none_or(|app| app.channels().is_empty());
-        let left = self.apps.iter().filter(|(key, _)| is_away(key));
+    /// The apps of this table that have no instance in `apps`.
+    fn absent(&self, apps: &Apps) -> Apps {
+        let is_absent = |key: &String| apps.get(key).is_none_or(|app| app.channels().is_empty());
+        let left = self.apps.iter().filter(|(key, _)| is_absent(key));
         let left = left.filter_map(|(key, app)| Some((key.clone(), Arc::new(app.left()?))));
-        let before = self.away.iter().filter(|(key, app)| is_away(key) && app.may_return());
+        let before = self.absent.iter().filter(|(key, app)| is_absent(key) && app.may_return());
         let before = before.map(|(key, app)| (key.clone(), Arc::clone(app)));
-        left.chain(before).take(AWAY_MAX).collect()
+        left.chain(before).take(ABSENT_APPS_MAX).collect()
     }
 
-    /// An app by `id.namespace`: as it is, or as it was a moment ago if it has no instance now.
+    /// An app by `id.namespace`. One that recently lost its last instance is still found, without instances.
     pub(super) fn app(&self, key: &str) -> Option<&Arc<Instances>> {
         let known = self.apps.get(key);
         if known.is_some_and(|app| !app.channels().is_empty()) {
             return known;
         }
-        self.away.get(key).filter(|app| app.may_return()).or(known)
+        self.absent.get(key).filter(|app| app.may_return()).or(known)
     }
 
-    /// An app of this machine, whatever its namespace: that without a name first, then by the alphabet.
+    /// An app of this machine in any namespace: the default namespace first, then alphabetically.
     pub(super) fn of_any_namespace(&self, app_id: &str) -> Option<&Arc<Instances>> {
         let is_here = |app: &&Arc<Instances>| app.app_id() == app_id && app.is_of_this_machine();
         let order = |app: &&Arc<Instances>| {
             (app.channels().is_empty(), !app.is_of(DEFAULT), app.namespace().to_owned())
         };
-        self.apps.values().chain(self.away.values()).filter(is_here).min_by_key(order)
+        self.apps.values().chain(self.absent.values()).filter(is_here).min_by_key(order)
     }
 }
 
@@ -82,7 +82,7 @@ impl Registered {
     fn instances<'a>(
         &'a self,
         entries: impl Iterator<Item = &'a Entry>,
-        elsewhere: &'a HashMap<String, Elsewhere>,
+        elsewhere: &'a HashMap<String, Resolved>,
         own: &Weak<Directory>,
     ) -> Apps {
         let mut apps: HashMap<String, (&str, &str, Vec<Member>)> = HashMap::new();
@@ -90,14 +90,14 @@ impl Registered {
         for Entry { app_id, namespace, channel, weight, zone, .. } in entries {
             let app = apps.entry(key(app_id, namespace));
             let (.., members) = app.or_insert_with(|| (app_id, namespace, Vec::new()));
-            // One of this machine is near, unless both it and its caller name a zone, and another one.
+            // An instance on this machine is local, unless both it and the caller have a zone and the zones differ.
             let here = own_zone.is_none() || zone.is_none() || own_zone == zone.as_ref();
             let zone = zone.clone().filter(|_| !here);
             let member = |channel| Member { channel, weight: *weight, priority: 0, zone, here };
             members.extend(channel.clone().map(member));
         }
-        for (key, Elsewhere { app: found, discovered }) in elsewhere {
-            // One that is looked for and not found is not known.
+        for (key, Resolved { app: found, discovered }) in elsewhere {
+            // An app whose lookup has found nothing stays unknown.
             if !apps.contains_key(key) && discovered.is_empty() {
                 continue;
             }
@@ -110,7 +110,7 @@ impl Registered {
             let lookup = elsewhere.get(&key).map(|found| Arc::clone(&found.app));
             let zone = own_zone.cloned();
             let app = Instances::new(app_id, namespace, members, zone, lookup);
-            (key, Arc::new(app.known_to(Weak::clone(own))))
+            (key, Arc::new(app.in_directory(Weak::clone(own))))
         };
         apps.into_iter().map(made).collect()
     }

@@ -19,8 +19,8 @@ use std::{
     time::Duration,
 };
 
-/// For how long an app without instances is expected back. After that it is unknown again.
-const AWAY_FOR: Duration = Duration::from_secs(600);
+/// How long an app without instances is expected back. After that it is unknown again.
+const ABSENT_FOR: Duration = Duration::from_secs(600);
 
 /// Something that can be called.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ impl Target {
         Self::App(Arc::new(Instances::new(app_id, namespace, Vec::new(), None, None)))
     }
 
-    /// The id by which breakers, headers and metrics know it.
+    /// The target's id in breakers, headers and metrics.
     #[must_use]
     pub fn id(&self) -> &str {
         match self {
@@ -50,8 +50,8 @@ impl Target {
         }
     }
 
-    /// What tells it from every other target: apps of one id in two namespaces, and an endpoint of that name, have nothing in
-    /// common.
+    /// A key that is unique to the target: it differs for apps with one id in two namespaces, and for an endpoint of
+    /// that name.
     pub(crate) fn scope(&self) -> String {
         match self {
             Self::App(app) => format!("app\n{}\n{}", app.app_id, app.namespace),
@@ -60,7 +60,7 @@ impl Target {
         }
     }
 
-    /// What a policy knows a path by: a URL has one of its own, which stands in front.
+    /// The operation name of `path` for policies. A URL's own path is prepended.
     pub(crate) fn operation<'a>(&self, path: &'a str) -> Cow<'a, str> {
         match self {
             Self::Url(base) if !base.path().is_empty() => [base.path(), path].concat().into(),
@@ -68,8 +68,8 @@ impl Target {
         }
     }
 
-    /// Makes a request one to an external service, if it is one: its own headers, and its path in front. Hands back the
-    /// service where it has connections of its own.
+    /// For an external service, adds its headers to the request and prepends its base path. Returns the service if it
+    /// has its own connections.
     pub(crate) fn address(
         &self,
         request: &mut Outgoing,
@@ -103,23 +103,23 @@ impl fmt::Display for Target {
     }
 }
 
-/// In which a call names what it requires of its callee, separated by commas.
+/// The header in which a call lists the capabilities it requires of its callee, separated by commas.
 pub(crate) const REQUIREMENTS: HeaderName = HeaderName::from_static("outrigger-needs");
 
-/// What a call requires of its callee beyond being there; nothing, for most. An instance may say that it does not do one
-/// thing at the moment and does the others; what no instance has ever spoken of is taken to be done by all.
+/// The capabilities that a call requires of its callee; none, for most calls. An instance can report single
+/// capabilities as not ready; any other capability counts as ready.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Requirements(Vec<HeaderValue>);
 
 impl Requirements {
     pub(crate) const NONE: Self = Self(Vec::new());
 
-    /// Those of a call with these headers.
+    /// The requirements of a call with these headers.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         Self(headers.get_all(REQUIREMENTS).iter().cloned().collect())
     }
 
-    /// The first of them that is among `unready`.
+    /// The first requirement that is in `unready`.
     pub(crate) fn missing(&self, unready: &BTreeSet<String>) -> Option<&str> {
         let lines = self.0.iter().filter_map(|line| line.to_str().ok());
         let mut names = lines.flat_map(|line| line.split(',')).map(str::trim);
@@ -135,36 +135,36 @@ impl Requirements {
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) channel: Arc<AppChannel>,
-    /// Its share of the traffic in relation to the others.
+    /// The instance's share of the traffic relative to the others.
     pub(crate) weight: u32,
-    /// It gets nothing while one with a lower one can be reached.
+    /// The instance gets no calls while one with a lower value is reachable.
     pub(crate) priority: u16,
-    /// Where it stands, if it is elsewhere.
+    /// The instance's zone, unless it is local.
     pub(crate) zone: Option<Arc<str>>,
-    /// Whether it is on this machine, and not said to be in another zone.
+    /// Whether the instance is on this machine, and not configured to be in another zone.
     pub(crate) here: bool,
 }
 
-/// The live instances of one app, near ones first: this machine's, those of its zone, the others, and each of these by
+/// The live instances of one app, in groups, nearest first: this machine, its zone, the rest, and each of these by
 /// priority.
 #[derive(Debug)]
 pub struct Instances {
     app_id: String,
     namespace: String,
-    /// With what is known of each.
+    /// The instances with their weight, priority and zone.
     pub(crate) members: Box<[Member]>,
     channels: Box<[Arc<AppChannel>]>,
-    /// Where each of these groups ends.
+    /// The end index of each group.
     ends: Box<[usize]>,
     /// The zone of this machine, if it has a name.
     pub(crate) zone: Option<Arc<str>>,
     has_peers: bool,
-    /// By what the app is looked for elsewhere, if it is.
+    /// The app's name resolution entry, if it is also looked up on other hosts.
     pub(crate) lookup: Option<Opaque<Arc<ResolvedApp>>>,
     turn: AtomicUsize,
-    /// Who knows what becomes of them.
+    /// The directory in which the app can be looked up again.
     directory: Weak<Directory>,
-    /// Where there are none any more: the last one, and since when.
+    /// For an app that has lost all instances: its last channel, and when it was lost.
     left: Option<(Arc<AppChannel>, Mono)>,
 }
 
@@ -206,32 +206,32 @@ impl Instances {
         }
     }
 
-    /// The same, of which `directory` knows what becomes of them.
-    pub(super) fn known_to(self, directory: Weak<Directory>) -> Self {
+    /// Sets the directory in which the app can be looked up again.
+    pub(super) fn in_directory(self, directory: Weak<Directory>) -> Self {
         Self { directory, ..self }
     }
 
-    /// The app once none of them is there any more; `None` where none ever was.
+    /// The entry for this app after it has lost all instances; `None` if it had none.
     pub(super) fn left(&self) -> Option<Self> {
         let last = self.channels.first()?;
         let left = Some((Arc::clone(last), last.world.mono()));
         let (directory, zone) = (Weak::clone(&self.directory), self.zone.clone());
         let none = Self::new(&self.app_id, &self.namespace, Vec::new(), zone, None);
-        Some(Self { left, ..none.known_to(directory) })
+        Some(Self { left, ..none.in_directory(directory) })
     }
 
-    /// Whether none was there for so short a time that the app may only be starting again.
+    /// Whether the app lost its last instance so recently that it may only be restarting.
     pub(super) fn may_return(&self) -> bool {
         let left = self.left.as_ref();
-        left.is_some_and(|(last, since)| last.world.mono().since(*since) < AWAY_FOR)
+        left.is_some_and(|(last, since)| last.world.mono().since(*since) < ABSENT_FOR)
     }
 
-    /// The app as it is now, after others have been tried or none was there.
+    /// The app's current instances, for a retry.
     pub(crate) fn again(self: &Arc<Self>) -> Arc<Self> {
         self.directory.upgrade().map_or_else(|| Arc::clone(self), |known| known.again(self))
     }
 
-    /// The app.
+    /// The app's id.
     #[must_use]
     pub fn app_id(&self) -> &str {
         &self.app_id
@@ -243,7 +243,7 @@ impl Instances {
         &self.namespace
     }
 
-    /// Whether it is of this namespace. An app that names none is in `default`.
+    /// Whether the app is in this namespace. An app that names none is in `default`.
     #[must_use]
     pub fn is_of(&self, namespace: &str) -> bool {
         super::named(&self.namespace) == super::named(namespace)
@@ -259,37 +259,38 @@ impl Instances {
         self.channels.iter().any(|own| Arc::ptr_eq(own, channel))
     }
 
-    /// What the app speaks, or spoke when it was there last.
+    /// The app's protocol, or that of its last instance if it has none now.
     #[must_use]
     pub fn protocol(&self) -> Option<AppProtocol> {
         let last = self.left.as_ref().map(|(last, _)| last);
         self.channels.first().or(last).map(|channel| channel.protocol())
     }
 
-    /// Whether one of them is on this machine, or was.
+    /// Whether an instance is, or the last one was, on this machine.
     pub(super) fn is_of_this_machine(&self) -> bool {
         let last = self.left.iter().map(|(last, _)| last);
         self.channels.iter().chain(last).any(|channel| !channel.is_remote())
     }
 
-    /// Whether some of them are elsewhere.
+    /// Whether any instance is on another host or in another zone.
     pub(crate) fn is_spread(&self) -> bool {
         self.members.iter().any(|member| !member.here)
     }
 
-    /// Whether one of them has to be told who calls: an app of another process, or one with limits for each caller.
+    /// Whether an instance needs the caller's identity: an app of another process, or one with per-caller limits.
     pub(crate) fn needs_call_info(&self) -> bool {
         let own = self.channels.first().and_then(|channel| channel.inbound());
         self.has_peers
             || own.is_some_and(|inbound| inbound.policy().options().limits.need_call_info())
     }
 
-    /// The next one in round-robin order, near ones first, passing over unhealthy ones and, while there is another, over
-    /// those in `tried` and those to which no connection came up lately.
+    /// Picks the next instance in round-robin order, nearest group first. Skips unhealthy instances and, while there is
+    /// another, those in `tried` and those that were recently unreachable.
     ///
     /// # Errors
-    /// [`CallError::Away`] when the last one has just gone, [`CallError::NoEndpoint`] when there is no instance with a port,
-    /// [`CallError::Unhealthy`] when none is healthy, [`CallError::Unready`] when none that is does what is required.
+    /// [`CallError::Away`] when the last instance has just gone, [`CallError::NoEndpoint`] when there is no instance
+    /// with a port, [`CallError::Unhealthy`] when none is healthy, [`CallError::Unready`] when no healthy one meets the
+    /// requirements.
     pub(crate) fn pick(
         &self,
         tried: &[Arc<AppChannel>],
@@ -308,10 +309,10 @@ impl Instances {
             .or_else(|| near_first().find(takes));
         picked.cloned().ok_or_else(|| {
             let app = self.app_id.clone();
-            let well = self.channels.iter().filter(|channel| channel.is_healthy());
-            match well.filter_map(|channel| channel.missing(required)).next() {
+            let healthy = self.channels.iter().filter(|channel| channel.is_healthy());
+            match healthy.filter_map(|channel| channel.missing(required)).next() {
                 _ if count == 0 && self.left.is_none() => CallError::NoEndpoint { app },
-                // Those whose process is gone are still listed for a moment.
+                // Instances whose process is gone stay listed for a moment.
                 None if self.channels.iter().all(|channel| channel.is_gone()) => {
                     CallError::Away { app }
                 }
@@ -321,7 +322,7 @@ impl Instances {
         })
     }
 
-    /// All of them, group by group, each beginning where it is in its turn.
+    /// All instances, group by group, each group rotated to the instance whose turn it is.
     fn near_first(&self, turn: usize) -> impl Iterator<Item = &Arc<AppChannel>> {
         let starts = iter::once(0).chain(self.ends.iter().copied());
         starts.zip(self.ends.iter().copied()).flat_map(move |(start, end)| {
@@ -332,13 +333,13 @@ impl Instances {
     }
 }
 
-/// Which of a group has its turn: each as often as its weight says, spread evenly.
+/// The index of the member whose turn it is: weighted round-robin, evenly interleaved.
 fn first_of(group: &[Member], turn: usize) -> usize {
     let Some(first) = group.first() else { return 0 };
     if group.iter().all(|member| member.weight == first.weight) {
         return turn % group.len();
     }
-    // Multiples of the golden ratio, less their whole part, fill the unit interval evenly from the first one on.
+    // The fractional parts of multiples of the golden ratio fill the unit interval evenly from the start.
     let spot = (turn as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
     let sum: u64 = group.iter().map(|member| u64::from(member.weight)).sum();
     let mut left = (spot * sum) >> 32;
@@ -352,18 +353,19 @@ fn first_of(group: &[Member], turn: usize) -> usize {
     0
 }
 
-/// An external HTTP service that has a name here.
+/// A named external HTTP service.
 #[derive(Clone, Debug)]
 pub struct HttpEndpoint {
     /// Its name.
     pub name: String,
-    /// Where it is.
+    /// Its base URL.
     pub base: Base,
-    /// Added to every call.
+    /// Headers added to every call.
     pub headers: Vec<(HeaderName, HeaderValue)>,
-    /// How it is trusted and how we show who we are, if not in the usual way.
+    /// Custom root certificates and client certificate, if any.
     pub tls: Option<Arc<ClientTls>>,
-    /// Its own connections, made by [`crate::OutboundClient::outside`]. Without, it shares them with others of the same URL.
+    /// Its own connections, made by [`crate::OutboundClient::outside`]. With `None` it shares connections with other
+    /// targets of the same URL.
     pub own: Option<Arc<External>>,
 }
 
@@ -382,7 +384,7 @@ impl Base {
     /// Parses `http(s)://host[:port][/path]`.
     ///
     /// # Errors
-    /// [`CallError::BadTarget`] for anything else: user names, queries and fragments have no place here.
+    /// [`CallError::BadTarget`] for anything else, such as a URL with a user name, query or fragment.
     pub fn parse(url: &str) -> Result<Self, CallError> {
         let bad = |reason| CallError::BadTarget { target: url.to_owned(), reason };
         let uri: Uri = url.parse().map_err(|_| bad("it is not a URL"))?;
@@ -425,7 +427,7 @@ impl Base {
         Ok(Self { text: root + path, https, host, port, authority: value, path_start })
     }
 
-    /// The whole of it, in lower case up to the path, without a trailing slash.
+    /// The whole URL, in lower case up to the path, without a trailing slash.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
@@ -443,7 +445,7 @@ impl Base {
         &self.host
     }
 
-    /// The port, also when the URL does not say it.
+    /// The port; the scheme's default if the URL has none.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
@@ -459,14 +461,14 @@ impl Base {
         &self.authority
     }
 
-    /// Scheme, host and port: what all addresses of one server have in common.
+    /// The origin: scheme, host and port.
     #[must_use]
     pub fn root(&self) -> &str {
         &self.text[..self.path_start]
     }
 }
 
-/// What an address says, whether or not there is such a target.
+/// A parsed address; the target need not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ParsedAddress<'a> {
     Url(Base),
@@ -475,8 +477,8 @@ pub(crate) enum ParsedAddress<'a> {
 }
 
 impl<'a> ParsedAddress<'a> {
-    /// Reads an address as it stands in a path or header: perhaps percent-encoded, perhaps with the slashes of a URL
-    /// run together where the path was cleaned on the way.
+    /// Parses an address from a path or header. It may be percent-encoded, and path normalisation may have merged the
+    /// slashes of a URL.
     pub(crate) fn parse(text: &'a str) -> Result<Self, CallError> {
         let bad = |reason| CallError::BadTarget { target: text.to_owned(), reason };
         let decoded =
@@ -574,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_of_one_target_is_of_no_other() {
+    fn apps_in_different_namespaces_have_different_scopes() {
         let app = |namespace| super::Target::absent("orders", namespace).scope();
         assert_ne!(app("dev"), app("prod"));
         assert_eq!(app("dev"), app("dev"));

@@ -8,7 +8,7 @@
 use super::{CallFallback, ReplayableBody, StaticAnswer};
 use crate::{
     Body, Invocation, fault_injection, grpc,
-    invoke::{Flowing, observed},
+    invoke::{PolledFrame, observed},
     response_cache::{DEGRADED, is_no_store},
 };
 use bytes::{Bytes, BytesMut};
@@ -169,7 +169,7 @@ impl Copied {
         kept.keep(key, StaticAnswer { body, ..self.copy.clone() }, bytes, self.at);
     }
 
-    fn saw(&mut self, frame: &Flowing, is_last: bool) {
+    fn saw(&mut self, frame: &PolledFrame, is_last: bool) {
         match frame {
             _ if self.kept.is_none() => {}
             None if !self.is_grpc() => self.ended(),

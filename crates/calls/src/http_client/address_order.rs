@@ -1,24 +1,25 @@
-//! The order in which a connection tries a host's addresses: its own first if it has one, else round-robin, and last those
-//! that failed recently.
+//! The order in which a connection tries a host's addresses: its home address first if it has one, else round-robin,
+//! and last those that failed recently.
 //!
-//! An address that was begun with before the one that answered costs one connection a quarter of a second, or nothing where
-//! it refuses; for [`LAST_FOR`] the others go first. So a family that leads nowhere does not cost every connection.
+//! An address that was tried before the one that answered has lost. It costs that connection a quarter of a second, or
+//! nothing if it refuses; for [`LAST_FOR`] the others go first. So an unreachable address family does not delay every
+//! connection.
 //!
-//! Calls are spread over the addresses of one family: the first that answered, until none of it does.
+//! Calls are spread over the addresses of one family: the first that answered, until none of its addresses does.
 
 use outrigger_kernel::Mono;
 use std::{net::SocketAddr, time::Duration};
 
-/// For how long an address that lost is begun with last.
+/// How long an address that lost is tried last.
 pub(super) const LAST_FOR: Duration = Duration::from_secs(60);
-/// How many of them are remembered.
+/// The maximum number of such addresses that are remembered.
 const LOST_MAX: usize = 64;
 
-/// What is known of the addresses of one host.
+/// The state that orders the addresses of one host.
 #[derive(Debug, Default)]
 pub(super) struct AddressOrder {
     next: usize,
-    /// Which lost, and until when that counts.
+    /// The addresses that lost, and until when each is tried last.
     lost: Vec<(SocketAddr, Mono)>,
     /// Whether IPv6 is the family that calls are spread over.
     is_v6: Option<bool>,
@@ -39,24 +40,24 @@ impl AddressOrder {
         if let Some(own) = own {
             first.rotate_left(own);
         } else if !first.is_empty() {
-            let permit = self.next % first.len();
-            first.rotate_left(permit);
+            let start = self.next % first.len();
+            first.rotate_left(start);
             self.next = self.next.wrapping_add(1);
         }
         first.extend(last);
         first
     }
 
-    /// `winner` of `all` answered; `begun` are those that were tried, in this order. True when calls are to be spread over
-    /// another family from now on.
+    /// Records that `winner`, one of `all`, connected; `tried` lists the addresses tried, in order. Returns whether the
+    /// family for calls was chosen again.
     pub(super) fn won(
         &mut self,
         winner: SocketAddr,
-        begun: &[SocketAddr],
+        tried: &[SocketAddr],
         all: &[SocketAddr],
         now: Mono,
     ) -> bool {
-        let before = begun.iter().copied().take_while(|address| *address != winner);
+        let before = tried.iter().copied().take_while(|address| *address != winner);
         let lost: Vec<SocketAddr> = before.collect();
         self.lost.retain(|(known, _)| *known != winner && !lost.contains(known));
         self.lost.extend(lost.into_iter().map(|address| (address, now.plus(LAST_FOR))));
@@ -70,7 +71,7 @@ impl AddressOrder {
         true
     }
 
-    /// Whether calls are spread over addresses like this one.
+    /// Whether `address` is of the family that calls are spread over.
     pub(super) fn is_chosen(&self, address: SocketAddr) -> bool {
         self.is_v6 == Some(address.is_ipv6())
     }
@@ -87,19 +88,19 @@ mod tests {
     use std::{collections::BTreeSet, net::SocketAddr};
 
     #[test]
-    fn each_in_turn_and_one_that_lost_comes_last_for_a_minute() {
+    fn addresses_rotate_and_one_that_lost_comes_last_for_a_minute() {
         let all: Vec<SocketAddr> =
             (1..=3).map(|host| SocketAddr::from(([10, 0, 0, host], 80))).collect();
         let mut order = AddressOrder::default();
         let first = |order: &mut AddressOrder, now| order.sort(all.clone(), None, now)[0];
-        let begun: BTreeSet<_> = (0..3).map(|_| first(&mut order, Mono(0))).collect();
-        assert_eq!(begun.len(), 3);
+        let tried: BTreeSet<_> = (0..3).map(|_| first(&mut order, Mono(0))).collect();
+        assert_eq!(tried.len(), 3);
         assert!(order.won(all[1], &all, &all, Mono(0)));
         for _ in 0..4 {
             let sorted = order.sort(all.clone(), None, Mono(1));
             assert!(sorted.len() == 3 && sorted[2] == all[0], "{sorted:?}");
         }
-        // It is forgiven in time, or as soon as it answers.
+        // An address recovers after a minute, or as soon as it answers.
         let later = Mono(60_000_000_000);
         assert!((0..3).any(|_| first(&mut order, later) == all[0]));
         order.won(all[1], &all, &all, later);
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_begins_at_home_and_a_family_is_left_when_none_of_it_answers() {
+    fn the_home_address_comes_first_and_an_unreachable_family_is_abandoned() {
         let all: Vec<SocketAddr> = ["10.0.0.1:80", "10.0.0.2:80", "[fd00::1]:80", "[fd00::2]:80"]
             .map(|text| text.parse().unwrap())
             .to_vec();

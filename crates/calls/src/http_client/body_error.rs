@@ -4,45 +4,45 @@ use super::idle_timeout::TimedOut;
 use crate::{BoxError, grpc::Code};
 use std::time::Duration;
 
-/// Why a response body ended early. It is what the body's error is made of.
+/// Why a response body ended early. The body's boxed error downcasts to this.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
-    /// Nothing moved for too long.
+    /// The idle timeout expired.
     #[error("nothing came from {target} for {idle:?}")]
     Stalled {
-        /// Who was called.
+        /// The callee.
         target: String,
-        /// For how long.
+        /// The idle timeout.
         idle: Duration,
     },
-    /// The call took longer than it may.
+    /// The call's deadline passed.
     #[error("the call to {target} took longer than it may")]
     OutOfTime {
-        /// Who was called.
+        /// The callee.
         target: String,
     },
-    /// The callee gave up the stream on purpose.
+    /// The callee reset the HTTP/2 stream.
     #[error("{target} gave the stream up: {reason}")]
     Reset {
-        /// Who was called.
+        /// The callee.
         target: String,
-        /// The reason it gave.
+        /// The error code of the reset.
         reason: h2::Reason,
     },
-    /// The connection broke, or what came was not HTTP.
+    /// The connection broke, or the data was not valid HTTP.
     #[error("the connection to {target} broke: {source}")]
     Broken {
-        /// Who was called.
+        /// The callee.
         target: String,
-        /// What happened.
+        /// The underlying error.
         source: BoxError,
     },
 }
 
 impl BodyError {
-    pub(super) fn waited(target: &str, over: TimedOut) -> Self {
+    pub(super) fn timed_out(target: &str, reason: TimedOut) -> Self {
         let target = target.to_owned();
-        match over {
+        match reason {
             TimedOut::Idle(idle) => Self::Stalled { target, idle },
             TimedOut::Deadline => Self::OutOfTime { target },
         }
@@ -57,7 +57,7 @@ impl BodyError {
     }
 }
 
-/// The gRPC status that says the same as a body's error.
+/// The gRPC status code for a body's error.
 pub(crate) fn grpc_code(error: &BoxError) -> Code {
     match error.downcast_ref::<BodyError>() {
         Some(BodyError::Stalled { .. } | BodyError::OutOfTime { .. }) => Code::DeadlineExceeded,

@@ -23,27 +23,27 @@ use tokio_util::either::Either;
 /// Where to connect to.
 #[derive(Clone, Debug)]
 pub(crate) enum Address {
-    /// Something near.
+    /// An app or a peer runtime.
     Host(Arc<Host>),
     /// A Unix socket.
     Socket(PathBuf),
-    /// Something outside, which insists on being called by its proper name.
+    /// An external service, which must be addressed by its own name.
     External {
         host: Arc<Host>,
-        /// Which of the host's addresses is meant; without, it is the first that answers.
+        /// The address of the host to connect to; with `None`, the first that answers.
         home: Option<SocketAddr>,
         /// The name that its certificate must have.
-        proves: String,
+        server_name: String,
         authority: HeaderValue,
     },
 }
 
-/// What is spoken once connected.
+/// The HTTP version to use on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Http1,
     Http2,
-    /// HTTP/2 if the peer can, else HTTP/1.1; agreed on by TLS.
+    /// HTTP/2 if the peer supports it, else HTTP/1.1; negotiated with ALPN.
     Negotiated,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Connector {
     security: Security,
     tls: OnceLock<Option<Arc<ClientConfig>>>,
     timeout: Duration,
-    /// Which of the addresses of an external host its connections should lead to.
+    /// The home address: the one among an external host's addresses that connections should go to.
     home: OnceLock<SocketAddr>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Connector {
 pub(crate) struct Connected {
     pub(crate) io: CountedStream,
     pub(crate) http2: bool,
-    /// Whether it leads to another address of the host than it should.
+    /// Whether the connection went to another address of the host than the home address.
     pub(crate) is_other_address: bool,
 }
 
@@ -79,9 +79,9 @@ impl Connector {
         let name = match &address {
             Address::Host(host) => host.to_string(),
             Address::Socket(path) => path.display().to_string(),
-            Address::External { authority, host, proves, .. } => {
+            Address::External { authority, host, server_name, .. } => {
                 let name = String::from_utf8_lossy(authority.as_bytes()).into_owned();
-                if host.name() == proves { name } else { format!("{name} at {host}") }
+                if host.name() == server_name { name } else { format!("{name} at {host}") }
             }
         };
         let home = match &address {
@@ -91,7 +91,7 @@ impl Connector {
         Self { address, name, protocol, security, tls: OnceLock::new(), timeout, home }
     }
 
-    /// The external host that it leads to, and which of its addresses, once that is known.
+    /// The external host, and its home address once that is known.
     pub(crate) fn home(&self) -> Option<(&Arc<Host>, Option<SocketAddr>)> {
         match &self.address {
             Address::External { host, .. } => Some((host, self.home.get().copied())),
@@ -108,7 +108,7 @@ impl Connector {
         !matches!(self.security, Security::Plain)
     }
 
-    /// What goes into `Host` or `:authority`.
+    /// The value for `Host` or `:authority`.
     pub(crate) fn authority(&self) -> HeaderValue {
         match &self.address {
             Address::External { authority, .. } => authority.clone(),
@@ -124,7 +124,7 @@ impl Connector {
         let connected = within(&**world, deadline, async {
             let connected = self.socket(world).await.map_err(|source| self.refused(source))?;
             let (socket, is_other_address) = connected;
-            let (io, http2) = self.protect(socket).await?;
+            let (io, http2) = self.handshake(socket).await?;
             Ok(Connected { io, http2, is_other_address })
         });
         connected.await.unwrap_or_else(|_| {
@@ -132,7 +132,7 @@ impl Connector {
         })
     }
 
-    /// Connects and hangs up, to see whether something listens.
+    /// Connects and closes the connection, to see whether something listens.
     pub(crate) async fn probe(&self, world: &Arc<dyn World>) -> io::Result<()> {
         let deadline = Deadline::after(&**world, self.timeout);
         let probed = within(&**world, deadline, self.socket(world)).await;
@@ -143,7 +143,7 @@ impl Connector {
         CallError::Connect { target: self.name.clone(), source }
     }
 
-    /// The socket, and whether it leads elsewhere than it should.
+    /// Opens the socket. Also returns whether it went to another address than the home address.
     async fn socket(&self, world: &Arc<dyn World>) -> io::Result<(Socket, bool)> {
         let (host, home) = match &self.address {
             Address::Socket(path) => {
@@ -158,8 +158,8 @@ impl Connector {
         Ok((Either::Left(socket), is_other_address))
     }
 
-    /// The socket with TLS if need be, and whether HTTP/2 is spoken on it.
-    async fn protect(&self, socket: Socket) -> Result<(CountedStream, bool), CallError> {
+    /// Performs the TLS handshake, if TLS is used. Also returns whether the connection uses HTTP/2.
+    async fn handshake(&self, socket: Socket) -> Result<(CountedStream, bool), CallError> {
         let failed = |reason: String| CallError::Tls { target: self.name.clone(), reason };
         let known = self.protocol == Protocol::Http2;
         let Some(config) = self.tls_config().map_err(|error| failed(error.to_string()))? else {
@@ -167,7 +167,7 @@ impl Connector {
         };
         let host = match &self.address {
             Address::Host(host) => host.name(),
-            Address::External { proves, .. } => proves,
+            Address::External { server_name, .. } => server_name,
             Address::Socket(_) => "localhost",
         };
         let peer = self.security.peer();
@@ -179,20 +179,20 @@ impl Connector {
         let stream = TlsConnector::from(config).connect(name, socket).await;
         let mut stream = stream.map_err(|error| failed(error.to_string()))?;
         if peer.is_some() {
-            // The handshake is over for us before the peer has looked at our certificate. It speaks first once it
-            // has, and until then nothing is sent that could count as seen.
-            let heard = stream.fill_buf().await.map(|bytes| !bytes.is_empty());
-            match heard {
+            // The client's handshake completes before the peer has verified the client certificate. Wait for the peer's
+            // first bytes, so that a rejection fails the call before any of the request is sent.
+            let received = stream.fill_buf().await.map(|bytes| !bytes.is_empty());
+            match received {
                 Ok(true) => {}
                 Ok(false) => return Err(failed("it hung up before it said anything: it does not believe our certificate, or has no room".into())),
                 Err(error) => return Err(failed(error.to_string())),
             }
         }
-        let agreed = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        let negotiated_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         let http2 = match self.protocol {
             Protocol::Http1 => false,
             Protocol::Http2 => true,
-            Protocol::Negotiated => agreed,
+            Protocol::Negotiated => negotiated_http2,
         };
         Ok((CountedStream::tls(stream), http2))
     }
@@ -221,13 +221,13 @@ mod tests {
     use std::{sync::Arc, time::Duration};
 
     #[tokio::test]
-    async fn what_is_out_of_reach_is_not_connected_to() {
+    async fn an_address_outside_the_scope_is_not_connected_to() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let address = Address::External {
             host: Host::new("localhost", port, AddressScope::Public, None),
             home: None,
-            proves: "localhost".to_owned(),
+            server_name: "localhost".to_owned(),
             authority: HeaderValue::from_static("localhost"),
         };
         let timeout = Duration::from_secs(5);

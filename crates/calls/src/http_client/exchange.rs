@@ -1,6 +1,6 @@
 //! One HTTP request and response on a pooled connection, with a transparent retry if the connection was stale.
 //!
-//! What may be sent a second time without a policy that says so, because the first time did not count:
+//! A request is sent a second time, without a policy that says so, in these cases:
 //!
 //! | what happened | sent again |
 //! |---|---|
@@ -12,9 +12,9 @@
 //! All of it only if the body is still there, and only once.
 
 use super::{
-    http1::{Answered, Http1Body, Http1Connection, NoAnswer, RequestBody},
+    http1::{ExchangeError, Http1Body, Http1Connection, RequestBody, ResponseBody},
     http2::{self, Http2Connection},
-    idle_timeout::{IdleTimeout, unless_idle},
+    idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::{Connection, Pool},
 };
 use crate::{
@@ -28,49 +28,47 @@ use http::{
 };
 use std::sync::Arc;
 
-/// How to go on after an exchange without an answer.
+/// How to continue after an exchange without a response.
 enum Next {
-    /// Once more, on a new connection.
-    Again,
+    /// Retry once, on a new connection.
+    Retry,
     Fail(CallError),
 }
 
 impl Pool {
-    /// Sends a request and waits for the headers of its answer. What was not sent stays in `outgoing`.
+    /// Sends a request and waits for the response headers. A request that was not sent stays in `outgoing`.
     pub(crate) async fn exchange(
         self: &Arc<Self>,
         outgoing: &mut Outgoing,
         timeouts: Timeouts,
         permit: Option<Permit>,
     ) -> Result<Response<Body>, CallError> {
-        outgoing.tell_budget(&**self.world());
+        outgoing.write_grpc_timeout(&**self.world());
         let mut permit = permit;
         let mut fresh = false;
         let due = timeouts.due();
         loop {
             if due.is_some_and(|due| due.expired(self.world().mono())) {
-                return Err(self.out_of_time(Phase::Turn));
+                return Err(self.timeout_error(Phase::Turn));
             }
             let connection = self.connection(fresh, timeouts).await?;
-            let again = match connection {
+            let result = match connection {
                 Connection::Http1(connection, reused) => {
-                    self.exchange_by_http1(connection, reused, outgoing, timeouts, &mut permit)
-                        .await
+                    self.exchange_http1(connection, reused, outgoing, timeouts, &mut permit).await
                 }
                 Connection::Http2(connection) => {
-                    self.exchange_by_http2(&connection, fresh, outgoing, timeouts, &mut permit)
-                        .await
+                    self.exchange_http2(&connection, fresh, outgoing, timeouts, &mut permit).await
                 }
             };
-            match again {
-                Ok(answer) => return Ok(answer),
+            match result {
+                Ok(response) => return Ok(response),
                 Err(Next::Fail(error)) => return Err(error),
-                Err(Next::Again) => fresh = true,
+                Err(Next::Retry) => fresh = true,
             }
         }
     }
 
-    async fn exchange_by_http1(
+    async fn exchange_http1(
         self: &Arc<Self>,
         connection: Box<Http1Connection>,
         reused: bool,
@@ -85,7 +83,7 @@ impl Pool {
         let upload = request.body().progress();
         let method = request.method().clone();
         let waiting = IdleTimeout::before_response(timeouts);
-        let exchanged = unless_idle(
+        let exchanged = with_idle_timeout(
             &**self.world(),
             waiting,
             || traffic.written(),
@@ -93,24 +91,24 @@ impl Pool {
         )
         .await;
         let failed = match exchanged {
-            Err(_over) => return Err(Next::Fail(self.out_of_time(Phase::Answer))),
-            Ok(Ok((answer, _))) if answer.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            Err(_timed_out) => return Err(Next::Fail(self.timeout_error(Phase::Answer))),
+            Ok(Ok((response, _))) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                 return Err(Next::Fail(
                     self.broken("it switched protocols without being asked to", false),
                 ));
             }
-            Ok(Ok((answer, connection))) => {
+            Ok(Ok((response, connection))) => {
                 let done = upload.is_none_or(|upload| upload.ended());
-                let (mut head, incoming) = answer.into_parts();
+                let (mut head, incoming) = response.into_parts();
                 head.version = Version::HTTP_11;
                 let timeouts = timeouts_for(&head.headers, timeouts);
                 let permit = permit.take();
                 let body = match Http1Body::begin(
                     incoming, connection, done, timeouts, self, traffic, permit,
                 ) {
-                    Answered::Whole(None) => body::empty(),
-                    Answered::Whole(Some(content)) => body::full(content),
-                    Answered::Streaming(rest) => Body::new(*rest),
+                    ResponseBody::Whole(None) => body::empty(),
+                    ResponseBody::Whole(Some(content)) => body::full(content),
+                    ResponseBody::Streaming(rest) => Body::new(*rest),
                 };
                 return Ok(Response::from_parts(head, body));
             }
@@ -119,7 +117,7 @@ impl Pool {
         if let Some(fault) = upload.and_then(|upload| upload.take_fault()) {
             return Err(Next::Fail(CallError::RequestBody(fault)));
         }
-        let NoAnswer { error, request } = failed;
+        let ExchangeError { error, request } = failed;
         let nothing_sent = request.is_some() || traffic.written() == written;
         let repeatable = nothing_sent || (is_idempotent(&method) && traffic.read() == read);
         let restored = match (request, spare) {
@@ -136,7 +134,7 @@ impl Pool {
             _ => false,
         };
         if reused && restored {
-            return Err(Next::Again);
+            return Err(Next::Retry);
         }
         Err(Next::Fail(self.broken(error, nothing_sent)))
     }
@@ -158,7 +156,7 @@ impl Pool {
         CallError::Broken { target: self.name().to_owned(), nothing_sent, source: error.into() }
     }
 
-    async fn exchange_by_http2(
+    async fn exchange_http2(
         &self,
         connection: &Http2Connection,
         fresh: bool,
@@ -169,27 +167,28 @@ impl Pool {
         let spare = (!fresh).then(|| (outgoing.head.headers.clone(), outgoing.upload.replay()));
         let head = self.request_for_http2(outgoing).map_err(Next::Fail)?;
         let bodiless = *head.method() == Method::HEAD;
-        let heard = connection.heard();
+        let bytes_read = connection.bytes_read();
         let began = connection.begin(head, &mut outgoing.upload, self.world().mono()).await;
         let mut exchange = match began {
             Ok(exchange) => exchange,
             Err(error) => {
-                // The connection takes no more streams; nothing of this one was sent.
+                // The connection accepts no more streams; nothing of this request was sent.
                 connection.retire();
                 return Err(self.after_refusal(error, spare, outgoing));
             }
         };
         let traffic = Arc::clone(&exchange.traffic);
         let waiting = IdleTimeout::before_response(timeouts);
-        let answered =
-            unless_idle(&**self.world(), waiting, || traffic.written(), exchange.answer()).await;
-        let answer = match answered {
-            Err(_over) => {
-                // If nothing at all was heard on this connection, the next call is better off on another.
-                if connection.heard() == heard {
+        let received =
+            with_idle_timeout(&**self.world(), waiting, || traffic.written(), exchange.response())
+                .await;
+        let response = match received {
+            Err(_timed_out) => {
+                // If the connection received nothing at all meanwhile, use another one for the next call.
+                if connection.bytes_read() == bytes_read {
                     connection.retire();
                 }
-                return Err(Next::Fail(self.out_of_time(Phase::Answer)));
+                return Err(Next::Fail(self.timeout_error(Phase::Answer)));
             }
             Ok(Err(http2::StreamError::Upload(error))) => {
                 return Err(Next::Fail(CallError::RequestBody(error)));
@@ -206,10 +205,10 @@ impl Pool {
             Ok(Err(http2::StreamError::Stream(error))) => {
                 return Err(Next::Fail(self.broken(error, false)));
             }
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(response)) => response,
         };
-        let (mut head, recv) = answer.into_parts();
-        // The version is the connection's, not the answer's, and would confuse a proxy that passes it on.
+        let (mut head, recv) = response.into_parts();
+        // The version belongs to the connection, not the response, and would confuse a proxy that forwards it.
         head.version = Version::HTTP_11;
         let timeouts = timeouts_for(&head.headers, timeouts);
         let length = head.headers.get(CONTENT_LENGTH).filter(|_| !bodiless);
@@ -241,7 +240,7 @@ impl Pool {
         Ok(request)
     }
 
-    /// A stream that the peer certainly did not look at: tried once more if its body is still there.
+    /// Handles a stream that the peer did not process: retries once if the body is still available.
     fn after_refusal(
         &self,
         error: h2::Error,
@@ -253,7 +252,7 @@ impl Pool {
             outgoing.upload =
                 upload.unwrap_or(std::mem::replace(&mut outgoing.upload, Upload::Gone));
             if !matches!(outgoing.upload, Upload::Gone) {
-                return Next::Again;
+                return Next::Retry;
             }
         }
         Next::Fail(self.broken(error, true))
@@ -265,7 +264,7 @@ fn origin_form(uri: &Uri) -> Uri {
     Uri::from(uri.path_and_query().cloned().unwrap_or_else(root))
 }
 
-/// Methods that mean the same done twice as done once.
+/// Whether the method is idempotent (RFC 9110).
 fn is_idempotent(method: &Method) -> bool {
     [Method::GET, Method::HEAD, Method::PUT, Method::DELETE, Method::OPTIONS, Method::TRACE]
         .contains(method)
@@ -277,10 +276,10 @@ fn was_not_processed(error: &h2::Error) -> bool {
     error.is_remote() && (refused || error.is_go_away())
 }
 
-/// Streams of messages are silent when there is no message, which says little about whether they are alive.
+/// Uses the stream idle timeout for gRPC and server-sent events, which are idle between messages.
 fn timeouts_for(headers: &HeaderMap, timeouts: Timeouts) -> Timeouts {
     let kind = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
-    let quiet_by_nature =
+    let is_message_stream =
         kind.starts_with(b"application/grpc") || kind.starts_with(b"text/event-stream");
-    if quiet_by_nature { Timeouts { idle: timeouts.stream_idle, ..timeouts } } else { timeouts }
+    if is_message_stream { Timeouts { idle: timeouts.stream_idle, ..timeouts } } else { timeouts }
 }

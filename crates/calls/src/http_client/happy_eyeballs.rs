@@ -1,8 +1,8 @@
 //! Happy Eyeballs (RFC 8305): connects to the first of several addresses that answers, with staggered attempts.
 //!
-//! Families alternate, beginning with that of the first address. An attempt that has not come up after 250 ms is joined by
-//! the next, one that fails is followed by the next at once; the first connection wins and the other attempts are given
-//! up. So an address that swallows packets costs a quarter of a second and not the whole time of the call.
+//! Families alternate, beginning with that of the first address. The next attempt starts after 250 ms, or at once when
+//! one fails; the first connection wins and the other attempts are cancelled. So an address that drops packets costs a
+//! quarter of a second and not the whole time of the call.
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{Deadline, World, within};
@@ -10,7 +10,7 @@ use std::{future::Future, io, net::SocketAddr, time::Duration};
 
 /// How long an attempt has before the next one begins (RFC 8305, section 5).
 const STAGGER: Duration = Duration::from_millis(250);
-/// How many addresses are tried.
+/// The maximum number of addresses tried.
 const ADDRESSES_MAX: usize = 16;
 
 /// The first of `addresses` that `connect` connects to, and the connection.
@@ -73,14 +73,14 @@ mod tests {
     }
 
     #[test]
-    fn families_take_turns() {
+    fn address_families_alternate() {
         let given = addresses(&["1.1.1.1:1", "1.1.1.2:1", "1.1.1.3:1", "[::1]:1", "[::2]:1"]);
-        let meant = addresses(&["1.1.1.1:1", "[::1]:1", "1.1.1.2:1", "[::2]:1", "1.1.1.3:1"]);
-        assert_eq!(alternating(given), meant);
+        let expected = addresses(&["1.1.1.1:1", "[::1]:1", "1.1.1.2:1", "[::2]:1", "1.1.1.3:1"]);
+        assert_eq!(alternating(given), expected);
         assert!(alternating(Vec::new()).is_empty());
     }
 
-    /// What a pretended network does: port 1 swallows, port 2 refuses after 10 ms, port 3 takes 300 ms, 4 connects.
+    /// A fake network: port 1 drops packets, port 2 refuses after 10 ms, port 3 takes 300 ms, 4 connects.
     async fn connect(world: &SimWorld, address: SocketAddr) -> io::Result<u16> {
         let (wait, result) = match address.port() {
             1 => return std::future::pending().await,
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_swallows_costs_a_quarter_of_a_second_and_one_that_refuses_nothing() {
+    async fn a_silent_address_costs_the_stagger_and_a_refusing_one_does_not() {
         for (given, won, after_ms) in [
             (&["10.0.0.1:1", "10.0.0.2:4"][..], 4, 251),
             (&["10.0.0.1:2", "10.0.0.2:4"], 4, 11),

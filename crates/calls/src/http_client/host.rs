@@ -1,7 +1,7 @@
 //! A remote host: resolves its name to addresses and connects to one of them.
 //!
-//! All connections to one host share what is known of it, however many channels there are to its addresses. Outside a name
-//! is kept for as long as DNS says, and longer while DNS says nothing.
+//! All connections to one host share its state, however many channels there are to its addresses. The addresses of an
+//! external host are cached for their DNS TTL, and longer while DNS does not respond.
 
 use super::{address_order::AddressOrder, happy_eyeballs::connect_first};
 use crate::{
@@ -28,12 +28,12 @@ pub(crate) struct Host {
     name: String,
     port: u16,
     scope: AddressScope,
-    /// Resolves the name; without, the system does, each time.
+    /// Resolves the name; with `None` the system resolver does, for each connection.
     dns: Option<DnsClient>,
-    /// What is known of its addresses, once they were looked up.
+    /// The cached addresses, after the first lookup.
     known: OnceLock<Discovery>,
     order: Mutex<AddressOrder>,
-    /// How often another family of addresses was chosen.
+    /// How often the address family was chosen.
     choices: AtomicU64,
 }
 
@@ -48,7 +48,7 @@ impl Host {
         Arc::new(Self { name: name.to_owned(), port, scope, dns, known, order, choices })
     }
 
-    /// One nearby, whose addresses the system knows.
+    /// The host of an app or peer runtime: any address is allowed, and the system resolver is used.
     pub(crate) fn near(name: &str, port: u16) -> Arc<Self> {
         Self::new(name, port, AddressScope::Anywhere, None)
     }
@@ -58,8 +58,8 @@ impl Host {
         &self.name
     }
 
-    /// Connects to `home`, or, where that does not answer in a moment, to another of its addresses. True when it is another
-    /// one. The first connection decides what is home.
+    /// Connects to the `home` address or, if that does not answer quickly, to another address of the host. Also returns
+    /// whether it was another one. The first connection sets `home` if it is empty.
     pub(super) async fn connect(
         &self,
         home: Option<&OnceLock<SocketAddr>>,
@@ -74,30 +74,30 @@ impl Host {
         }
         let own = home.and_then(OnceLock::get).copied();
         let candidates = self.order().sort(addresses.clone(), own, world.mono());
-        let begun = Mutex::new(Vec::new());
+        let tried = Mutex::new(Vec::new());
         let connect = |address| {
-            lock(&begun).push(address);
+            lock(&tried).push(address);
             async move { prepare(TcpStream::connect(address).await?) }
         };
         match connect_first(&**world, candidates, connect).await {
             Ok((winner, socket)) => {
                 let is_other_address =
                     home.is_some_and(|home| *home.get_or_init(|| winner) != winner);
-                if self.order().won(winner, &lock(&begun), &addresses, world.mono()) {
+                if self.order().won(winner, &lock(&tried), &addresses, world.mono()) {
                     self.choices.fetch_add(1, Ordering::Release);
                 }
                 Ok((socket, is_other_address))
             }
             Err(error) => {
-                // Perhaps it has moved.
+                // The host's addresses may have changed.
                 self.known.get().into_iter().for_each(Discovery::refresh);
                 Err(error)
             }
         }
     }
 
-    /// The addresses that calls are spread over: all of the family that answers. None before the first connection, and
-    /// none of a host that is an address itself.
+    /// The addresses that calls are spread over: all of the chosen family. Empty before the first connection, and for a
+    /// host given as an IP address.
     pub(crate) fn spread(&self) -> Vec<SocketAddr> {
         let Some(known) = self.known.get() else { return Vec::new() };
         let addresses = addresses(&known.present());
@@ -174,19 +174,18 @@ impl fmt::Debug for Host {
     }
 }
 
-/// How long a silent connection waits before the kernel asks whether the peer is still there, how often it asks,
-/// and how many questions may go unanswered. Streams may be silent for hours, so this, and not an idle timeout, tells that a
-/// machine has vanished: half a minute after the fact.
+/// TCP keep-alive: the idle time before the first probe, the interval between probes, and their number. Streams may be
+/// idle for hours, so this, and not an idle timeout, detects a vanished machine, after half a minute.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
-/// How long what was sent may go without the peer's kernel saying that it has it. Without this it is a quarter of
-/// an hour, because keep-alive does not ask while something is under way.
+/// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged. The default is a quarter of an hour, and keep-alive
+/// sends no probes while data is in flight.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
 
 fn prepare(socket: TcpStream) -> io::Result<TcpStream> {
-    // Connecting to a port of the own machine where nothing listens can, when the kernel happens to pick that very
-    // port for the calling side, connect a socket to itself.
+    // Connecting to a local port where nothing listens can connect a socket to itself, if the kernel picks that same
+    // port as the source port.
     let other = socket.peer_addr()?;
     if socket.local_addr()? == other {
         return Err(io::ErrorKind::ConnectionRefused.into());

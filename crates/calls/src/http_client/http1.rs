@@ -3,7 +3,7 @@
 use super::{
     body_error::BodyError,
     http2::Lifetime,
-    idle_timeout::{IdleTimeout, unless_idle},
+    idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::Pool,
     stream::{CountedStream, Traffic},
 };
@@ -37,29 +37,29 @@ pub(super) struct Http1Connection {
     driver: http1::Connection<TokioIo<CountedStream>, RequestBody>,
     pub(super) traffic: Arc<Traffic>,
     waker: DeferredWaker,
-    /// When it was last put aside.
+    /// When the connection was last returned to the pool.
     pub(super) used: Mono,
     lifetime: Lifetime,
-    /// Its permit among those that may be in use at once, while it is.
+    /// The pool's permit, held while the connection is in use.
     pub(super) permit: Option<Permit>,
 }
 
-/// An exchange that got no answer.
+/// An exchange that got no response.
 #[derive(Debug)]
-pub(super) struct NoAnswer {
+pub(super) struct ExchangeError {
     pub(super) error: hyper::Error,
-    /// The request, if it was not even begun.
+    /// The request, if sending had not begun.
     pub(super) request: Option<Request<RequestBody>>,
 }
 
-impl From<TrySendError<Request<RequestBody>>> for NoAnswer {
+impl From<TrySendError<Request<RequestBody>>> for ExchangeError {
     fn from(mut failed: TrySendError<Request<RequestBody>>) -> Self {
         let request = failed.take_message();
         Self { error: failed.into_error(), request }
     }
 }
 
-/// The most a response head may have: as many header fields and as many bytes.
+/// The limits of a response head: header fields, and bytes.
 const HEADERS_MAX: usize = 128;
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
@@ -82,43 +82,43 @@ impl Http1Connection {
         self.lifetime.exchanges = self.lifetime.exchanges.saturating_sub(1);
     }
 
-    /// Whether it has done its share.
+    /// Whether the connection has reached its maximum age or number of exchanges.
     pub(super) fn is_spent(&self, now: Mono) -> bool {
         self.lifetime.spent_at <= now || self.lifetime.exchanges == 0
     }
 
-    /// Sends a request and drives the connection until the answer's headers are there. A connection that fails is gone.
+    /// Sends a request and drives the connection until the response headers arrive. A failed connection is dropped.
     pub(super) async fn exchange(
         mut self: Box<Self>,
         request: Request<RequestBody>,
-    ) -> Result<(Response<Incoming>, Option<Box<Self>>), NoAnswer> {
-        let mut promise = pin!(self.sender.try_send_request(request));
+    ) -> Result<(Response<Incoming>, Option<Box<Self>>), ExchangeError> {
+        let mut pending = pin!(self.sender.try_send_request(request));
         let mut connection = Some(self);
-        let answer = poll_fn(|cx| {
+        let response = poll_fn(|cx| {
             if let Some(live) = &mut connection {
                 let Http1Connection { driver, waker, .. } = &mut **live;
                 let mut ended = false;
-                let answered = waker.poll(cx, |cx| {
+                let polled = waker.poll(cx, |cx| {
                     ended = ended || Pin::new(&mut *driver).poll(cx).is_ready();
-                    promise.as_mut().poll(cx)
+                    pending.as_mut().poll(cx)
                 });
                 if ended {
-                    // Dropping the driver breaks the promise it did not keep.
+                    // Dropping the driver fails the pending response future.
                     connection = None;
                 }
-                if answered.is_ready() || !ended {
-                    return answered;
+                if polled.is_ready() || !ended {
+                    return polled;
                 }
             }
-            promise.as_mut().poll(cx)
+            pending.as_mut().poll(cx)
         });
-        let answer = answer.await?;
-        Ok((answer, connection))
+        let response = response.await?;
+        Ok((response, connection))
     }
 
-    /// Makes the connection ready for the next exchange. `None` when it has none left in it.
+    /// Prepares the connection for the next exchange. `None` if it cannot be reused.
     pub(super) fn recycle(mut self: Box<Self>) -> Option<Box<Self>> {
-        // For no task: an idle connection must not wake the one that used it last.
+        // Use a no-op waker: an idle connection must not wake the task that used it last.
         let Http1Connection { driver, waker, .. } = &mut *self;
         let cx = &mut Context::from_waker(Waker::noop());
         let ended = waker.poll(cx, |cx| Pin::new(&mut *driver).poll(cx)).is_ready();
@@ -126,7 +126,7 @@ impl Http1Connection {
         (!ended && self.sender.is_ready()).then_some(self)
     }
 
-    /// Leaves the rest of the exchange to a task of its own: the answer is there while the request is still being sent,
+    /// Moves the rest of the exchange to its own task: the response has begun while the request is still being sent,
     /// and neither may wait for the other.
     fn drive_in_background(self: Box<Self>, pool: &Pool, timeouts: Timeouts) {
         let Self { driver, traffic, permit, .. } = *self;
@@ -134,7 +134,7 @@ impl Http1Connection {
         let drive = async move {
             let _permit = permit;
             let idle_timeout = IdleTimeout::after_response(timeouts);
-            let ended = unless_idle(&*world, idle_timeout, || traffic.total(), driver).await;
+            let ended = with_idle_timeout(&*world, idle_timeout, || traffic.total(), driver).await;
             tracing::trace!(?ended, "a connection with a request and an answer under way is done");
         };
         drop(pool.world().spawn("calls: both ways", Box::pin(drive)));
@@ -156,12 +156,12 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Whether it was taken to its end, good or bad.
+    /// Whether the body has ended, successfully or not.
     pub(super) fn ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// The error it ended in, which would otherwise be buried in the connection's own.
+    /// Takes the body's error, which hyper would otherwise hide inside the connection's error.
     pub(super) fn take_fault(&self) -> Option<BoxError> {
         self.fault.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -173,7 +173,7 @@ impl RequestBody {
         Self { upload, progress }
     }
 
-    /// How far it got; `None` for bodies that are here as a whole.
+    /// The body's progress; `None` for a body in memory.
     pub(super) fn progress(&self) -> Option<Arc<Progress>> {
         self.progress.clone()
     }
@@ -225,7 +225,7 @@ impl http_body::Body for RequestBody {
 /// A response body on an HTTP/1.1 connection; the connection goes back to its pool when the body is at its end.
 pub(super) struct Http1Body {
     incoming: Incoming,
-    /// What was read while looking whether the whole body is there already.
+    /// The frame read while checking whether the whole body had arrived already.
     first: Option<Frame<Bytes>>,
     /// The connection, unless a task of its own drives it.
     connection: Option<Box<Http1Connection>>,
@@ -237,14 +237,14 @@ pub(super) struct Http1Body {
 }
 
 /// A response's body as it goes to the caller.
-pub(super) enum Answered {
-    /// All of it is here and the connection is back in its pool.
+pub(super) enum ResponseBody {
+    /// The whole body has arrived, and the connection is back in its pool.
     Whole(Option<Bytes>),
     Streaming(Box<Http1Body>),
 }
 
 impl Http1Body {
-    /// Takes what is there already, which for most answers is all of it.
+    /// Reads the data that has arrived already, which for most responses is the whole body.
     pub(super) fn begin(
         mut incoming: Incoming,
         connection: Option<Box<Http1Connection>>,
@@ -253,21 +253,21 @@ impl Http1Body {
         pool: &Arc<Pool>,
         traffic: Arc<Traffic>,
         permit: Option<Permit>,
-    ) -> Answered {
+    ) -> ResponseBody {
         let mut connection = connection;
         let mut first = None;
         if upload_done {
             if incoming.is_end_stream() {
                 pool.take_back(connection);
-                return Answered::Whole(None);
+                return ResponseBody::Whole(None);
             }
-            // Only a look: if it is not there, the reader will poll again.
+            // Poll once without a waker; the reader will poll again.
             let cx = &mut Context::from_waker(Waker::noop());
             if let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut incoming).poll_frame(cx) {
                 match frame.into_data() {
                     Ok(data) if incoming.is_end_stream() => {
                         pool.take_back(connection);
-                        return Answered::Whole(Some(data));
+                        return ResponseBody::Whole(Some(data));
                     }
                     Ok(data) => first = Some(Frame::data(data)),
                     Err(trailers) => first = Some(trailers),
@@ -280,7 +280,7 @@ impl Http1Body {
         let pool = Arc::clone(pool);
         let body =
             Self { incoming, first, connection, traffic, pool, idle_timeout, permit, ended: false };
-        Answered::Streaming(Box::new(body))
+        ResponseBody::Streaming(Box::new(body))
     }
 
     fn poll_incoming(
@@ -294,7 +294,7 @@ impl Http1Body {
         let incoming = &mut self.incoming;
         let mut ended = false;
         let polled = waker.poll(cx, |cx| {
-            // What is there already first, then what the connection has to add to it.
+            // Take a buffered frame first; drive the connection only if there is none.
             if let ready @ Poll::Ready(_) = Pin::new(&mut *incoming).poll_frame(cx) {
                 return ready;
             }
@@ -355,8 +355,9 @@ impl http_body::Body for Http1Body {
                 this.fail(BodyError::Broken { target, source: error.into() })
             }
             Poll::Pending => {
-                let over = this.idle_timeout.poll(&**this.pool.world(), this.traffic.total(), cx);
-                let fault = BodyError::waited(this.pool.name(), ready!(over));
+                let timed_out =
+                    this.idle_timeout.poll(&**this.pool.world(), this.traffic.total(), cx);
+                let fault = BodyError::timed_out(this.pool.name(), ready!(timed_out));
                 this.fail(fault)
             }
         }

@@ -1,12 +1,12 @@
 //! One HTTP/2 connection, on which many exchanges run at once.
 //!
-//! The connection is driven by a task of its own. An exchange is driven by the call that makes it until the answer's headers
-//! are there; only a request body that is still under way then gets a task, because a stream that goes both ways must
-//! not make either way wait for the other.
+//! The connection is driven by its own task. An exchange is driven by the call that makes it until the response headers
+//! arrive; only a request body that is still being sent then gets a task, because in a bidirectional stream neither
+//! direction may wait for the other.
 
 use super::{
     body_error::BodyError,
-    idle_timeout::{IdleTimeout, unless_idle},
+    idle_timeout::{IdleTimeout, with_idle_timeout},
     keep_alive::{Activity, KeepAlive, until_dead},
     stream::{CountedStream, Traffic},
 };
@@ -30,7 +30,7 @@ use std::{
 };
 use tokio::sync::{Notify, oneshot};
 
-/// How much of a stream, and of all streams of a connection, may be under way to us unread.
+/// The receive windows of a stream and of the whole connection.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const FRAME_BYTES_MAX: u32 = 64 * 1024;
@@ -45,18 +45,18 @@ pub(super) struct Http2Connection {
 
 #[derive(Debug)]
 struct ConnectionState {
-    /// The streams under way, and what the whole connection has moved.
+    /// The open streams, and the connection's byte counters.
     activity: Arc<Activity>,
     gone: AtomicBool,
     opened: Mono,
-    /// How many more streams it takes.
+    /// How many more streams the connection may start.
     left: AtomicU64,
-    /// From when on it takes no more.
+    /// When the connection stops accepting new streams.
     spent_at: Mono,
     used: AtomicU64,
 }
 
-/// What a connection is good for.
+/// The limits on a connection's age and number of exchanges.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lifetime {
     pub(super) spent_at: Mono,
@@ -74,7 +74,7 @@ impl Drop for StreamSlot {
 }
 
 impl Http2Connection {
-    /// Speaks HTTP/2 on `io`. With `keep_alive`, a peer that is silent while streams are under way is pinged.
+    /// Starts HTTP/2 on `io`. With `keep_alive`, a peer that is silent while streams are open is pinged.
     pub(super) async fn open(
         io: CountedStream,
         lifetime: Lifetime,
@@ -122,12 +122,13 @@ impl Http2Connection {
         Ok(Self { sender, state })
     }
 
-    /// Whether a new stream can begin at once, where there are to be at most `streams_max`.
+    /// Whether a new stream can start at once, within the peer's limit and `streams_max`.
     pub(super) fn has_room(&self, streams_max: usize) -> bool {
         !self.is_gone() && self.streams() < self.sender.current_max_send_streams().min(streams_max)
     }
 
-    /// Whether it has done its share: it takes no new streams then, so that load finds its way to others.
+    /// Whether the connection has reached its lifetime. It then gets no new streams, so that load reaches other
+    /// servers.
     pub(super) fn is_spent(&self, now: Mono) -> bool {
         self.state.spent_at <= now || self.state.left.load(Ordering::Relaxed) == 0
     }
@@ -136,7 +137,7 @@ impl Http2Connection {
         self.state.gone.load(Ordering::Acquire)
     }
 
-    /// Not to be used for new streams any more.
+    /// Stops using the connection for new streams.
     pub(super) fn retire(&self) {
         self.state.gone.store(true, Ordering::Release);
     }
@@ -145,8 +146,8 @@ impl Http2Connection {
         self.state.activity.streams.load(Ordering::Relaxed)
     }
 
-    /// Grows with whatever comes from the peer, on any stream.
-    pub(super) fn heard(&self) -> u64 {
+    /// The bytes received on the connection, over all streams.
+    pub(super) fn bytes_read(&self) -> u64 {
         self.state.activity.traffic.read()
     }
 
@@ -169,7 +170,7 @@ impl Http2Connection {
     ) -> Result<Exchange, h2::Error> {
         let mut sender = self.sender.clone().ready().await?;
         let empty = matches!(upload, Upload::Empty);
-        let (answer, mut stream) = sender.send_request(head, empty)?;
+        let (response, mut stream) = sender.send_request(head, empty)?;
         if self.state.activity.streams.fetch_add(1, Ordering::AcqRel) == 0 {
             self.state.activity.busy.notify_one();
         }
@@ -187,20 +188,20 @@ impl Http2Connection {
             }
             upload => Some(Pump { stream, upload, traffic: Arc::clone(&traffic), stopped: false }),
         };
-        Ok(Exchange { answer, pump, traffic, slot })
+        Ok(Exchange { response, pump, traffic, slot })
     }
 }
 
-/// A stream whose answer is not there yet.
+/// A stream whose response has not arrived yet.
 #[derive(Debug)]
 pub(super) struct Exchange {
-    answer: h2::client::ResponseFuture,
+    response: h2::client::ResponseFuture,
     pump: Option<Pump>,
     pub(super) traffic: Arc<Traffic>,
     slot: StreamSlot,
 }
 
-/// Why a stream got no answer.
+/// Why a stream got no response.
 #[derive(Debug)]
 pub(super) enum StreamError {
     /// The request's body ended in an error.
@@ -210,9 +211,9 @@ pub(super) enum StreamError {
 }
 
 impl Exchange {
-    /// Sends the request's body and waits for the answer's headers, whichever comes first.
-    pub(super) async fn answer(&mut self) -> Result<Response<RecvStream>, StreamError> {
-        let Self { answer, pump, .. } = self;
+    /// Waits for the response headers while sending the request body.
+    pub(super) async fn response(&mut self) -> Result<Response<RecvStream>, StreamError> {
+        let Self { response, pump, .. } = self;
         poll_fn(|cx| {
             if let Some(pumping) = pump
                 && !pumping.stopped
@@ -222,23 +223,23 @@ impl Exchange {
                     Poll::Ready(Err(Stopped::Upload(error))) => {
                         return Poll::Ready(Err(StreamError::Upload(error)));
                     }
-                    // The answer says what happened, and may be a good one.
+                    // The response will show what happened, and may still be a success.
                     Poll::Ready(Err(Stopped::Stream)) => pumping.stopped = true,
                     Poll::Pending => {}
                 }
             }
-            Pin::new(&mut *answer).poll(cx).map_err(StreamError::Stream)
+            Pin::new(&mut *response).poll(cx).map_err(StreamError::Stream)
         })
         .await
     }
 
-    /// Whether nothing of a streamed request body was taken yet, in which case it could be sent elsewhere.
+    /// Takes back a streamed request body if none of it was sent yet, so that it can be sent elsewhere.
     pub(super) fn take_back_untouched(&mut self) -> Option<Upload> {
         let untouched = self.traffic.written() == 0;
         self.pump.take().filter(|_| untouched).map(|pump| pump.upload)
     }
 
-    /// The body that follows, with the rest of the upload going on beside it.
+    /// Converts the exchange into the response body; the rest of the upload continues in the background.
     pub(super) fn body(
         self,
         recv: RecvStream,
@@ -250,7 +251,7 @@ impl Exchange {
     ) -> Http2Body {
         let pump = self.pump.filter(|pump| !pump.stopped);
         let cancel = pump.map(|pump| pump.run_in_task(timeouts, world));
-        let open = Open { recv, _slot: self.slot, _permit: permit };
+        let open = OpenStream { recv, _slot: self.slot, _permit: permit };
         Http2Body {
             open: Some(open),
             left: length,
@@ -267,19 +268,19 @@ impl Exchange {
 /// Why a request body stopped before its end.
 #[derive(Debug)]
 enum Stopped {
-    /// It ended in an error.
+    /// The body returned an error.
     Upload(BoxError),
-    /// The peer does not want more of it, or is gone.
+    /// The peer reset the stream, or is gone.
     Stream,
 }
 
-/// A request body on its way into a stream, one piece at a time.
+/// Copies a request body into a stream, one frame at a time.
 #[derive(Debug)]
 struct Pump {
     stream: SendStream<Bytes>,
     upload: Upload,
     traffic: Arc<Traffic>,
-    /// The peer does not want more.
+    /// The peer accepts no more data.
     stopped: bool,
 }
 
@@ -289,7 +290,7 @@ impl Pump {
             if self.stream.poll_reset(cx).is_ready() {
                 return Poll::Ready(Err(Stopped::Stream));
             }
-            // A piece is fetched only when there is room for some of it, so no more than one waits here.
+            // A frame is read only when the stream has send capacity, so at most one is buffered here.
             self.stream.reserve_capacity(1);
             while self.stream.capacity() == 0 {
                 match ready!(self.stream.poll_capacity(cx)) {
@@ -297,15 +298,15 @@ impl Pump {
                     Some(Err(_)) | None => return Poll::Ready(Err(Stopped::Stream)),
                 }
             }
-            let piece = match ready!(self.upload.poll_frame(cx)) {
-                Some(Ok(piece)) => piece,
+            let frame = match ready!(self.upload.poll_frame(cx)) {
+                Some(Ok(frame)) => frame,
                 Some(Err(error)) => {
                     self.stream.send_reset(Reason::CANCEL);
                     return Poll::Ready(Err(Stopped::Upload(error)));
                 }
                 None => return Poll::Ready(self.end()),
             };
-            match piece.into_data() {
+            match frame.into_data() {
                 Ok(data) => {
                     let end = self.upload.is_end();
                     self.traffic.count_written(data.len());
@@ -330,15 +331,15 @@ impl Pump {
         self.stream.send_data(Bytes::new(), true).map_err(|_| Stopped::Stream)
     }
 
-    /// Goes on in a task of its own until the end, until nothing moves any more, or until the sender that is handed
-    /// back is dropped without having been used.
+    /// Continues in its own task until the body ends, the idle timeout expires, or the returned sender is dropped
+    /// without sending.
     fn run_in_task(mut self, timeouts: Timeouts, world: &Arc<dyn World>) -> oneshot::Sender<()> {
-        let (answered, mut ending) = oneshot::channel::<()>();
+        let (completed, mut ending) = oneshot::channel::<()>();
         let clock = Arc::clone(world);
         let run = async move {
             let traffic = Arc::clone(&self.traffic);
             let progress = || traffic.total();
-            let beside_answer = poll_fn(|cx| match Pin::new(&mut ending).poll(cx) {
+            let during_response = poll_fn(|cx| match Pin::new(&mut ending).poll(cx) {
                 Poll::Ready(Ok(())) => Poll::Ready(false),
                 Poll::Ready(Err(_)) => {
                     self.stream.send_reset(Reason::CANCEL);
@@ -347,26 +348,27 @@ impl Pump {
                 Poll::Pending => self.poll(cx).map(|_ended| true),
             });
             let idle_timeout = IdleTimeout::after_response(timeouts);
-            let done = unless_idle(&*clock, idle_timeout, progress, beside_answer).await;
+            let done = with_idle_timeout(&*clock, idle_timeout, progress, during_response).await;
             if done == Ok(false) {
-                // The response is complete, so it does not show any more whether the rest is wanted. It may
-                // come, but not with the pauses of a stream.
+                // The response is complete, so dropping it can no longer cancel the upload. Let the upload finish, but
+                // with a shorter idle timeout than a stream's.
                 let idle = timeouts.idle.min(IDLE_DEFAULT);
                 let idle_timeout = IdleTimeout::after_response(Timeouts { idle, ..timeouts });
                 let ended =
-                    unless_idle(&*clock, idle_timeout, progress, poll_fn(|cx| self.poll(cx))).await;
+                    with_idle_timeout(&*clock, idle_timeout, progress, poll_fn(|cx| self.poll(cx)))
+                        .await;
                 tracing::trace!(?ended, "the rest of a request after its answer");
             }
         };
         drop(world.spawn("calls: both ways", Box::pin(run)));
-        answered
+        completed
     }
 }
 
 /// A response body on an HTTP/2 connection. Dropping it before its end cancels the stream.
 pub(super) struct Http2Body {
-    /// `None` once it is at its end.
-    open: Option<Open>,
+    /// `None` after the body has ended.
+    open: Option<OpenStream>,
     left: Option<u64>,
     data_done: bool,
     traffic: Arc<Traffic>,
@@ -377,8 +379,8 @@ pub(super) struct Http2Body {
     cancel: Option<oneshot::Sender<()>>,
 }
 
-/// What a stream holds for as long as it lasts.
-struct Open {
+/// The resources that a stream holds while it is open.
+struct OpenStream {
     recv: RecvStream,
     _slot: StreamSlot,
     _permit: Option<Permit>,
@@ -388,7 +390,7 @@ impl Http2Body {
     fn finish(&mut self) {
         self.open = None;
         if let Some(cancel) = self.cancel.take() {
-            // The answer is complete; what is left of the request may still be wanted.
+            // The response is complete; let the rest of the request be sent.
             let _gone = cancel.send(());
         }
     }
@@ -400,13 +402,13 @@ impl Http2Body {
     }
 
     fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let Some(Open { recv, .. }) = &mut self.open else { return Poll::Ready(None) };
+        let Some(OpenStream { recv, .. }) = &mut self.open else { return Poll::Ready(None) };
         while !self.data_done {
             match ready!(recv.poll_data(cx)) {
-                // The end of a stream is often said with an empty piece, which is nothing to hand on.
+                // A stream often ends with an empty data frame, which is not forwarded.
                 Some(Ok(data)) if data.is_empty() => {}
                 Some(Ok(data)) => {
-                    // Room for as much again, now that the reader has taken this.
+                    // The reader has taken the data, so reopen the flow control window.
                     let _gone = recv.flow_control().release_capacity(data.len());
                     self.traffic.count_read(data.len());
                     self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
@@ -449,8 +451,9 @@ impl http_body::Body for Http2Body {
                 this.fail(fault)
             }
             Poll::Pending => {
-                let over = ready!(this.idle_timeout.poll(&*this.world, this.traffic.total(), cx));
-                let fault = BodyError::waited(&this.target, over);
+                let timed_out =
+                    ready!(this.idle_timeout.poll(&*this.world, this.traffic.total(), cx));
+                let fault = BodyError::timed_out(&this.target, timed_out);
                 this.fail(fault)
             }
         }

@@ -9,32 +9,32 @@ use std::{
     time::Duration,
 };
 
-/// Why a wait is over.
+/// The kind of timeout that expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TimedOut {
-    /// Nothing moved for this long.
+    /// There was no progress for this long.
     Idle(Duration),
     /// The deadline passed.
     Deadline,
 }
 
-/// Watches whether anything moves, and a deadline.
+/// An idle timeout combined with a deadline.
 #[derive(Debug)]
 pub(super) struct IdleTimeout {
     limit: Option<Duration>,
     deadline: Option<Deadline>,
-    /// What had moved when that was last looked at, and when that was; `None` before the first wait.
+    /// The last observed progress counter, and when it was first seen; `None` before the first wait.
     seen: Option<(u64, Mono)>,
     timer: LazyTimer,
 }
 
 impl IdleTimeout {
-    /// For the wait for a response.
+    /// The timeout while waiting for the response headers.
     pub(super) fn before_response(timeouts: Timeouts) -> Self {
-        Self::new(timeouts.answer, timeouts.due())
+        Self::new(timeouts.response, timeouts.due())
     }
 
-    /// For the body that follows.
+    /// The timeout for the response body.
     pub(super) fn after_response(timeouts: Timeouts) -> Self {
         Self::new(Some(timeouts.idle), timeouts.end_by)
     }
@@ -43,7 +43,7 @@ impl IdleTimeout {
         Self { limit, deadline, seen: None, timer: LazyTimer::default() }
     }
 
-    /// To be called when there is nothing to do but wait; `moved` changes whenever something moves.
+    /// Polls the timeout; call it when the work is pending. `moved` is a counter that changes with any progress.
     pub(super) fn poll(
         &mut self,
         world: &dyn World,
@@ -64,7 +64,7 @@ impl IdleTimeout {
 }
 
 /// Runs `work` until it is done or times out.
-pub(super) async fn unless_idle<F: Future>(
+pub(super) async fn with_idle_timeout<F: Future>(
     world: &dyn World,
     mut timeout: IdleTimeout,
     moved: impl Fn() -> u64,
@@ -82,7 +82,7 @@ pub(super) async fn unless_idle<F: Future>(
 
 #[cfg(test)]
 mod tests {
-    use super::{IdleTimeout, TimedOut, unless_idle};
+    use super::{IdleTimeout, TimedOut, with_idle_timeout};
     use crate::Timeouts;
     use outrigger_kernel::{Deadline, World};
     use outrigger_sim::SimWorld;
@@ -95,11 +95,11 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn what_moves_may_take_its_time() {
+    async fn progress_resets_the_idle_timeout() {
         let world = SimWorld::new(1);
         let progress = AtomicU64::new(0);
         let timeouts = Timeouts::idle(SECOND);
-        let watched = unless_idle(
+        let watched = with_idle_timeout(
             &*world,
             IdleTimeout::before_response(timeouts),
             || progress.load(Ordering::Relaxed),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_deadline_is_one_however_much_moves() {
+    async fn progress_does_not_extend_a_deadline() {
         let world = SimWorld::new(1);
         let progress = AtomicU64::new(0);
         let timeouts = Timeouts::idle(SECOND).answer_by(Deadline::after(&*world, SECOND * 3));
@@ -127,7 +127,7 @@ mod tests {
                 progress.fetch_add(1, Ordering::Relaxed);
             }
         };
-        let watched: Result<(), _> = unless_idle(
+        let watched: Result<(), _> = with_idle_timeout(
             &*world,
             IdleTimeout::before_response(timeouts),
             || progress.load(Ordering::Relaxed),

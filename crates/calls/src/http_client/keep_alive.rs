@@ -1,15 +1,15 @@
 //! HTTP/2 keep-alive: detects a dead peer with PING frames.
 //!
 //! ```text
-//!   calls under way, nothing heard for `after` --PING--> answered: all is well, asked again after `again`
+//!   calls in flight, idle for `after` ------PING--> answered: alive, pinged again after `again`
 //!                                                 |
-//!                                                 +----- no answer within `within`: the connection is given up
+//!                                                 +----- no answer within `within`: the connection is closed
 //! ```
 //!
-//! A machine that loses its power, or a network that is cut, says nothing: a connection to it stays open for as long as
-//! nothing is written, and for many minutes after that. A process that is stuck even has a kernel that goes on answering
-//! for it. So, while calls are under way and only then, a silent peer is pinged. Calls on a connection that is given up
-//! end at once, and the next ones go elsewhere.
+//! A machine that loses power, or a cut network, sends nothing: a connection to it stays open as long as nothing is
+//! written, and for many minutes after that. The kernel of a hung process even keeps acknowledging data. So a silent
+//! peer is pinged, but only while calls are in flight. Calls on a connection that is closed this way fail at once, and
+//! the next ones go elsewhere.
 
 use super::stream::Traffic;
 use h2::{Ping, PingPong};
@@ -27,22 +27,22 @@ use tokio::sync::Notify;
 /// When an idle connection is pinged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeepAlive {
-    /// After how much idle time, while calls are under way.
+    /// The idle time before a ping, while calls are in flight.
     pub(crate) after: Duration,
-    /// How long the answer may take.
+    /// The timeout of a ping.
     pub(crate) within: Duration,
-    /// After how much idle time the next time, when it answered.
+    /// The idle time before the next ping, after one was answered.
     pub(crate) again: Duration,
 }
 
 impl KeepAlive {
-    /// For runtimes of other hosts: ten seconds at most until one that has vanished is noticed.
+    /// For runtimes of other hosts: a vanished one is detected within ten seconds.
     pub(crate) const PEER: Self = Self {
         after: Duration::from_secs(5),
         within: Duration::from_secs(5),
         again: Duration::from_secs(5),
     };
-    /// For all others. Servers of gRPC hang up on those who ask more often than every five minutes.
+    /// For external services. gRPC servers disconnect clients that ping more often than every five minutes.
     pub(crate) const OUTSIDE: Self = Self {
         after: Duration::from_secs(10),
         within: Duration::from_secs(10),
@@ -50,16 +50,16 @@ impl KeepAlive {
     };
 }
 
-/// What is under way on a connection.
+/// The open streams and the traffic of a connection.
 #[derive(Debug)]
 pub(super) struct Activity {
     pub(super) streams: AtomicUsize,
     pub(super) traffic: Arc<Traffic>,
-    /// Notified when the first of several calls begins.
+    /// Notified when the number of streams rises from zero.
     pub(super) busy: Notify,
 }
 
-/// Returns when the peer does not answer any more.
+/// Returns when the peer no longer answers pings.
 pub(super) async fn until_dead(
     activity: &Activity,
     mut pings: PingPong,
@@ -71,41 +71,42 @@ pub(super) async fn until_dead(
         if activity.streams.load(Ordering::Acquire) == 0 {
             let idle = world.mono();
             activity.busy.notified().await;
-            // After a long rest it may have gone; the call that ends the rest should not be the one to find out.
-            let rested = world.mono().since(idle) >= settings.after;
-            wait = if rested { Duration::ZERO } else { settings.after };
+            // After a long idle period the peer may be gone; ping at once, so that the new call does not wait to find
+            // out.
+            let was_long_idle = world.mono().since(idle) >= settings.after;
+            wait = if was_long_idle { Duration::ZERO } else { settings.after };
         }
-        let heard = activity.traffic.read();
+        let bytes_read = activity.traffic.read();
         world.sleep(wait).await;
-        if activity.traffic.read() != heard {
+        if activity.traffic.read() != bytes_read {
             wait = settings.after;
             continue;
         }
         if activity.streams.load(Ordering::Acquire) == 0 {
             continue;
         }
-        match ask(activity, &mut pings, settings.within, world).await {
+        match ping_peer(activity, &mut pings, settings.within, world).await {
             Ok(true) => wait = settings.again,
             Ok(false) => return,
-            // The connection has ended, and says so itself.
+            // The connection has ended, which its driver reports.
             Err(_) => return std::future::pending().await,
         }
     }
 }
 
-/// Whether there is an answer. One that is slow because so much else comes is not missed.
-async fn ask(
+/// Pings the peer and returns whether it answered. The timeout restarts while other data arrives.
+async fn ping_peer(
     activity: &Activity,
     pings: &mut PingPong,
     limit: Duration,
     world: &dyn World,
 ) -> Result<bool, h2::Error> {
-    let mut asked = pin!(pings.ping(Ping::opaque()));
+    let mut pong = pin!(pings.ping(Ping::opaque()));
     loop {
-        let heard = activity.traffic.read();
-        match within(world, Deadline::after(world, limit), asked.as_mut()).await {
+        let bytes_read = activity.traffic.read();
+        match within(world, Deadline::after(world, limit), pong.as_mut()).await {
             Ok(answered) => return answered.map(|_| true),
-            Err(_) if activity.traffic.read() == heard => return Ok(false),
+            Err(_) if activity.traffic.read() == bytes_read => return Ok(false),
             Err(_) => {}
         }
     }

@@ -26,29 +26,29 @@ use std::{
     time::Duration,
 };
 
-/// How connections are kept.
+/// The settings of a connection pool.
 #[derive(Clone, Debug)]
 pub(crate) struct PoolSettings {
     pub(crate) connect_timeout: Duration,
     pub(crate) idle_for: Duration,
-    /// How many exchanges may be under way on HTTP/1.1 connections, and so how many of these there are; `None` where
-    /// something else bounds the calls. Of HTTP/2 there are no more either.
+    /// The maximum number of HTTP/1.1 exchanges in flight, and so of connections; `None` if the calls are limited
+    /// elsewhere. It also caps the number of HTTP/2 connections.
     pub(crate) http1_max: Option<u32>,
-    /// How many streams a HTTP/2 connection has before another one is made.
+    /// The number of streams on an HTTP/2 connection at which another connection is opened.
     pub(crate) streams_max: usize,
-    /// For how long a connection is used, give or take a fifth by chance; `None` for as long as it lasts. A new one finds
-    /// its way to servers that came later, and to where the name leads by now.
+    /// The maximum age of a connection, with 20% jitter; `None` for no limit. New connections reach servers that were
+    /// added later, and follow DNS changes.
     pub(crate) age_max: Option<Duration>,
-    /// How many exchanges a connection is good for, give or take a fifth by chance.
+    /// The maximum number of exchanges on a connection, with 20% jitter.
     pub(crate) exchanges_max: Option<u64>,
-    /// How many connections are made in a second, after as many at once.
+    /// The rate limit on new connections, with a burst of the same size.
     pub(crate) connects_per_second: Option<u32>,
-    /// How it is noticed that the peer of a HTTP/2 connection has vanished.
+    /// How a vanished peer of an HTTP/2 connection is detected.
     pub(crate) keep_alive: Option<KeepAlive>,
 }
 
 impl PoolSettings {
-    /// For an app beside us: the kernel tells when it is gone, and its channel bounds the calls.
+    /// For a local app: the kernel reports when it is gone, and its channel limits the calls.
     pub(crate) fn near(connect_timeout: Duration, idle_for: Duration) -> Self {
         Self {
             connect_timeout,
@@ -87,17 +87,17 @@ impl PoolSettings {
 
 /// How many unused HTTP/1.1 connections are kept.
 const IDLE_HTTP1_MAX: usize = 256;
-/// How many HTTP/2 connections there are at most; more streams wait on the ones there are.
+/// The maximum number of HTTP/2 connections; further streams queue on the existing ones.
 const HTTP2_MAX: usize = 16;
 /// A connection unused for longer than this is checked before it is used. On a busy one that would cost a system
 /// call per request for nothing.
 const CHECK_AFTER: Duration = Duration::from_millis(2);
 
-/// For how long others are preferred after a connection that did not come up: at first, and after many.
-const AWAY_MIN: Duration = Duration::from_secs(1);
-const AWAY_MAX: Duration = Duration::from_secs(15);
+/// How long other instances are preferred after a failed connection attempt: initially, and at most.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(15);
 
-/// How many calls may wait for an HTTP/1.1 connection where their number is bounded.
+/// How many calls may wait for an HTTP/1.1 connection when their number is limited.
 const WAITING_MAX: u32 = 4_096;
 
 /// The connections to one address.
@@ -108,7 +108,7 @@ pub(crate) struct Pool {
     protocol: Protocol,
     settings: PoolSettings,
     permits: Option<Admission>,
-    /// When the next connection may be made at the agreed rate; what is past is credit. Held by the call that waits for that.
+    /// The rate limiter's time for the next connection; a time in the past is credit. The waiting call holds the lock.
     next_connect: tokio::sync::Mutex<Mono>,
     /// Unused connections, the one used last at the end.
     idle_http1: Mutex<VecDeque<Box<Http1Connection>>>,
@@ -116,7 +116,7 @@ pub(crate) struct Pool {
     /// Held while an HTTP/2 connection is made, so that a burst of calls makes one and not one each.
     connecting: tokio::sync::Mutex<()>,
     is_http1: AtomicBool,
-    /// Until when it counts as away, and how often in a row no connection came up.
+    /// Until when the address counts as unreachable, and the number of consecutive failed connection attempts.
     away_until: AtomicU64,
     failures: AtomicU32,
     sweeping: AtomicBool,
@@ -179,17 +179,17 @@ impl Pool {
         &self.world
     }
 
-    /// The external host that it leads to, and which of its addresses, once that is known.
+    /// The external host, and its home address once that is known.
     pub(crate) fn home(&self) -> Option<(&Arc<Host>, Option<SocketAddr>)> {
         self.connector.home()
     }
 
-    /// Whether something listens there.
+    /// Checks whether something listens at the address.
     pub(crate) async fn probe(&self) -> io::Result<()> {
         self.connector.probe(&self.world).await
     }
 
-    /// One that can take an exchange, a new one if need be or if `fresh`.
+    /// A connection for one exchange: a pooled one, or a new one if there is none or if `fresh`.
     pub(super) async fn connection(
         self: &Arc<Self>,
         fresh: bool,
@@ -203,19 +203,20 @@ impl Pool {
             connection.permit = permit;
             return Ok(Connection::Http1(connection, true));
         }
-        // On the heap: a TLS handshake is large, rare, and would otherwise make every call's future as large.
+        // Boxed: a TLS handshake is large and rare, and would otherwise enlarge every call's future.
         let connecting = Box::pin(self.connect(fresh));
-        let quickly = timeouts.connect.map(|most| Deadline::after(&*self.world, most));
-        let connected = match timeouts.ends(&*self.world).into_iter().chain(quickly).min() {
+        let connect_deadline = timeouts.connect.map(|most| Deadline::after(&*self.world, most));
+        let connected = match timeouts.ends(&*self.world).into_iter().chain(connect_deadline).min()
+        {
             None => connecting.await,
             Some(deadline) => {
                 let connected = within(&*self.world, deadline, connecting).await;
-                connected.unwrap_or_else(|_| Err(self.out_of_time(Phase::Connection)))
+                connected.unwrap_or_else(|_| Err(self.timeout_error(Phase::Connection)))
             }
         };
         match &connected {
             Ok(_) => self.failures.store(0, Ordering::Relaxed),
-            Err(_) => self.went_away(),
+            Err(_) => self.record_connect_failure(),
         }
         let mut connected = connected?;
         if let Connection::Http1(connection, _) = &mut connected {
@@ -224,7 +225,7 @@ impl Pool {
         Ok(connected)
     }
 
-    /// A permit on an HTTP/1.1 connection, where their number is bounded and it is known that these are spoken.
+    /// Waits for a permit, if the number of connections is limited and the peer is known to speak HTTP/1.1.
     async fn permit(&self, timeouts: Timeouts) -> Result<Option<Permit>, CallError> {
         match &self.permits {
             Some(permits) if self.is_http1.load(Ordering::Relaxed) => {
@@ -234,11 +235,11 @@ impl Pool {
         }
     }
 
-    /// What a connection that is made now is good for. One that leads elsewhere than it should is replaced when its own
-    /// address is begun with again.
+    /// The lifetime of a new connection. One that did not go to the home address is replaced when that address is tried
+    /// first again.
     fn lifetime(&self, is_other_address: bool) -> Lifetime {
         let now = self.world.mono();
-        // A fifth more or less, so that those made together do not end together.
+        // 20% jitter, so that connections opened together do not close together.
         let share = (self.world.random() >> 32) as f64 / f64::from(u32::MAX);
         let factor = 0.8 + 0.4 * share;
         let age_max = self.settings.age_max.into_iter().chain(is_other_address.then_some(LAST_FOR));
@@ -259,8 +260,8 @@ impl Pool {
         }
     }
 
-    /// Waits until another connection may be made. Those that wait are let through one by one, and one that leaves has taken
-    /// no permit away.
+    /// Waits until the rate limit allows another connection. Waiters pass one by one, and a cancelled one uses no
+    /// credit.
     async fn pace(&self) {
         let Some(rate) = self.settings.connects_per_second.filter(|rate| *rate > 0) else { return };
         let mut next = self.next_connect.lock().await;
@@ -275,13 +276,13 @@ impl Pool {
         *next = at;
     }
 
-    fn went_away(&self) {
+    fn record_connect_failure(&self) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed).min(16);
-        let pause = AWAY_MIN.saturating_mul(1 << failures).min(AWAY_MAX);
+        let pause = BACKOFF_MIN.saturating_mul(1 << failures).min(BACKOFF_MAX);
         self.away_until.store(self.world.mono().plus(pause).0, Ordering::Relaxed);
     }
 
-    /// Whether no connection came up lately.
+    /// Whether a connection attempt failed recently.
     pub(crate) fn is_away(&self) -> bool {
         self.failures.load(Ordering::Relaxed) > 0
             && self.world.mono().0 < self.away_until.load(Ordering::Relaxed)
@@ -296,7 +297,7 @@ impl Pool {
             let now = self.world.mono();
             let unused = now.since(connection.used);
             if unused >= self.settings.idle_for {
-                // The one used last is too old, so all are.
+                // The most recently used connection is too old, so all are.
                 lock(&self.idle_http1).clear();
                 return None;
             }
@@ -317,7 +318,7 @@ impl Pool {
         }
         let mut connections = lock(&self.http2);
         let now = self.settings.age_max.map_or(Mono(0), |_| self.world.mono());
-        // What a connection has under way that is taken out of the list goes on.
+        // Streams on a removed connection continue.
         connections.retain(|connection| !connection.is_gone() && !connection.is_spent(now));
         let streams_max = self.settings.streams_max;
         let with_room = connections.iter().find(|connection| connection.has_room(streams_max));
@@ -333,8 +334,8 @@ impl Pool {
     }
 
     fn http2_max(&self) -> usize {
-        let agreed = self.settings.http1_max.and_then(|most| usize::try_from(most).ok());
-        agreed.map_or(HTTP2_MAX, |most| most.min(HTTP2_MAX))
+        let configured = self.settings.http1_max.and_then(|most| usize::try_from(most).ok());
+        configured.map_or(HTTP2_MAX, |most| most.min(HTTP2_MAX))
     }
 
     async fn connect(self: &Arc<Self>, fresh: bool) -> Result<Connection, CallError> {
@@ -344,9 +345,10 @@ impl Pool {
         }
         let before = self.world.mono();
         let _connecting = self.connecting.lock().await;
-        // Another call may have made one while this one waited to.
-        let young = |connection: &Http2Connection| !fresh || connection.opened() >= before;
-        let made = self.usable_http2().filter(|connection| young(connection) || self.is_full());
+        // Another call may have opened a connection while this one waited for the lock.
+        let is_new_enough = |connection: &Http2Connection| !fresh || connection.opened() >= before;
+        let made =
+            self.usable_http2().filter(|connection| is_new_enough(connection) || self.is_full());
         match made {
             Some(connection) => Ok(Connection::Http2(connection)),
             None => {
@@ -392,12 +394,12 @@ impl Pool {
             connections.push_back(connection);
         }
         drop(connections);
-        // The call that gets the permit is to find the connection.
+        // Release the permit last, so that the call that gets it finds the connection.
         drop(permit);
         self.sweep_later();
     }
 
-    /// Sees to it that unused connections are closed in time, with one task while there are any.
+    /// Starts the task that closes idle connections, unless it is running.
     fn sweep_later(self: &Arc<Self>) {
         if self.sweeping.swap(true, Ordering::AcqRel) {
             return;
@@ -416,7 +418,7 @@ impl Pool {
         drop(self.world.spawn("calls: unused connections", Box::pin(sweep)));
     }
 
-    /// Closes what was unused for too long; true when nothing is left to look after.
+    /// Closes connections that have been idle for too long. Returns whether the task can end.
     fn sweep(&self) -> bool {
         let now = self.world.mono();
         let stale = |used: Mono| now.since(used) >= self.settings.idle_for;
@@ -431,7 +433,7 @@ impl Pool {
         empty
     }
 
-    pub(super) fn out_of_time(&self, waiting_for: Phase) -> CallError {
+    pub(super) fn timeout_error(&self, waiting_for: Phase) -> CallError {
         CallError::Timeout { target: self.name.to_string(), waiting_for }
     }
 }

@@ -1,9 +1,9 @@
 //! A plain or TLS socket stream that counts its bytes and can check whether an idle connection is still open.
 //!
-//! Two things are asked of it that a socket alone does not tell: how many bytes went either way (was anything of this
-//! request sent? is anything still moving?), and whether a connection that lay idle is still there *now*. The runtime
-//! learns of a close when it next looks at the kernel's events; a request written in between would be lost. So a
-//! connection that was idle is asked once, directly.
+//! A socket alone does not report two things: how many bytes went each way (was any of this request sent? is there
+//! progress?), and whether an idle connection is still open *now*. The async runtime notices a close only when it next
+//! polls the kernel's events; a request written in between would be lost. So a connection that was idle is checked
+//! once, directly.
 
 use std::{
     io,
@@ -22,7 +22,7 @@ use tokio::{
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-/// What a connection, or one stream of it, has moved.
+/// The byte counters of a connection, or of one of its streams.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     read: AtomicU64,
@@ -46,7 +46,7 @@ impl Traffic {
         self.read().wrapping_add(self.written())
     }
 
-    /// Has the next read ask the kernel whether the peer is still there.
+    /// Makes the next read check with the kernel that the connection is still open.
     pub(crate) fn check_alive(&self) {
         self.check.store(true, Ordering::Relaxed);
     }
@@ -82,9 +82,8 @@ impl CountedStream {
         &self.traffic
     }
 
-    /// Fails when the peer is gone, or says something on an idle plain connection: whatever it says (a server
-    /// giving up on us with a 408, for instance), it is not the answer to the request about to be sent. Under TLS bytes
-    /// may be session tickets.
+    /// Fails if the peer has closed the connection, or has sent data on an idle plain connection: such data (a 408, for
+    /// instance) is not the response to the request about to be sent. Under TLS, data may be session tickets.
     fn still_idle(&self) -> io::Result<()> {
         let (socket, plain) = match &self.stream {
             Either::Left(socket) => (socket, true),

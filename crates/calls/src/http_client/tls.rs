@@ -14,7 +14,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// How one endpoint is trusted and how we show it who we are.
+/// The TLS configuration for one endpoint: trusted roots and client certificate.
 pub struct ClientTls {
     config: ClientConfig,
     peer: Option<ServerName<'static>>,
@@ -32,10 +32,10 @@ pub enum BadTls {
     /// The client's key cannot be read.
     #[error("the private key is not usable: {0}")]
     PrivateKey(String),
-    /// One of certificate and key without the other.
+    /// A certificate without a key, or a key without a certificate.
     #[error("a client certificate and its private key only work together")]
     Half,
-    /// Not a name that can be asked for.
+    /// Not a valid TLS server name.
     #[error("{0:?} is not a name that a TLS server can be asked for")]
     Name(String),
     /// This system has no root certificates.
@@ -44,10 +44,10 @@ pub enum BadTls {
 }
 
 impl ClientTls {
-    /// Takes everything as PEM text. Without `root_ca`, the system's roots are trusted.
+    /// Builds the configuration from PEM text. Without `root_ca`, the system's roots are trusted.
     ///
     /// # Errors
-    /// [`BadTls`] when something cannot be read or does not fit together.
+    /// [`BadTls`] when an input cannot be parsed, or certificate and key do not belong together.
     pub fn from_pem(
         root_ca: Option<&[u8]>,
         certificate: Option<&[u8]>,
@@ -72,7 +72,7 @@ impl ClientTls {
         Ok(Arc::new(Self { config, peer: None }))
     }
 
-    /// Takes any certificate. `peer` is the name that the server is asked for, where that is not its address.
+    /// Accepts any server certificate. `peer` is the server name (SNI), if it differs from the address.
     ///
     /// # Errors
     /// As [`ClientTls::asking_for`].
@@ -81,19 +81,19 @@ impl ClientTls {
         peer.map_or(Ok(Arc::clone(&tls)), |peer| tls.asking_for(peer))
     }
 
-    /// The same for a server whose certificate is for `name`, whatever its address.
+    /// A copy that uses `name` as the server name, whatever the address.
     ///
     /// # Errors
-    /// [`BadTls`] when `name` is not one that can be asked for.
+    /// [`BadTls`] when `name` is not a valid server name.
     pub fn asking_for(&self, name: &str) -> Result<Arc<Self>, BadTls> {
         Self::mutual(self.config.clone(), name)
     }
 
-    /// For a runtime of another host, which is asked for by `name` wherever it is, and which looks at our certificate
-    /// just as we look at its own. `config` says how.
+    /// Mutual TLS as `config` describes, for a runtime of another host. Its server name is `name`, whatever its
+    /// address.
     ///
     /// # Errors
-    /// [`BadTls`] when `name` is not one that can be asked for.
+    /// [`BadTls`] when `name` is not a valid server name.
     pub fn mutual(config: ClientConfig, name: &str) -> Result<Arc<Self>, BadTls> {
         let peer = ServerName::try_from(name.to_owned());
         let peer = peer.map_err(|_| BadTls::Name(name.to_owned()))?;
@@ -119,7 +119,7 @@ pub(crate) enum Security {
 }
 
 impl Security {
-    /// By which name the peer is asked for, where that is not its address.
+    /// The server name, if it differs from the address.
     pub(crate) fn peer(&self) -> Option<&ServerName<'static>> {
         match self {
             Self::Checked(Some(tls)) => tls.peer.as_ref(),
@@ -168,7 +168,7 @@ fn roots_from_pem(pem: &[u8]) -> Result<RootCertStore, BadTls> {
     Ok(roots)
 }
 
-/// Read once: it takes several milliseconds and hardly ever changes while a process lives.
+/// The system's roots, loaded once: that takes several milliseconds, and they rarely change while a process runs.
 fn system_roots() -> Result<Arc<RootCertStore>, BadTls> {
     static ROOTS: OnceLock<Result<Arc<RootCertStore>, String>> = OnceLock::new();
     let roots = ROOTS.get_or_init(|| {
@@ -185,11 +185,11 @@ fn system_roots() -> Result<Arc<RootCertStore>, BadTls> {
 }
 
 fn unchecked() -> Result<ClientConfig, BadTls> {
-    let takes_any = Arc::new(AcceptAnyCertificate(provider()));
-    Ok(builder()?.dangerous().with_custom_certificate_verifier(takes_any).with_no_client_auth())
+    let verifier = Arc::new(AcceptAnyCertificate(provider()));
+    Ok(builder()?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
-/// Takes any certificate: for the app beside us, which made its own.
+/// Accepts any certificate: for the local app, whose certificate is self-signed.
 #[derive(Debug)]
 struct AcceptAnyCertificate(Arc<CryptoProvider>);
 

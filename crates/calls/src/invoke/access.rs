@@ -1,7 +1,7 @@
 //! Access control list (ACL) of an app: which caller may invoke which operation, decided without I/O.
 //!
 //! ```text
-//!   caller proved? --no--> the list's default
+//!   caller authenticated? --no--> the list's default
 //!     | yes
 //!   a policy for it? --no--> the list's default
 //!     | yes
@@ -10,11 +10,11 @@
 //!   the policy's default, else the list's
 //! ```
 //!
-//! A list that has policies but names no default denies by default; an empty list allows. The path that is judged is a
+//! A list that has policies but names no default denies by default; an empty list allows. The path that is checked is a
 //! [`CanonicalPath`], the same that is sent.
 //!
-//! A rule for GET is one for HEAD too, which servers answer from the same handler: the head of an answer tells nearly as
-//! much as its body.
+//! A rule for GET also applies to HEAD, which servers answer from the same handler: the headers of a response reveal
+//! nearly as much as its body.
 //!
 //! Names are patterns over segments: `*` within a segment stands for any characters, as a whole segment for one segment
 //! (or, at the end, for none), and a final `**` for everything below. Names of HTTP operations are compared without
@@ -27,9 +27,9 @@ use std::borrow::Cow;
 /// Allow or deny.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Let it through.
+    /// Allow the call.
     Allow,
-    /// Refuse it.
+    /// Deny the call.
     Deny,
 }
 
@@ -51,18 +51,18 @@ pub struct Operation {
     pub name: String,
     /// HTTP verbs in upper case; empty or `*` for all.
     pub verbs: Vec<String>,
-    /// What to do.
+    /// The action for calls that match.
     pub action: Action,
 }
 
-/// What one caller may do.
+/// The rules for one caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallerPolicy {
-    /// Which caller it is for; all three must be equal.
+    /// The caller that the policy applies to; app id, namespace and trust domain must all match.
     pub caller: Caller,
-    /// For operations not listed; `None` follows the list's default.
+    /// The action for operations that are not listed; `None` follows the list's default.
     pub default: Option<Action>,
-    /// In the order in which they are tried.
+    /// The operations; the first match decides.
     pub operations: Vec<Operation>,
 }
 
@@ -86,9 +86,9 @@ pub struct AccessList {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("access control policy has denied access to {caller} operation: {operation}")]
 pub struct Refusal {
-    /// Who was refused; empty when the caller is not proved.
+    /// The denied caller; empty when the caller is not authenticated.
     pub caller: String,
-    /// What it wanted.
+    /// The requested operation.
     pub operation: String,
 }
 
@@ -100,20 +100,20 @@ impl AccessList {
         Self { default, policies }
     }
 
-    /// Whether `caller` may do this.
+    /// Checks whether `caller` may invoke `path`.
     ///
     /// # Errors
-    /// [`Refusal`] when it may not.
+    /// [`Refusal`] when the list denies the call, or the path is ambiguous.
     pub fn check(
         &self,
         caller: Option<&Caller>,
         over: Over<'_>,
         path: &CanonicalPath,
     ) -> Result<(), Refusal> {
-        // What could be read in two ways is not judged in one of them.
-        let judged =
+        // An ambiguous path is denied: the app might read it differently.
+        let action =
             path.ambiguity().map_or_else(|| self.decide(caller, over, path), |_| Action::Deny);
-        match judged {
+        match action {
             Action::Allow => Ok(()),
             Action::Deny => Err(Refusal {
                 caller: caller
@@ -130,8 +130,8 @@ impl AccessList {
         let Some(policy) = policy else { return otherwise };
         let otherwise = policy.default.unwrap_or(otherwise);
         let plain = path.plain();
-        // Some servers take `;parameters` off a segment before they route, others do not. Whichever reading is the
-        // stricter one holds.
+        // Some servers strip `;parameters` from a segment before routing, others do not. Both readings are checked, and
+        // the stricter result applies.
         let readings = [Some(Cow::Borrowed(&*plain)), without_parameters(&plain)];
         let verdicts = readings.iter().flatten().map(|reading| {
             let matching = policy.operations.iter().find(|rule| rule.matches(over, reading));
@@ -150,12 +150,12 @@ impl Operation {
         match over {
             Over::Grpc => matches_path(&self.name, path),
             Over::Http(verb) => {
-                let meant = |listed: &str| {
+                let covers_verb = |listed: &str| {
                     listed == "*"
                         || listed == verb.as_str()
                         || (*verb == Method::HEAD && listed == Method::GET.as_str())
                 };
-                let verb = self.verbs.is_empty() || self.verbs.iter().any(|v| meant(v));
+                let verb = self.verbs.is_empty() || self.verbs.iter().any(|v| covers_verb(v));
                 verb && matches_path(&self.name.to_lowercase(), &path.to_lowercase())
             }
         }
@@ -190,8 +190,8 @@ fn matches_path(pattern: &str, path: &str) -> bool {
     segments.next().is_none()
 }
 
-/// `*` stands for any run of characters, also none. Greedy with one point to fall back to: linear for one star, at worst
-/// quadratic, never exponential.
+/// `*` matches any run of characters, also an empty one. Greedy with one backtracking point: linear for one star, at
+/// worst quadratic, never exponential.
 fn matches_segment(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut p, mut t) = (0, 0);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_not_be_read_may_not_be_looked_at() {
+    fn a_rule_that_denies_get_denies_head() {
         let hidden = CallerPolicy {
             caller: caller("shop"),
             default: Some(Action::Allow),

@@ -9,7 +9,7 @@ use std::sync::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Lets a bounded number of calls in and a bounded number wait, first come, first served.
+/// Limits the calls in flight and the calls waiting for a permit, in FIFO order.
 #[derive(Debug)]
 pub(crate) struct Admission {
     limit: usize,
@@ -18,10 +18,10 @@ pub(crate) struct Admission {
     waiting: AtomicUsize,
 }
 
-/// One call's permit; dropping it lets the next one in.
+/// One call's permit; dropping it admits the next call.
 pub(crate) type Permit = OwnedSemaphorePermit;
 
-/// Counts a call among the waiting for as long as it waits, however it stops.
+/// Counts a call as waiting until dropped, so that a cancelled wait is uncounted too.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl Drop for Waiting<'_> {
@@ -38,7 +38,7 @@ impl Admission {
         Self { limit, queue, permits, waiting }
     }
 
-    /// Waits for a permit, for no longer than the call has.
+    /// Waits for a permit until the call times out.
     pub(crate) async fn enter(
         &self,
         world: &dyn World,
@@ -61,7 +61,7 @@ impl Admission {
         entered.ok_or_else(|| CallError::Timeout { target: target(), waiting_for: Phase::Turn })
     }
 
-    /// How many are under way.
+    /// The number of calls in flight.
     pub(crate) fn in_flight(&self) -> usize {
         self.limit - self.permits.available_permits()
     }

@@ -7,7 +7,7 @@
 //!
 //! | why it is sent again | on condition that | where to |
 //! |---|---|---|
-//! | the peer closed a kept connection (in the HTTP client) | nothing was written, or the method is idempotent and nothing came back | the same instance |
+//! | the peer closed a pooled connection (in the HTTP client) | nothing was written, or the method is idempotent and nothing came back | the same instance |
 //! | an instance is not reached, or its runtime says that the app has seen nothing | its body is still there | another instance |
 //! | no instance is reached, or none is there any more | the same, and the caller has time: the app may be starting again | all instances that there are after a pause |
 //! | the policy counts the outcome as a failure | its body is in memory, and it is idempotent or was not sent | as the policy balances |
@@ -19,7 +19,7 @@
 //! again. A stream is sent once.
 
 use super::{
-    CallKind, Classify, Invocation, Invoker, NEVER, Outgoing, Question, Timeouts, Upload,
+    AccessQuery, CallKind, Classify, Invocation, Invoker, NEVER, Outgoing, Timeouts, Upload,
     balancing::{Chosen, Preferred},
     inbound, is_grpc,
     outcome::{grpc_class, http_class},
@@ -37,8 +37,8 @@ use outrigger_kernel::{Deadline, Kind, Mono};
 use outrigger_resilience::{BudgetSettings, CallContext, Class, FaultPlan, Policy, Retry, Stack};
 use std::{sync::Arc, time::Duration};
 
-/// How often an app that cannot be reached may be called again: once for each call that found it so, and 100 times a
-/// second besides. That costs the app nothing, since it is not there, but it costs us.
+/// The budget for reconnects to an unreachable app: one for each call that found it unreachable, plus 100 per second.
+/// Reconnects cost the absent app nothing, but they cost this process.
 const RECONNECTS: BudgetSettings = BudgetSettings {
     share: 1.0,
     floor_per_second: 100,
@@ -47,44 +47,44 @@ const RECONNECTS: BudgetSettings = BudgetSettings {
     concurrent_floor: 1_000,
 };
 
-/// Where a request goes, and under which conditions.
+/// The target of a request, and the policy, timeouts and context it is sent with.
 #[derive(Clone, Copy)]
 pub(crate) struct Terms<'a> {
     pub(crate) target: &'a Target,
-    pub(crate) question: Question<'a>,
+    pub(crate) access: AccessQuery<'a>,
     pub(crate) policy: Option<&'a CallPolicy>,
     pub(crate) reconnect: Option<&'a Retry>,
     pub(crate) timeouts: Timeouts,
     pub(crate) classify: Classify,
     pub(crate) context: CallContext,
-    /// By when the caller says in a header that it wants its answer.
-    pub(crate) named: Option<Deadline>,
+    /// The deadline that the caller set in a header.
+    pub(crate) header_deadline: Option<Deadline>,
 }
 
 impl<'a> Terms<'a> {
     pub(super) fn of(
         call: &Invocation<'a>,
         kind: CallKind,
-        named: Option<Deadline>,
+        header_deadline: Option<Deadline>,
         now: Mono,
     ) -> Self {
         let Invocation { target, policy, reconnect, timeouts, .. } = *call;
         let context = policy.map(|policy| policy.context(call, now));
         Self {
             target,
-            question: Question::of(call),
+            access: AccessQuery::of(call),
             policy,
             reconnect,
             timeouts,
             classify: if kind == CallKind::Http { http_class } else { grpc_class },
             context: context.unwrap_or_else(|| CallContext::until(NEVER)),
-            named,
+            header_deadline,
         }
     }
 }
 
 impl Invoker {
-    /// Sends a request as often as its terms allow. The last answer is handed back, whatever its status.
+    /// Sends a request, with the retries that `terms` allow. Returns the last response, whatever its status.
     pub(crate) async fn send(
         &self,
         mut request: Outgoing,
@@ -92,18 +92,18 @@ impl Invoker {
     ) -> Result<Response<Body>, CallError> {
         let instances = match terms.target {
             Target::App(instances) => Arc::clone(instances),
-            outside => self.instances(outside),
+            external => self.instances(external),
         };
         if let Some(policy) = terms.policy {
-            // On the heap, so that calls without a policy, which are most, need not be as large.
-            return Box::pin(self.send_under(policy, request, terms, &instances)).await;
+            // Boxed, to keep the future small for calls without a policy, which are most.
+            return Box::pin(self.send_with_policy(policy, request, terms, &instances)).await;
         }
-        policy::tell_deadline(&mut request, &terms, self.world());
+        policy::write_deadline(&mut request, &terms, self.world());
         self.attempt(&mut request, &terms, &instances, None).await
     }
 
     /// Makes the attempts that a policy allows.
-    async fn send_under(
+    async fn send_with_policy(
         &self,
         policy: &CallPolicy,
         mut request: Outgoing,
@@ -113,17 +113,17 @@ impl Invoker {
         let (world, target) = (self.world(), terms.target);
         let counted = policy.count(&request, target.id(), world.mono())?;
         if policy.may_repeat(true) {
-            request.hold_if_small(terms.timeouts, world).await?;
+            request.buffer_if_small(terms.timeouts, world).await?;
         }
         let replayable = request.upload.replayable();
         let (settings, repeats) = (policy.for_call(replayable), policy.may_repeat(replayable));
-        let operation = &*target.operation(terms.question.operation().as_str());
+        let operation = &*target.operation(terms.access.operation().as_str());
         let state = policy.state(operation, &request, world.mono());
-        let last_moment = policy.last_moment(world, terms.timeouts);
-        let deadline = terms.context.deadline.earliest(last_moment);
+        let overall_deadline = policy.overall_deadline(world, terms.timeouts);
+        let deadline = terms.context.deadline.earliest(overall_deadline);
         let context = &CallContext { deadline, ..terms.context };
-        let timeouts = timeouts_below(settings, terms.timeouts);
-        // What cannot be sent twice can still wait until it is sent once.
+        let timeouts = attempt_timeouts(settings, terms.timeouts);
+        // A request that cannot be replayed can still wait for the app to become reachable.
         let reconnect = match &policy.policy().retry {
             None => terms.reconnect,
             retry => retry.as_ref().filter(|_| !replayable),
@@ -136,9 +136,9 @@ impl Invoker {
         let called = stack.call(
             *context,
             balancing,
-            |ended| policy.report(ended, terms.classify, replayable, world),
+            |result| policy.report(result, terms.classify, replayable, world),
             |attempt, chosen: &Option<Chosen>| {
-                // A copy where another attempt may need it too.
+                // Send a copy if another attempt may need the request.
                 let copy = request.as_ref().filter(|_| repeats).and_then(Outgoing::replay);
                 let sent = copy.or_else(|| request.take());
                 let preferred = chosen.as_ref().map(Chosen::preferred);
@@ -146,35 +146,35 @@ impl Invoker {
                     let Some(mut sent) = sent else {
                         return Err(CallError::RequestBody("it was sent before".into()));
                     };
-                    policy::tell(&mut sent, target, &attempt, context, world);
+                    policy::write_context(&mut sent, target, &attempt, context, world);
                     let mut now = Arc::clone(instances);
                     if attempt.number > 1 {
-                        now = self.again(instances, terms, &mut sent)?;
+                        now = self.refresh_instances(instances, terms, &mut sent)?;
                         balancing.update(&now, world.mono());
                     }
                     let first = preferred.as_ref();
-                    let ended = match policy.faults(&sent, world) {
+                    let result = match policy.faults(&sent, world) {
                         None => self.attempt(&mut sent, terms, &now, first).await,
                         Some(plan) => {
                             Box::pin(self.attempt_with_faults(&plan, &mut sent, terms, &now, first))
                                 .await
                         }
                     };
-                    if let Some((preferred, answer)) = first.zip(ended.as_ref().ok()) {
-                        preferred.ended(&(terms.classify)(answer));
+                    if let Some((preferred, response)) = first.zip(result.as_ref().ok()) {
+                        preferred.ended(&(terms.classify)(response));
                     }
                     let answerer = first.map(|preferred| &preferred.answerer);
-                    ended.map(|answer| busy_until_end(answer, bulkhead, answerer))
+                    result.map(|response| busy_until_end(response, bulkhead, answerer))
                 }
             },
         );
-        let mut ended = policy.settled(called.await, target.id());
-        policy.heard(&ended, operation, world);
-        inbound::heed_level(&ended, target, &state, world);
-        if let Some((counted, answer)) = counted.zip(ended.as_mut().ok()) {
-            counted.tell(answer);
+        let mut result = policy.final_result(called.await, target.id());
+        policy.record_result(&result, operation, world);
+        inbound::apply_shed_level(&result, target, &state, world);
+        if let Some((counted, response)) = counted.zip(result.as_mut().ok()) {
+            counted.write_headers(response);
         }
-        ended
+        result
     }
 
     /// An attempt with injected faults.
@@ -187,14 +187,14 @@ impl Invoker {
         first: Option<&Preferred>,
     ) -> Result<Response<Body>, CallError> {
         let is_grpc = is_grpc(&request.head.headers);
-        if let Some(ended) = fault_injection::before(plan, is_grpc, terms, self.world()).await {
-            return ended;
+        if let Some(result) = fault_injection::before(plan, is_grpc, terms, self.world()).await {
+            return result;
         }
-        let answer = self.attempt(request, terms, instances, first).await?;
-        Ok(fault_injection::after(plan, answer, &self.world))
+        let response = self.attempt(request, terms, instances, first).await?;
+        Ok(fault_injection::after(plan, response, &self.world))
     }
 
-    /// One attempt, as the policy counts them. An app that cannot be reached is waited for within it.
+    /// One attempt, as the policy counts them. It includes reconnects to an unreachable app.
     async fn attempt(
         &self,
         request: &mut Outgoing,
@@ -202,64 +202,66 @@ impl Invoker {
         instances: &Arc<Instances>,
         first: Option<&Preferred>,
     ) -> Result<Response<Body>, CallError> {
-        let outside = terms.target.address(request)?;
+        let external = terms.target.address(request)?;
         let found;
-        let instances = match outside {
-            Some(outside) if instances.channels().is_empty() => {
-                found = outside.found(terms.timeouts).await?;
+        let instances = match external {
+            Some(external) if instances.channels().is_empty() => {
+                found = external.found(terms.timeouts).await?;
                 &found
             }
             _ => instances,
         };
-        let ended = any_instance(instances, request, terms.timeouts, first).await;
-        if let (Some(outside), Err(CallError::Connect { .. })) = (outside, &ended) {
-            outside.refresh_soon();
+        let result = any_instance(instances, request, terms.timeouts, first).await;
+        if let (Some(external), Err(CallError::Connect { .. })) = (external, &result) {
+            external.refresh_soon();
         }
         match terms.reconnect {
-            Some(retry) if matches!(terms.target, Target::App(_)) && is_away(&ended, request) => {
-                // On the heap, because it is rare.
-                Box::pin(self.reconnect(instances, request, terms, retry, ended)).await
+            Some(retry)
+                if matches!(terms.target, Target::App(_)) && is_unreachable(&result, request) =>
+            {
+                // Boxed, because reconnects are rare.
+                Box::pin(self.reconnect(instances, request, terms, retry, result)).await
             }
-            _ => ended,
+            _ => result,
         }
     }
 
-    /// Calls an app that is away until it is there or has been waited for long enough.
+    /// Retries an unreachable app until it is back, or the retries, the budget or the time run out.
     async fn reconnect(
         &self,
         instances: &Arc<Instances>,
         request: &mut Outgoing,
         terms: &Terms<'_>,
         retry: &Retry,
-        mut ended: Result<Response<Body>, CallError>,
+        mut result: Result<Response<Body>, CallError>,
     ) -> Result<Response<Body>, CallError> {
         let (world, timeouts) = (self.world(), terms.timeouts);
         let last = timeouts.due().unwrap_or(Deadline::after(world, timeouts.stream_idle));
         let bounded = Policy { budget: Some(RECONNECTS), ..Policy::default() };
         let known = self.reconnects.get(&key(instances.app_id(), instances.namespace()), &bounded);
-        let Some(budget) = known.budget() else { return ended };
-        let _under_way = budget.begin(world.mono());
+        let Some(budget) = known.budget() else { return result };
+        let _in_flight = budget.begin(world.mono());
         let mut instances = Arc::clone(instances);
         for number in 1.. {
             let pause = retry.next(number, Class::Failure, world.random());
             let left = last.remaining(world.mono());
             let Some(pause) = pause.filter(|pause| *pause < left) else { break };
-            // To look whether an app is there again costs nothing.
+            // Looking for the app in the directory is free; only a connection attempt uses the budget.
             let is_listed = !instances.channels().is_empty();
-            let paid = is_listed.then(|| budget.withdraw(world.mono())).transpose();
-            let Ok(_paid) = paid else { break };
+            let withdrawn = is_listed.then(|| budget.withdraw(world.mono())).transpose();
+            let Ok(_withdrawn) = withdrawn else { break };
             world.sleep(pause).await;
-            instances = self.again(&instances, terms, request)?;
-            ended = any_instance(&instances, request, timeouts, None).await;
-            if !is_away(&ended, request) {
+            instances = self.refresh_instances(&instances, terms, request)?;
+            result = any_instance(&instances, request, timeouts, None).await;
+            if !is_unreachable(&result, request) {
                 break;
             }
         }
-        ended
+        result
     }
 
-    /// The instances of the target as they are now, which may be others than those that the call was prepared for.
-    fn again(
+    /// Looks up the target's current instances, and repeats the access check if they have changed.
+    fn refresh_instances(
         &self,
         before: &Arc<Instances>,
         terms: &Terms<'_>,
@@ -267,9 +269,9 @@ impl Invoker {
     ) -> Result<Arc<Instances>, CallError> {
         let now = self.instances(terms.target);
         if !Arc::ptr_eq(&now, before) {
-            terms.question.ask(&now, &request.head.method)?;
+            terms.access.check(&now, &request.head.method)?;
             if request.info.is_none() && now.needs_call_info() {
-                request.info = Some(CallInfo::from_question(&terms.question));
+                request.info = Some(CallInfo::from_access_query(&terms.access));
             }
         }
         Ok(now)
@@ -284,76 +286,79 @@ impl Invoker {
     }
 }
 
-/// What is left to be timed of an attempt under a policy, which keeps deadline and timeout itself: more timers for them would
-/// only cost. A timeout that was chosen takes the place of the general one, also when it is longer.
-fn timeouts_below(settings: &Policy, timeouts: Timeouts) -> Timeouts {
+/// The timeouts that an attempt still needs under a policy. The policy enforces deadline and timeout itself, so more
+/// timers for them would be wasted. The policy's timeout replaces the default one, even if it is longer.
+fn attempt_timeouts(settings: &Policy, timeouts: Timeouts) -> Timeouts {
     let timed = settings.timeout.is_some_and(|timeout| !timeout.is_zero());
     Timeouts {
         answer_by: None,
-        answer: timeouts.answer.filter(|_| !timed),
+        response: timeouts.response.filter(|_| !timed),
         connect: settings.connect.or(timeouts.connect),
         ..timeouts
     }
 }
 
-/// Calls one of the instances, the preferred one first. One that cannot be reached is passed over for the next.
+/// Calls one of the instances, the preferred one first. Fails over to the next if an instance is unreachable.
 pub(crate) async fn any_instance(
     instances: &Instances,
     request: &mut Outgoing,
     timeouts: Timeouts,
     preferred: Option<&Preferred>,
 ) -> Result<Response<Body>, CallError> {
-    let (mut tried, needed) = (Vec::new(), Requirements::of(&request.head.headers));
+    let (mut tried, required) = (Vec::new(), Requirements::of(&request.head.headers));
     loop {
         let first = preferred.filter(|first| tried.is_empty() && instances.has(&first.channel));
         let channel = match first {
             Some(preferred) => Arc::clone(&preferred.channel),
-            None => instances.pick(&tried, &needed)?,
+            None => instances.pick(&tried, &required)?,
         };
-        let ended = channel.invoked(request, timeouts).await;
-        if !ended.as_ref().is_err_and(|error| is_of_instance(error) && is_unsent(error, request)) {
-            return ended;
+        let result = channel.send_invocation(request, timeouts).await;
+        if !result
+            .as_ref()
+            .is_err_and(|error| is_instance_error(error) && is_unsent(error, request))
+        {
+            return result;
         }
         if let Some(lookup) = &instances.lookup {
-            // It may be gone, and others may have come.
+            // The instance may be gone, and new ones may exist.
             lookup.refresh_soon();
         }
-        if matches!(ended, Err(CallError::Connect { .. })) {
+        if matches!(result, Err(CallError::Connect { .. })) {
             let others = instances.channels().iter().filter(|other| !Arc::ptr_eq(other, &channel));
             tried.extend(others.filter(|other| other.shares_host(&channel)).cloned());
         }
         tried.push(channel);
         if tried.len() >= instances.channels().len() {
-            return ended;
+            return result;
         }
         if let Some(preferred) = first {
-            preferred.passed_over();
+            preferred.record_unreachable();
         }
     }
 }
 
-/// Whether the callee has seen nothing of a request that is still whole.
+/// Whether nothing of the request reached the callee, and its body is still available.
 fn is_unsent(error: &CallError, request: &Outgoing) -> bool {
     error.nothing_sent() && !matches!(request.upload, Upload::Gone)
 }
 
-/// Whether another instance of the same app may fare better. What the runtime of a peer says of its app holds for that
-/// instance only.
-fn is_of_instance(error: &CallError) -> bool {
+/// Whether the error concerns one instance only, so that another may succeed. An error that a peer runtime reports
+/// about its app applies to that instance only.
+fn is_instance_error(error: &CallError) -> bool {
     let kinds = [Kind::Unavailable, Kind::NotFound, Kind::NotConfigured];
     match error {
         CallError::Away { .. } | CallError::Connect { .. } | CallError::Broken { .. } => true,
-        // A certificate that is refused is that of one endpoint.
+        // A rejected certificate belongs to one endpoint.
         CallError::Tls { .. } => true,
         CallError::Relayed { kind, .. } => kinds.contains(kind),
         _ => false,
     }
 }
 
-/// Whether no instance was there to take the call, but could be a moment later.
-fn is_away(ended: &Result<Response<Body>, CallError>, request: &Outgoing) -> bool {
-    ended.as_ref().is_err_and(|error| {
-        is_of_instance(error)
+/// Whether no instance was reachable, though one may be a moment later.
+fn is_unreachable(result: &Result<Response<Body>, CallError>, request: &Outgoing) -> bool {
+    result.as_ref().is_err_and(|error| {
+        is_instance_error(error)
             && !matches!(error, CallError::Tls { .. })
             && is_unsent(error, request)
     })

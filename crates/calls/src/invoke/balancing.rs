@@ -1,8 +1,8 @@
 //! Load balancing of attempts over the instances of an app.
 //!
-//! Without a balancer instances are called round-robin ([`Instances::pick`]). With one, the cheaper of two drawn at random
-//! gets the attempt, an instance that fails is noticed and left alone for a while, and a retry or a hedge goes elsewhere.
-//! Either way an instance that cannot be reached is passed over for another: it has seen nothing.
+//! Without a balancer instances are called round-robin ([`Instances::pick`]). With one, the cheaper of two drawn at
+//! random gets the attempt, a failing instance is ejected for a while, and a retry or a hedge goes to another instance.
+//! Either way a call fails over from an unreachable instance, which has received nothing.
 
 use crate::{
     AppChannel, AppTarget, Instances,
@@ -19,10 +19,10 @@ use std::sync::{
     atomic::{AtomicU8, Ordering},
 };
 
-/// The zone of this machine's instances where none has a name.
-const HERE: &str = "this machine";
+/// The zone of this machine's instances when no zone is configured.
+const LOCAL_ZONE: &str = "this machine";
 
-/// What keeps a caller with an instance, where a balancer sticks.
+/// The source of the session key for sticky balancing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StickyBy {
     /// The value of this header.
@@ -32,7 +32,7 @@ pub enum StickyBy {
 }
 
 impl StickyBy {
-    /// What a call belongs to; `None` for one that does not say.
+    /// The call's session key; `None` if it has no such header or cookie.
     pub(super) fn key(&self, headers: &HeaderMap) -> Option<u64> {
         match self {
             Self::Header(name) => headers.get(name).map(|value| sticky_key(value.as_bytes())),
@@ -47,7 +47,7 @@ impl StickyBy {
     }
 }
 
-/// The balancer of one target, and what it was told last.
+/// The balancer of one target, and the inputs it was last given.
 #[derive(Debug)]
 pub(crate) struct InstanceBalancer {
     balancer: Balancer<Arc<AppChannel>>,
@@ -58,15 +58,15 @@ pub(crate) struct InstanceBalancer {
 struct BalancerInputs {
     instances: Weak<Instances>,
     settings: BalanceSettings,
-    /// The zone that comes first.
-    near: Option<Arc<str>>,
+    /// The preferred zone.
+    preferred_zone: Option<Arc<str>>,
 }
 
 impl BalancerInputs {
-    /// What the settings do not say, the instances do.
+    /// The settings, with the preferred zone as locality unless they name one.
     fn settings(&self) -> BalanceSettings {
         let own = self.settings.locality.clone();
-        let locality = own.or_else(|| self.near.clone().map(Locality::new));
+        let locality = own.or_else(|| self.preferred_zone.clone().map(Locality::new));
         BalanceSettings { locality, ..self.settings.clone() }
     }
 }
@@ -76,18 +76,18 @@ impl InstanceBalancer {
         let balancer = Balancer::new(settings.clone());
         Self {
             balancer,
-            known: BalancerInputs { instances: Weak::new(), settings, near: None }.into(),
+            known: BalancerInputs { instances: Weak::new(), settings, preferred_zone: None }.into(),
         }
     }
 
-    /// Takes other settings; what is known of the instances stays.
+    /// Replaces the settings and keeps the statistics of the instances.
     pub(super) fn configure(&self, settings: BalanceSettings) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.settings = settings;
         self.balancer.configure(known.settings());
     }
 
-    /// For a call with these headers, among `instances`.
+    /// The balancing of a call with these headers over `instances`.
     pub(super) fn among(
         &self,
         instances: &Arc<Instances>,
@@ -96,28 +96,28 @@ impl InstanceBalancer {
         now: Mono,
     ) -> Balancing<'_> {
         self.update(instances, now);
-        Balancing { known: Some(self), key, needed: Requirements::of(headers) }
+        Balancing { known: Some(self), key, required: Requirements::of(headers) }
     }
 
-    /// These are the instances from now on.
+    /// Gives the balancer the current instances, if they have changed.
     fn update(&self, instances: &Arc<Instances>, now: Mono) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if !std::ptr::eq(known.instances.as_ptr(), Arc::as_ptr(instances)) {
             known.instances = Arc::downgrade(instances);
-            let own = instances.zone.clone().unwrap_or_else(|| HERE.into());
-            let near = instances.is_spread().then(|| Arc::clone(&own));
-            if known.near != near {
-                known.near = near;
+            let own = instances.zone.clone().unwrap_or_else(|| LOCAL_ZONE.into());
+            let preferred_zone = instances.is_spread().then(|| Arc::clone(&own));
+            if known.preferred_zone != preferred_zone {
+                known.preferred_zone = preferred_zone;
                 self.balancer.configure(known.settings());
             }
-            let sticks = matches!(known.settings.strategy, Strategy::Sticky { .. });
+            let is_sticky = matches!(known.settings.strategy, Strategy::Sticky { .. });
             let endpoint = |member: &Member| Endpoint {
-                name: name(&member.channel, sticks).into(),
+                name: name(&member.channel, is_sticky).into(),
                 weight: member.weight,
                 zone: if member.here { Some(Arc::clone(&own)) } else { member.zone.clone() },
                 value: Arc::clone(&member.channel),
             };
-            // The others are for when none of these can be reached, which the instances know.
+            // Only the first priority is balanced. `Instances::pick` fails over to the others.
             let first = instances.members.iter().map(|member| member.priority).min();
             let first = instances.members.iter().filter(|one| Some(one.priority) == first);
             self.balancer.update(first.map(endpoint), now);
@@ -125,10 +125,10 @@ impl InstanceBalancer {
     }
 }
 
-/// By what the balancer knows an instance. A channel is the instance: a new one under the same address starts anew. Where
-/// calls stick, it is the address, which other processes know it by too: a caller's instance is to be the same for all.
-fn name(channel: &Arc<AppChannel>, sticks: bool) -> String {
-    if !sticks {
+/// The balancer's name for an instance. Usually the channel's identity, so a new channel to the same address starts
+/// with fresh statistics. For sticky balancing the address, so that all processes map a session to the same instance.
+fn name(channel: &Arc<AppChannel>, is_sticky: bool) -> String {
+    if !is_sticky {
         return format!("{:p}", Arc::as_ptr(channel));
     }
     if let Some((host, address)) = channel.home() {
@@ -141,19 +141,19 @@ fn name(channel: &Arc<AppChannel>, sticks: bool) -> String {
     }
 }
 
-/// Where the attempts of a call go; without a balancer, wherever the call's target says.
+/// Chooses the instance for each attempt of a call; without a balancer it leaves that to [`Instances::pick`].
 #[derive(Debug)]
 pub(crate) struct Balancing<'a> {
     known: Option<&'a InstanceBalancer>,
-    /// What keeps the call with an instance.
+    /// The session key for sticky balancing.
     key: Option<u64>,
-    needed: Requirements,
+    required: Requirements,
 }
 
 impl Balancing<'_> {
-    pub(super) const NONE: Self = Self { known: None, key: None, needed: Requirements::NONE };
+    pub(super) const NONE: Self = Self { known: None, key: None, required: Requirements::NONE };
 
-    /// The target has other instances than when the call began.
+    /// Updates the balancer when the target's instances have changed during the call.
     pub(super) fn update(&self, instances: &Arc<Instances>, now: Mono) {
         if let Some(known) = self.known {
             known.update(instances, now);
@@ -161,13 +161,13 @@ impl Balancing<'_> {
     }
 }
 
-/// An instance that was chosen, while an attempt is under way there.
+/// The instance chosen for an attempt in flight.
 pub(crate) struct Chosen {
     pick: Pick<Arc<AppChannel>>,
     verdict: Arc<AtomicU8>,
 }
 
-/// What an attempt itself knows of how its instance did.
+/// An attempt's handle to its chosen instance, with which it records that instance's outcome.
 #[derive(Clone, Debug)]
 pub(crate) struct Preferred {
     pub(crate) channel: Arc<AppChannel>,
@@ -176,7 +176,7 @@ pub(crate) struct Preferred {
 }
 
 const UNKNOWN: u8 = 0;
-const WELL: u8 = 1;
+const SUCCEEDED: u8 = 1;
 const FAILED: u8 = 2;
 
 impl Chosen {
@@ -187,22 +187,22 @@ impl Chosen {
 }
 
 impl Preferred {
-    /// It could not be reached, whatever another one answers.
-    pub(super) fn passed_over(&self) {
+    /// Records that the instance was unreachable, even if another one then responds.
+    pub(super) fn record_unreachable(&self) {
         self.verdict.store(FAILED, Ordering::Relaxed);
     }
 
-    /// What an answer says of it: one that the caller has to answer for is a good one.
+    /// Records the instance's response. An error that is the caller's fault counts as a success.
     pub(super) fn ended(&self, class: &Class) {
-        let well = match class {
+        let succeeded = match class {
             Class::Success => true,
             Class::Http(status) => *status < 500 && *status != 429,
             // Unknown, deadline exceeded, exhausted, internal, unavailable, data loss.
             Class::Grpc(code) => ![2, 4, 8, 13, 14, 15].contains(code),
             Class::Failure | Class::Permanent | Class::Ignored => false,
         };
-        if well && self.verdict.load(Ordering::Relaxed) == UNKNOWN {
-            self.verdict.store(WELL, Ordering::Relaxed);
+        if succeeded && self.verdict.load(Ordering::Relaxed) == UNKNOWN {
+            self.verdict.store(SUCCEEDED, Ordering::Relaxed);
         }
     }
 }
@@ -214,13 +214,12 @@ impl Target for Balancing<'_> {
         let Some(InstanceBalancer { balancer, .. }) = self.known else { return Some(None) };
         let ask = Ask { tried: tried.ids(), key: self.key };
         let random = world.random();
-        let takes = |channel: &Arc<AppChannel>| channel.takes(&self.needed);
-        // One that is silent, or to which no connection came up lately, is asked again when that is over, or when there is no
-        // other.
+        let takes = |channel: &Arc<AppChannel>| channel.takes(&self.required);
+        // An instance that is suspected or was recently unreachable is used only when there is no other.
         let pick = balancer
             .pick_where(ask, now, random, |channel| takes(channel) && !channel.is_away())
             .or_else(|_| balancer.pick_where(ask, now, random, takes));
-        // With none to pick from, the instances say why.
+        // If no instance qualifies, `Instances::pick` produces the error.
         Some(pick.ok().map(|pick| Chosen { pick, verdict: Arc::default() }))
     }
 
@@ -231,7 +230,7 @@ impl Target for Balancing<'_> {
     fn ended(instance: Self::Place, verdict: Verdict, now: Mono) {
         let Some(Chosen { pick, verdict: own }) = instance else { return };
         let verdict = match own.load(Ordering::Relaxed) {
-            WELL => Verdict::Success,
+            SUCCEEDED => Verdict::Success,
             FAILED => Verdict::Failure,
             _ => verdict,
         };

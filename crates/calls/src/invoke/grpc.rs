@@ -1,9 +1,8 @@
 //! gRPC proxying: any service and any message, never decoded.
 //!
-//! A gRPC call is an HTTP/2 exchange whose status comes last, in trailers. Passing it on means passing frames, metadata
-//! (binary `-bin` entries included) and trailers as they are. Two things are ours: the time budget, which travels as a
-//! remaining duration in `grpc-timeout`, and the answer when the app gives none, which has to be a status a gRPC client
-//! understands.
+//! A gRPC call is an HTTP/2 exchange whose status comes last, in trailers. The proxy forwards frames, metadata (binary
+//! `-bin` entries included) and trailers unchanged. It produces two things itself: the deadline, which travels as a
+//! remaining duration in `grpc-timeout`, and a gRPC status when the app gives no response.
 
 use super::{CallKind, Invocation, Invoker, Outgoing, observed};
 use crate::{Body, CallError, Target, body};
@@ -14,11 +13,11 @@ use outrigger_kernel::{Deadline, World};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::time::Duration;
 
-/// `grpc-status`: its number.
+/// `grpc-status`: the status code.
 pub const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-/// `grpc-message`: its words, percent-encoded.
+/// `grpc-message`: the status message, percent-encoded.
 pub const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-/// `grpc-timeout`: what is left of the caller's time budget.
+/// `grpc-timeout`: the time left until the caller's deadline.
 pub const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// A gRPC status code.
@@ -46,7 +45,7 @@ pub enum Code {
 }
 
 impl Code {
-    /// Its number.
+    /// The numeric code.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8
@@ -78,7 +77,7 @@ impl Code {
     }
 }
 
-/// The gRPC status of a call that got no answer.
+/// The gRPC status code for a call that got no response.
 #[must_use]
 pub fn code(error: &CallError) -> Code {
     match error {
@@ -104,26 +103,26 @@ pub fn code(error: &CallError) -> Code {
     }
 }
 
-/// An answer that is only a status: what a gRPC client gets when there is nothing else to give.
+/// A trailers-only response with this status.
 #[must_use]
 pub fn refusal(code: Code, message: &str) -> Response<Body> {
-    let mut answer = Response::new(body::empty());
-    let headers = answer.headers_mut();
+    let mut response = Response::new(body::empty());
+    let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     put_status(headers, code, message);
-    answer
+    response
 }
 
 fn put_status(headers: &mut HeaderMap, code: Code, message: &str) {
     headers.insert(GRPC_STATUS, HeaderValue::from(u16::from(code.number())));
-    let encoded = utf8_percent_encode(message, OUTSIDE_MESSAGE).to_string();
+    let encoded = utf8_percent_encode(message, MESSAGE_ESCAPES).to_string();
     if let Ok(value) = HeaderValue::try_from(encoded) {
         headers.insert(GRPC_MESSAGE, value);
     }
 }
 
-/// What `grpc-message` encodes: everything but printable ASCII, and the percent sign itself.
-const OUTSIDE_MESSAGE: &AsciiSet = &CONTROLS.add(b'%');
+/// The bytes that `grpc-message` percent-encodes: all but printable ASCII, and the percent sign itself.
+const MESSAGE_ESCAPES: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Reads `grpc-timeout`: at most eight digits and a unit. `None` when it is malformed, which counts as absent.
 #[must_use]
@@ -146,21 +145,21 @@ pub fn parse_timeout(value: &HeaderValue) -> Option<Duration> {
 /// Writes `grpc-timeout` in the finest unit that eight digits hold, rounded down.
 #[must_use]
 pub fn format_timeout(timeout: Duration) -> HeaderValue {
-    const MOST: u128 = 99_999_999;
+    const COUNT_MAX: u128 = 99_999_999;
     let units = [
         (timeout.as_nanos(), 'n'),
         (timeout.as_micros(), 'u'),
         (timeout.as_millis(), 'm'),
         (u128::from(timeout.as_secs()), 'S'),
         (u128::from(timeout.as_secs() / 60), 'M'),
-        (u128::from(timeout.as_secs() / 3600).min(MOST), 'H'),
+        (u128::from(timeout.as_secs() / 3600).min(COUNT_MAX), 'H'),
     ];
-    let fits = units.into_iter().find(|(count, _)| *count <= MOST).unwrap_or((MOST, 'H'));
+    let fits = units.into_iter().find(|(count, _)| *count <= COUNT_MAX).unwrap_or((COUNT_MAX, 'H'));
     let text = format!("{}{}", fits.0, fits.1);
     HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("1H"))
 }
 
-/// What stands before and behind the message of a call that went well.
+/// The headers and trailers of a successful response.
 pub(crate) fn ok_response() -> (HeaderMap, HeaderMap) {
     let mut trailers = HeaderMap::new();
     trailers.insert(GRPC_STATUS, HeaderValue::from(0));
@@ -169,10 +168,10 @@ pub(crate) fn ok_response() -> (HeaderMap, HeaderMap) {
     (headers, trailers)
 }
 
-/// Bytes before each message: whether it is compressed, and its length.
+/// The length of a message's prefix: the compression flag and the message length.
 const PREFIX: usize = 5;
 
-/// A message as it travels, not compressed. One longer than four GiB cannot travel.
+/// Frames a message, uncompressed. gRPC cannot carry a message longer than 4 GiB.
 pub(crate) fn framed(message: &[u8]) -> Bytes {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
     [&[0], &length[..], message].concat().into()
@@ -185,24 +184,24 @@ pub(crate) fn is_one_message(content: &[u8]) -> bool {
     length.is_some_and(|length| content.len() - PREFIX == length)
 }
 
-/// The answer to a call that got none, with what its caller should know.
+/// The trailers-only response for `error`, with its retry headers.
 #[must_use]
 pub fn refused(error: &CallError) -> Response<Body> {
-    let mut answer = refusal(code(error), &error.to_string());
+    let mut response = refusal(code(error), &error.to_string());
     for (name, value) in error.advice() {
-        answer.headers_mut().insert(name, value);
+        response.headers_mut().insert(name, value);
     }
-    answer
+    response
 }
 
 impl Invoker {
-    /// Passes a gRPC call on.
+    /// Proxies a gRPC call.
     ///
-    /// With a `grpc-timeout` the whole call has that long, streams included, and the app is told what is left. Without
-    /// one, a stream may be silent for as long as it likes.
+    /// A `grpc-timeout` bounds the whole call, streams included, and the app receives the time left. Without one, a
+    /// stream may be idle indefinitely.
     ///
     /// # Errors
-    /// [`CallError`] when there is no answer; [`refused`] makes one of it.
+    /// [`CallError`] when there is no response; [`refused`] converts it into one.
     pub async fn proxy(&self, mut call: Invocation<'_>) -> Result<Response<Body>, CallError> {
         if let Some(budget) = call.headers.get(GRPC_TIMEOUT).and_then(parse_timeout) {
             call.timeouts = call.timeouts.end_by(Deadline::after(self.world(), budget));
@@ -222,10 +221,10 @@ pub(super) fn check_protocol(target: &Target) -> Result<(), CallError> {
     Ok(())
 }
 
-/// An answer that has a status in any case: when the connection to the app breaks before there is one, it says so.
-pub(super) fn with_status(answer: Response<Body>) -> Response<Body> {
-    let has_status = answer.headers().contains_key(GRPC_STATUS);
-    answer.map(|rest| {
+/// Ensures that a response ends with a status: a body error before the status becomes trailers.
+pub(super) fn with_status(response: Response<Body>) -> Response<Body> {
+    let has_status = response.headers().contains_key(GRPC_STATUS);
+    response.map(|rest| {
         observed(rest, move |frame, _| {
             if let Some(Err(error)) = frame
                 && !has_status
@@ -239,8 +238,8 @@ pub(super) fn with_status(answer: Response<Body>) -> Response<Body> {
 }
 
 impl Outgoing {
-    /// Tells the callee how much time is left, measured when it is sent.
-    pub(crate) fn tell_budget(&mut self, world: &dyn World) {
+    /// Sets `grpc-timeout` to the time left at the moment of sending.
+    pub(crate) fn write_grpc_timeout(&mut self, world: &dyn World) {
         if let Some(deadline) = self.budget {
             let left = deadline.remaining(world.mono());
             self.head.headers.insert(GRPC_TIMEOUT, format_timeout(left));

@@ -4,9 +4,10 @@
 //!   invocation --> out of time? --> rate limit --> bulkhead, by criticality --> the app's own channel
 //! ```
 //!
-//! A caller's policies protect callers; these protect the app, so they are held where the app runs, after the access list.
-//! Work whose time is over is dropped here, policy or none: its answer is of no use. Health probes and deliveries of events
-//! do not pass: the former must not fail because the app is busy, the latter come as fast as the app takes them.
+//! A caller's policies protect callers; these protect the app, so they are enforced where the app runs, after the
+//! access list. A call past its deadline is dropped here, with or without a policy: its response would be useless.
+//! Health probes and event deliveries bypass the limits: probes must not fail because the app is busy, and events come
+//! only as fast as the app takes them.
 
 use super::{
     CallPolicy, Outgoing, Timeouts, is_grpc,
@@ -41,7 +42,7 @@ impl Inbound {
         &self.policy
     }
 
-    /// The same with what `old`, whose place it takes, remembers.
+    /// Carries over the state of `old`, which these limits replace.
     #[must_use]
     pub fn keeping(self, old: &Self) -> Self {
         Self { policy: self.policy.keeping(&old.policy), ..self }
@@ -50,37 +51,37 @@ impl Inbound {
 
 /// Sees the head of every invocation before the app does, and may change or answer it.
 pub trait RequestFilter: Send + Sync {
-    /// Lets it pass, changed or not, or answers in the app's place.
+    /// Returns `None` to forward the request, changed or not, or a response to send instead of calling the app.
     fn pass<'a>(&'a self, head: &'a mut Parts) -> BoxFuture<'a, Option<Response<Body>>>;
 }
 
-/// Sees every answer that an app gives to an invocation, before its caller does.
+/// Sees every response of an app to an invocation, before its caller does.
 pub type ResponseHook = Box<dyn Fn(&mut Response<Body>) + Send + Sync>;
 
 impl AppChannel {
-    /// Shows the app's answers to `hook`. The first one stays.
+    /// Sets the hook for the app's responses. Only the first call has an effect.
     pub fn on_response(&self, hook: ResponseHook) {
         drop(self.response_hook.set(hook));
     }
 
-    /// Replaces what invocations pass before the app's own limits.
+    /// Replaces the filter that invocations pass before the app's inbound limits.
     pub fn set_request_filter(&self, request_filter: Option<Arc<dyn RequestFilter>>) {
         self.request_filter.store(request_filter.map(Arc::new));
     }
 
-    /// Replaces the app's own limits.
+    /// Replaces the app's inbound limits.
     pub fn set_inbound(&self, inbound: Option<Arc<Inbound>>) {
         self.inbound.store(inbound.map(|inbound| Arc::new(Opaque::new(inbound))));
     }
 
-    /// The app's own limits.
+    /// The app's inbound limits.
     #[must_use]
     pub fn inbound(&self) -> Option<Arc<Inbound>> {
         self.inbound.load().as_ref().map(|inbound| Arc::clone(&***inbound))
     }
 
-    /// An invocation, which passes the app's own limits.
-    pub(super) async fn invoked(
+    /// Sends an invocation through the request filter and the app's inbound limits.
+    pub(super) async fn send_invocation(
         &self,
         request: &mut Outgoing,
         timeouts: Timeouts,
@@ -92,32 +93,32 @@ impl AppChannel {
         }
         let request_filter = self.request_filter.load().as_deref().map(Arc::clone);
         if let Some(request_filter) = request_filter
-            && let Some(answer) = request_filter.pass(&mut request.head).await
+            && let Some(response) = request_filter.pass(&mut request.head).await
         {
-            return Ok(answer);
+            return Ok(response);
         }
         match self.inbound() {
-            None => self.asked(request, timeouts).await,
-            // On the heap, so that apps without such limits, which are most, need no room for it.
-            Some(inbound) => Box::pin(self.limited(&inbound, request, timeouts)).await,
+            None => self.send_to_app(request, timeouts).await,
+            // Boxed, to keep the future small for apps without inbound limits, which are most.
+            Some(inbound) => Box::pin(self.send_with_limits(&inbound, request, timeouts)).await,
         }
     }
 
-    async fn asked(
+    async fn send_to_app(
         &self,
         request: &mut Outgoing,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
         let trace = request.head.headers.get(header::TRACE).cloned();
-        let mut answer = self.exchange(request, timeouts).await?;
+        let mut response = self.exchange(request, timeouts).await?;
         if let Some(hook) = self.response_hook.get() {
-            hook(&mut answer);
+            hook(&mut response);
         }
-        self.no_retry.mark(trace.as_ref(), &mut answer, &*self.world);
-        Ok(answer)
+        self.no_retry.mark(trace.as_ref(), &mut response, &*self.world);
+        Ok(response)
     }
 
-    async fn limited(
+    async fn send_with_limits(
         &self,
         Inbound { app_id, policy }: &Inbound,
         request: &mut Outgoing,
@@ -133,8 +134,8 @@ impl AppChannel {
         let called = stack.call(
             context,
             &(),
-            |ended: &Result<Response<Body>, CallError>| match ended {
-                Ok(answer) => Report::from(classify(answer)),
+            |result: &Result<Response<Body>, CallError>| match result {
+                Ok(response) => Report::from(classify(response)),
                 Err(error) if error.is_failure() => Report::from(Class::Failure),
                 Err(_) => Report::from(Class::Ignored),
             },
@@ -144,39 +145,41 @@ impl AppChannel {
                     let Some(request) = request else {
                         return Err(CallError::RequestBody("it was sent before".into()));
                     };
-                    let answer = self.asked(request, timeouts).await?;
-                    Ok(busy_until_end(answer, bulkhead, None))
+                    let response = self.send_to_app(request, timeouts).await?;
+                    Ok(busy_until_end(response, bulkhead, None))
                 }
             },
         );
-        let mut answer = policy.settled(called.await, app_id)?;
+        let mut response = policy.final_result(called.await, app_id)?;
         if let Some(counted) = counted {
-            counted.tell(&mut answer);
+            counted.write_headers(&mut response);
         }
-        // Says which calls need not even be sent, while the app is asked for more than it manages.
+        // While the app is overloaded, announce the shedding level, so that callers do not send calls that would be
+        // refused.
         let level = bulkhead.map_or(0, Bulkhead::level);
         if level > 0 {
-            answer.headers_mut().insert(LEVEL, HeaderValue::from(level));
+            response.headers_mut().insert(LEVEL, HeaderValue::from(level));
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
 const LEVEL: HeaderName = HeaderName::from_static(header::LEVEL);
 
-/// Believes what an answer says of the calls that need not be sent. One of several instances speaks for itself alone, and a
-/// service outside does not know our ranks.
-pub(crate) fn heed_level(
-    ended: &Result<Response<Body>, CallError>,
+/// Passes the shedding level that a response announces to the throttle. Only for an app with a single instance: one of
+/// several reports only its own load, and external services do not know this runtime's criticality levels.
+pub(crate) fn apply_shed_level(
+    result: &Result<Response<Body>, CallError>,
     target: &Target,
     state: &PolicyState,
     world: &dyn World,
 ) {
-    let (Some(throttle), Ok(answer), Target::App(instances)) = (state.throttle(), ended, target)
+    let (Some(throttle), Ok(response), Target::App(instances)) = (state.throttle(), result, target)
     else {
         return;
     };
-    let announced = answer.headers().get(LEVEL).and_then(|value| value.to_str().ok()?.parse().ok());
+    let announced =
+        response.headers().get(LEVEL).and_then(|value| value.to_str().ok()?.parse().ok());
     if let Some(level) = announced.filter(|_| instances.channels().len() == 1) {
         throttle.told(level, world.mono());
     }
@@ -184,7 +187,7 @@ pub(crate) fn heed_level(
 
 fn context(request: &Outgoing, due: Option<Deadline>, now: Mono) -> CallContext {
     let header = |name: &str| request.head.headers.get(name)?.to_str().ok();
-    // A request that gets here was let through as its caller's, and says what that was told by its own caller.
+    // The headers are trusted: the caller's runtime has admitted the request, and they carry the context of its caller.
     let method = request.head.method.as_str();
     let incoming = Incoming { method, limit: Duration::MAX, trusted: true };
     let context = CallContext::read(&incoming, header, now);

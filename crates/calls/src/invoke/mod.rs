@@ -1,12 +1,12 @@
 //! Service invocation: checks access, prepares the request, sends it under its policy, and returns the response.
 //!
 //! ```text
-//!   Invocation --> access list --> headers --> cache --> attempts --> channel --> answer
+//!   Invocation --> access list --> headers --> cache --> attempts --> channel --> response
 //!                                                            `-- all failed --> fallback
 //! ```
 //!
-//! Any status is an answer and is passed on; errors are only for calls that got none. Whether a request is sent again is
-//! decided in `attempts.rs`.
+//! A response is returned whatever its status; errors are only for calls that got none. Whether a request is sent again
+//! is decided in `attempts.rs`.
 
 pub mod access;
 mod admission;
@@ -33,10 +33,10 @@ pub use outcome::FAILURES;
 pub(crate) use outcome::{Classify, grpc_class};
 pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use policy::{CallOptions, CallPolicy, RETRY};
-pub(crate) use policy::{NEVER, name_deadline, named_deadline};
+pub(crate) use policy::{NEVER, named_deadline, rewrite_timeout_headers};
 pub use request::{Forwarding, HeaderEdits, REPLAY_BYTES_MAX, strip_hop_by_hop};
 pub(crate) use request::{Outgoing, Upload, correct_length, is_grpc};
-pub(crate) use response::{Flowing, observed};
+pub(crate) use response::{PolledFrame, observed};
 pub use timeouts::{IDLE_DEFAULT, STREAM_IDLE_DEFAULT, Timeouts};
 
 use crate::{Alternates, Body, CallError, Instances, OutboundClient, Target, peers::CallInfo};
@@ -54,52 +54,52 @@ use std::{
 /// A call to be made.
 #[derive(Debug)]
 pub struct Invocation<'a> {
-    /// What to call.
+    /// The app or external service to call.
     pub target: &'a Target,
-    /// Who calls, if that is proved; for the callee's access list.
+    /// The authenticated caller, if any; for the callee's access list.
     pub caller: Option<&'a Caller>,
     /// The method.
     pub method: Method,
     /// The path, as it is checked and sent.
     pub path: &'a CanonicalPath,
-    /// What the access list and the breaker look at when it is not the path: the name of a method inside a message.
+    /// The method name inside a message, if the access list and the breaker should use that instead of the path.
     pub operation: Option<&'a CanonicalPath>,
     /// The query, without its `?`.
     pub query: Option<&'a str>,
-    /// The caller's headers, as they came.
+    /// The caller's headers, as received.
     pub headers: HeaderMap,
-    /// What happens to them besides losing the hop-by-hop ones.
+    /// The edits to the headers, besides the removal of hop-by-hop headers.
     pub edits: HeaderEdits<'a>,
     /// The body.
     pub body: Body,
     /// Retries, breakers and timeouts; `None` for none.
     pub policy: Option<&'a CallPolicy>,
-    /// How an app that cannot be reached is waited for, where the policy has no retries of its own: it may only be
-    /// starting again. Nothing was sent then, so this is safe for any call.
+    /// How to retry an unreachable app, which may only be restarting, if the policy has no retry of its own. Nothing
+    /// was sent in that case, so this is safe for any call.
     pub reconnect: Option<&'a Retry>,
-    /// How long it may take.
+    /// The time limits of the call.
     pub timeouts: Timeouts,
-    /// Where other targets are found, for a policy that falls back to one.
+    /// Resolves the other targets that a fallback policy names.
     pub alternates: Option<&'a dyn Alternates>,
 }
 
-/// What a call is made in.
+/// The protocol of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallKind {
     Http,
     Grpc,
 }
 
-/// Most apps whose absence is remembered.
-const AWAY_MAX: usize = 1_000;
+/// The maximum number of apps with a reconnect budget.
+const RECONNECT_BUDGETS_MAX: usize = 1_000;
 
 /// Makes calls.
 pub struct Invoker {
-    /// For calls that outlive their caller.
+    /// For background calls that outlive their caller.
     own: Weak<Self>,
     outbound: Arc<OutboundClient>,
     world: Arc<dyn World>,
-    /// What was spent on waiting for apps, by app.
+    /// The reconnect budget of each app.
     reconnects: PolicyStates,
 }
 
@@ -107,14 +107,14 @@ impl Invoker {
     /// An invoker that reaches external services through `outbound`.
     #[must_use]
     pub fn new(outbound: Arc<OutboundClient>, world: Arc<dyn World>) -> Arc<Self> {
-        let reconnects = PolicyStates::new(AWAY_MAX).seeded(world.random());
+        let reconnects = PolicyStates::new(RECONNECT_BUDGETS_MAX).seeded(world.random());
         Arc::new_cyclic(|own| Self { own: Weak::clone(own), outbound, world, reconnects })
     }
 
-    /// Makes a call and hands back the answer, whatever its status. Both bodies stream.
+    /// Makes a call and returns the response, whatever its status. Both bodies stream.
     ///
     /// # Errors
-    /// [`CallError`] when there is no answer.
+    /// [`CallError`] when there is no response.
     pub async fn invoke(&self, call: Invocation<'_>) -> Result<Response<Body>, CallError> {
         self.call(CallKind::Http, call).await
     }
@@ -127,7 +127,7 @@ impl Invoker {
         let fallback =
             call.policy.and_then(|policy| Some((policy, policy.options().fallback.as_deref()?)));
         match fallback.filter(|(_, fallback)| fallback.covers(kind, &call)) {
-            // On the heap, so that calls without one, which are most, need not be as large.
+            // Boxed, to keep the future small for calls without a fallback, which are most.
             Some((policy, fallback)) => {
                 Box::pin(self.with_fallback(policy, fallback, kind, call)).await
             }
@@ -135,20 +135,20 @@ impl Invoker {
         }
     }
 
-    /// Makes a call without anything to fall back to.
+    /// Makes a call without its fallback.
     pub(crate) async fn call_target(
         &self,
         kind: CallKind,
         mut call: Invocation<'_>,
     ) -> Result<Response<Body>, CallError> {
         let now = self.world.mono();
-        // What gRPC says of its time was read before.
+        // For gRPC, `proxy` has read `grpc-timeout` already.
         let is_http = kind == CallKind::Http;
-        let named = if is_http { named_deadline(&call.headers, now) } else { None };
-        if let Some(named) = named {
-            call.timeouts = call.timeouts.answer_by(named);
+        let header_deadline = if is_http { named_deadline(&call.headers, now) } else { None };
+        if let Some(header_deadline) = header_deadline {
+            call.timeouts = call.timeouts.answer_by(header_deadline);
         }
-        let terms = Terms::of(&call, kind, named, now);
+        let terms = Terms::of(&call, kind, header_deadline, now);
         let is_head = call.method == Method::HEAD;
         check_access(&call)?;
         if !is_http {
@@ -160,30 +160,30 @@ impl Invoker {
         }
         let cache =
             terms.policy.and_then(|policy| Some((policy, policy.options().cache.as_deref()?)));
-        let mut answer = match cache.filter(|_| is_http && !is_grpc(&request.head.headers)) {
+        let mut response = match cache.filter(|_| is_http && !is_grpc(&request.head.headers)) {
             None => self.send(request, terms).await?,
             Some((policy, cache)) => {
                 Box::pin(self.through_cache(cache, policy, request, terms)).await?
             }
         };
-        strip_hop_by_hop(answer.headers_mut());
+        strip_hop_by_hop(response.headers_mut());
         if !is_http {
-            return Ok(grpc::with_status(answer));
+            return Ok(grpc::with_status(response));
         }
-        if !is_head && answer.status() != StatusCode::NOT_MODIFIED {
-            let length = http_body::Body::size_hint(answer.body()).exact();
-            correct_length(answer.headers_mut(), length);
+        if !is_head && response.status() != StatusCode::NOT_MODIFIED {
+            let length = http_body::Body::size_hint(response.body()).exact();
+            correct_length(response.headers_mut(), length);
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// By what external services are reached.
+    /// The client for external services.
     #[must_use]
     pub fn outbound(&self) -> &Arc<OutboundClient> {
         &self.outbound
     }
 
-    /// This one, to be kept.
+    /// An owned handle to this invoker.
     pub(crate) fn own(&self) -> Arc<Self> {
         self.own.upgrade().expect("it is borrowed, so it is there")
     }
@@ -195,37 +195,37 @@ impl Invoker {
 
 pub(crate) fn check_access(call: &Invocation<'_>) -> Result<(), CallError> {
     match call.target {
-        Target::App(instances) => Question::of(call).ask(instances, &call.method),
+        Target::App(instances) => AccessQuery::of(call).check(instances, &call.method),
         Target::Endpoint(_) | Target::Url(_) => Ok(()),
     }
 }
 
-/// What an access list is asked about a call.
+/// The parts of a call that an access list checks.
 #[derive(Clone, Copy)]
-pub(crate) struct Question<'a> {
+pub(crate) struct AccessQuery<'a> {
     pub(crate) caller: Option<&'a Caller>,
     pub(crate) path: &'a CanonicalPath,
     /// See [`Invocation::operation`].
     pub(crate) operation: Option<&'a CanonicalPath>,
 }
 
-impl<'a> Question<'a> {
+impl<'a> AccessQuery<'a> {
     pub(crate) fn of(call: &Invocation<'a>) -> Self {
         Self { caller: call.caller, path: call.path, operation: call.operation }
     }
 
-    /// What the call is known by: its path, or the name of a method inside a message.
+    /// The call's operation: the method name inside a message, else the path.
     pub(crate) fn operation(&self) -> &'a CanonicalPath {
         self.operation.unwrap_or(self.path)
     }
 
-    /// The callee's access list has the last word, and it is asked about the path that is sent.
-    pub(super) fn ask(&self, instances: &Instances, method: &Method) -> Result<(), CallError> {
+    /// Checks the call against the callee's access list, with the path that is sent.
+    pub(super) fn check(&self, instances: &Instances, method: &Method) -> Result<(), CallError> {
         let Some(channel) = instances.channels().first() else { return Ok(()) };
         let Some(access) = channel.access() else { return Ok(()) };
         let grpc = channel.protocol().is_grpc();
         let over = if grpc { Over::Grpc } else { Over::Http(method) };
-        // With a list in force, both what is judged and what is sent must have one meaning.
+        // Under an access list, neither the path nor the operation may be ambiguous.
         for path in [Some(self.path), self.operation].into_iter().flatten() {
             if let Some(bad) = path.ambiguity() {
                 return Err(CallError::BadPath(bad));
@@ -235,7 +235,7 @@ impl<'a> Question<'a> {
     }
 }
 
-/// The request as it leaves.
+/// Builds the outgoing request.
 async fn prepare(call: Invocation<'_>) -> Result<Outgoing, CallError> {
     let bad = |reason| CallError::BadTarget { target: call.target.id().to_owned(), reason };
     if call.method == Method::CONNECT {

@@ -6,10 +6,10 @@
 //!       <--500, outrigger-retry: no-- <--500--        so the runtime of web does not try it all again
 //! ```
 //!
-//! Each hop that retries multiplies the attempts of the one before, unless it is told that trying was done already. The
-//! runtime tells its app (`outrigger-retry: no`), but few apps pass that on. Nearly all pass on the trace, so the runtime
-//! beside the app remembers for a few seconds in which traces a call of the app was given up, and puts the header on the
-//! app's own failures within them.
+//! Each hop that retries multiplies the attempts of the hop before it, unless that hop learns that retries are
+//! exhausted. The runtime tells its app (`outrigger-retry: no`), but few apps forward the header. Nearly all forward
+//! the trace context, so the app's runtime remembers for a few seconds the traces in which a call made by the app
+//! exhausted its retries, and adds the header to the app's own failure responses in those traces.
 
 use super::{RETRY, grpc_class};
 use crate::{AppChannel, Body, CallError};
@@ -27,20 +27,20 @@ use std::{
 
 const NO: HeaderValue = HeaderValue::from_static("no");
 
-/// For how long a trace is remembered at least; twice as long at most.
+/// The minimum time a trace is remembered; the maximum is twice that.
 const KEPT_FOR: Duration = Duration::from_secs(5);
-/// After how many traces the older half is forgotten early.
+/// The size at which a generation is rotated early.
 const KEPT_MAX: usize = 4_096;
 
-/// Traces in which a call was given up lately.
+/// The traces in which a call recently exhausted its retries.
 #[derive(Debug, Default)]
 pub(crate) struct NoRetryTraces {
-    /// Whether there are any.
+    /// Whether any trace is remembered; read without the lock.
     any: AtomicBool,
     traces: Mutex<Traces>,
 }
 
-/// Two generations: the older one goes as a whole.
+/// Two generations of trace ids; the older one is dropped as a whole.
 #[derive(Debug, Default)]
 struct Traces {
     since: Mono,
@@ -79,46 +79,46 @@ impl NoRetryTraces {
 }
 
 impl AppChannel {
-    /// Takes note of how a call ended that the app behind this channel made within `trace`. When the app is told not to
-    /// make it again, those who called the app are told the same if it fails within the same trace.
+    /// Records the result of a call that this channel's app made within `trace`. If the result says not to retry, the
+    /// app's own failure responses in the same trace will say so too.
     pub fn remember_no_retry(
         &self,
         trace: &TraceContext,
-        ended: &Result<Response<Body>, CallError>,
+        result: &Result<Response<Body>, CallError>,
     ) {
-        let says_no = match ended {
-            Ok(answer) => answer.headers().get(RETRY).is_some_and(|word| *word == NO),
+        let forbids_retry = match result {
+            Ok(response) => response.headers().get(RETRY).is_some_and(|word| *word == NO),
             Err(error) => error.advice().contains(&(RETRY, NO)),
         };
-        if says_no {
+        if forbids_retry {
             self.no_retry.add(trace.trace_id, self.world.mono());
         }
     }
 }
 
 impl NoRetryTraces {
-    /// Puts `outrigger-retry: no` on a failure of the app that goes back to a call which was given up. The app's own word
-    /// stands.
+    /// Adds `outrigger-retry: no` to a failure response of the app in a remembered trace, unless the app set the header
+    /// itself.
     pub(super) fn mark(
         &self,
         trace: Option<&HeaderValue>,
-        answer: &mut Response<Body>,
+        response: &mut Response<Body>,
         world: &dyn World,
     ) {
-        if !self.any.load(Relaxed) || !is_failure(answer) {
+        if !self.any.load(Relaxed) || !is_failure(response) {
             return;
         }
         let trace = trace.and_then(|value| TraceContext::parse(value.to_str().ok()?));
         if trace.is_some_and(|trace| self.has(trace.trace_id, world.mono())) {
-            answer.headers_mut().entry(RETRY).or_insert(NO);
+            response.headers_mut().entry(RETRY).or_insert(NO);
         }
     }
 }
 
-/// Whether something is wrong with the app, rather than with what it was asked: 5xx and what is the same over gRPC.
-fn is_failure(answer: &Response<Body>) -> bool {
-    answer.status().is_server_error()
-        || matches!(grpc_class(answer), Class::Grpc(2 | 4 | 8 | 13..=15))
+/// Whether the response is a server error: 5xx, or a gRPC equivalent.
+fn is_failure(response: &Response<Body>) -> bool {
+    response.status().is_server_error()
+        || matches!(grpc_class(response), Class::Grpc(2 | 4 | 8 | 13..=15))
 }
 
 #[cfg(test)]
@@ -128,7 +128,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn traces_are_remembered_for_a_while_and_in_number() {
+    fn remembered_traces_expire_and_are_bounded() {
         let traces = NoRetryTraces::default();
         let at = |seconds| Mono(1).plus(Duration::from_secs(seconds));
         traces.add(7, at(100));

@@ -2,10 +2,10 @@
 //!
 //! | an attempt ended with | is reported as |
 //! |---|---|
-//! | an answer | its status, with what it says on trying again; a status that only says what is wrong with the request ([`FAILURES`]) as success, unless the policy's retry says otherwise |
-//! | a refusal for want of room: a limit, a bulkhead, a queue that is full | the same refusal as an app elsewhere would word it: 429 or 503, over gRPC `RESOURCE_EXHAUSTED`, with `Retry-After` |
+//! | a response | its status, with its retry pushback; a client error (not in [`FAILURES`]) as success, unless the policy's retry says otherwise |
+//! | an overload rejection: a limit, a bulkhead, a full queue | the response that a remote app would give: 429 or 503, over gRPC `RESOURCE_EXHAUSTED`, with `Retry-After` |
 //! | the caller's own fault | nothing about the callee |
-//! | no answer | a failure |
+//! | no response | a failure |
 //!
 //! So it makes no difference whether an app refuses itself, or the runtime beside it does, or in which process that is.
 
@@ -18,32 +18,32 @@ use outrigger_resilience::{
 };
 use std::sync::LazyLock;
 
-/// The statuses that tell of a failure, where a policy does not say which do. The others are the callee's answer to a
-/// request that it did not like (a wrong password, a key that is not there), and the next one may be good.
+/// The statuses that count as failures unless a policy lists its own. The others reject one request (a wrong password,
+/// a missing key) and say nothing about the next.
 pub static FAILURES: LazyLock<Matching> = LazyLock::new(|| Matching {
     http: Some(vec![408..=408, 429..=429, 500..=599]),
     // Unknown, deadline exceeded, exhausted, aborted, unimplemented, internal, unavailable, data loss.
     grpc: Some(vec![2..=2, 4..=4, 8..=8, 10..=10, 12..=15]),
 });
 
-/// Says what an answer means, by the protocol it came over.
+/// Classifies a response; there is one such function for each protocol.
 pub(crate) type Classify = fn(&Response<Body>) -> Class;
 
 impl CallPolicy {
-    /// What the end of an attempt means.
+    /// Converts the result of an attempt into a report for the policy.
     pub(crate) fn report(
         &self,
-        ended: &Result<Response<Body>, CallError>,
+        result: &Result<Response<Body>, CallError>,
         classify: Classify,
         replayable: bool,
         world: &dyn World,
     ) -> Report {
-        let error = match ended {
-            Ok(answer) => return self.answered(answer, classify, replayable, world),
+        let error = match result {
+            Ok(response) => return self.report_response(response, classify, replayable, world),
             Err(error) => error,
         };
         let report = match error.kind() {
-            Kind::Exhausted => self.answered(&refusal(error), classify, replayable, world),
+            Kind::Exhausted => self.report_response(&refusal(error), classify, replayable, world),
             Kind::Invalid | Kind::Forbidden => Class::Ignored.into(),
             _ if replayable => Class::Failure.into(),
             _ => Class::Permanent.into(),
@@ -52,27 +52,27 @@ impl CallPolicy {
         Report { reach, ..report }
     }
 
-    fn answered(
+    fn report_response(
         &self,
-        answer: &Response<Body>,
+        response: &Response<Body>,
         classify: Classify,
         replayable: bool,
         world: &dyn World,
     ) -> Report {
-        let class = classify(answer);
+        let class = classify(response);
         if class == Class::Success || (self.policy().retry.is_none() && !FAILURES.has(class)) {
             return Class::Success.into();
         }
         let mut report = Report::from(class);
-        if self.heeds_pushback() {
-            let header = |name: &str| answer.headers().get(name)?.to_str().ok();
+        if self.uses_pushback() {
+            let header = |name: &str| response.headers().get(name)?.to_str().ok();
             report.pushback = Pushback::read(header, world.wall());
         }
         if !replayable {
-            // A stream is not sent again, but the breaker is to know what its user counts as a failure.
+            // A streamed request is not retried, but the breaker still counts the statuses that the retry matches.
             report.class = match &self.policy().retry {
                 Some(retry) if !retry.matching.has(class) => Class::Success,
-                // The status tells overload from other failures.
+                // Keep the status, which distinguishes overload from other failures.
                 _ if report.overloaded() => class,
                 _ => Class::Permanent,
             };
@@ -80,22 +80,22 @@ impl CallPolicy {
         report
     }
 
-    /// A call's end, with what its caller has to know of it.
-    pub(crate) fn settled(
+    /// Converts the policy stack's outcome into the call's result.
+    pub(crate) fn final_result(
         &self,
         called: Called<Result<Response<Body>, CallError>>,
         target: &str,
     ) -> Result<Response<Body>, CallError> {
         let Called { result, attempts, pushback, .. } = called;
-        let ended = result.unwrap_or_else(|gave_up| Err(self.gave_up(target, gave_up)));
-        // What can be done was done, so that the hops before need not try again.
+        let result = result.unwrap_or_else(|gave_up| Err(self.gave_up(target, gave_up)));
+        // If retries are exhausted, mark the result, so that upstream hops do not retry.
         if pushback != Pushback::No || attempts == 0 {
-            return ended;
+            return result;
         }
-        match ended {
-            Ok(mut answer) => {
-                answer.headers_mut().insert(RETRY, HeaderValue::from_static("no"));
-                Ok(answer)
+        match result {
+            Ok(mut response) => {
+                response.headers_mut().insert(RETRY, HeaderValue::from_static("no"));
+                Ok(response)
             }
             Err(error) => Err(CallError::Tried { attempts, source: Box::new(error) }),
         }
@@ -116,30 +116,30 @@ impl CallPolicy {
     }
 }
 
-/// A refusal for want of room, as its caller would be told of it: one answer that means the same over HTTP and gRPC.
+/// The response that a caller would get for an overload rejection; it means the same over HTTP and gRPC.
 fn refusal(error: &CallError) -> Response<Body> {
     let limited = error.is_over_limit();
-    let mut answer = grpc::refused(error);
-    *answer.status_mut() =
+    let mut response = grpc::refused(error);
+    *response.status_mut() =
         if limited { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::SERVICE_UNAVAILABLE };
-    answer
+    response
 }
 
-/// What an HTTP status means.
-pub(crate) fn http_class(answer: &Response<Body>) -> Class {
-    match answer.status().as_u16() {
+/// Classifies a response by its HTTP status.
+pub(crate) fn http_class(response: &Response<Body>) -> Class {
+    match response.status().as_u16() {
         200..=399 => Class::Success,
         status => Class::Http(status),
     }
 }
 
-/// What a gRPC status means. A verdict without messages comes in the headers, where it can still be retried.
-pub(crate) fn grpc_class(answer: &Response<Body>) -> Class {
-    let status = answer.headers().get(grpc::GRPC_STATUS).and_then(|value| value.to_str().ok());
+/// Classifies a response by its gRPC status. A trailers-only response has it in the headers, in time for a retry.
+pub(crate) fn grpc_class(response: &Response<Body>) -> Class {
+    let status = response.headers().get(grpc::GRPC_STATUS).and_then(|value| value.to_str().ok());
     match status.map(str::parse::<u16>) {
-        None | Some(Ok(0)) if answer.status().is_success() => Class::Success,
+        None | Some(Ok(0)) if response.status().is_success() => Class::Success,
         Some(Ok(code)) => Class::Grpc(code),
-        _ => Class::Http(answer.status().as_u16()),
+        _ => Class::Http(response.status().as_u16()),
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
     use outrigger_sim::SimWorld;
     use std::time::Duration;
 
-    /// The ways in which a callee, or the runtime beside it, refuses for want of room.
+    /// The errors with which a callee, or its runtime, rejects a call because of overload.
     fn refusals() -> [(CallError, u16, u64); 4] {
         let not_admitted = |quota| CallError::NotAdmitted {
             target: "app".to_owned(),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_of_a_runtime_is_one_of_the_callee() {
+    async fn an_overload_rejection_by_a_runtime_counts_as_the_callees() {
         let ruled = || Policy { restraint: Some(Restraint::default()), ..Policy::default() };
         for replayable in [true, false] {
             for (error, status, seconds) in refusals() {
@@ -202,12 +202,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_the_request_is_wrong_is_no_failure() {
+    async fn a_client_error_is_not_a_failure() {
         let (policy, world) = (CallPolicy::new(Policy::default(), 1), SimWorld::new(1));
         let reported = |status: u16| {
-            let mut answer = http::Response::new(crate::body::empty());
-            *answer.status_mut() = http::StatusCode::from_u16(status).unwrap();
-            policy.report(&Ok(answer), http_class, true, &*world).class
+            let mut response = http::Response::new(crate::body::empty());
+            *response.status_mut() = http::StatusCode::from_u16(status).unwrap();
+            policy.report(&Ok(response), http_class, true, &*world).class
         };
         for status in [400, 401, 403, 404, 409, 422] {
             assert_eq!(reported(status), Class::Success, "{status}");
@@ -219,14 +219,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_throttle_hears_of_overload_without_a_retry_with_rules() {
+    async fn a_throttle_sees_overload_without_a_retry_restraint() {
         let throttled = Policy { throttle: Some(ThrottleSettings::default()), ..Policy::default() };
-        let mut answer = http::Response::new(crate::body::empty());
-        *answer.status_mut() = http::StatusCode::SERVICE_UNAVAILABLE;
-        answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("2"));
-        let answer = Ok(answer);
+        let mut response = http::Response::new(crate::body::empty());
+        *response.status_mut() = http::StatusCode::SERVICE_UNAVAILABLE;
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("2"));
+        let response = Ok(response);
         let reported = |policy| {
-            CallPolicy::new(policy, 1).report(&answer, http_class, true, &*SimWorld::new(1))
+            CallPolicy::new(policy, 1).report(&response, http_class, true, &*SimWorld::new(1))
         };
         assert!(reported(throttled).overloaded());
         assert_eq!(reported(Policy::default()).pushback, Pushback::None, "it asks for no pushback");

@@ -24,7 +24,7 @@ pub struct CanonicalPath {
     ambiguity: Option<BadPath>,
 }
 
-/// Why a path was refused.
+/// Why a path is invalid or ambiguous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum BadPath {
     /// A `%` that is not followed by two hexadecimal digits.
@@ -57,9 +57,9 @@ impl CanonicalPath {
     /// The canonical form of a path in percent-encoding; a leading slash is added when missing.
     ///
     /// # Errors
-    /// [`BadPath`] for what cannot be a path.
+    /// [`BadPath`] for broken percent-encoding, a control character, `?` or `#`, or a path that is too long.
     pub fn parse(raw: &str) -> Result<Self, BadPath> {
-        // The first one ends the address before it, which may have had a slash of its own.
+        // Leading slashes separate the path from the address before it, which may itself end in a slash.
         let raw = raw.trim_start_matches('/');
         let mut canonical = String::with_capacity(raw.len() + 1);
         canonical.push('/');
@@ -94,7 +94,7 @@ impl CanonicalPath {
         }
         let last = &canonical[segment..];
         ambiguity = ambiguity.or_else(|| (!last.is_empty()).then(|| ambiguity_of(last)).flatten());
-        let sent = if ambiguity.is_some() { as_it_is(raw) } else { canonical };
+        let sent = if ambiguity.is_some() { encode_minimally(raw) } else { canonical };
         if sent.len() > PATH_BYTES_MAX {
             return Err(BadPath::TooLong);
         }
@@ -104,7 +104,7 @@ impl CanonicalPath {
     /// The canonical form of the path of a gRPC call, which must already be in it.
     ///
     /// # Errors
-    /// [`BadPath::NotGrpc`] or what [`CanonicalPath::parse`] refuses.
+    /// [`BadPath::NotGrpc`], or an error of [`CanonicalPath::parse`].
     pub fn parse_grpc(raw: &str) -> Result<Self, BadPath> {
         let path = Self::parse(raw)?;
         let two_parts = path.sent[1..].split_once('/').is_some_and(|(service, method)| {
@@ -127,7 +127,7 @@ impl CanonicalPath {
         self.ambiguity
     }
 
-    /// The path as people write it in rules: decoded, without a trailing slash. Its slashes are exactly those of
+    /// The path as written in access rules: decoded, without a trailing slash. Its slashes are exactly those of
     /// [`CanonicalPath::as_str`], because none can hide in percent-encoding.
     #[must_use]
     pub fn plain(&self) -> Cow<'_, str> {
@@ -143,7 +143,7 @@ impl fmt::Display for CanonicalPath {
     }
 }
 
-/// What may stand in a segment besides unreserved characters (RFC 3986: `sub-delims`, `:` and `@`).
+/// The characters allowed in a segment besides unreserved ones (RFC 3986: `sub-delims`, `:` and `@`).
 const DELIMITERS: &[u8] = b"!$&'()*+,;=:@";
 
 fn is_unreserved(byte: u8) -> bool {
@@ -171,7 +171,7 @@ fn hex(digit: Option<u8>) -> Result<u8, BadPath> {
     u8::try_from(value).map_err(|_| BadPath::Percent)
 }
 
-/// Some servers cut parameters off before they look for dots, so `..;x` is a dot segment too.
+/// Some servers strip parameters before they look for dots, so `..;x` is a dot segment too.
 fn ambiguity_of(segment: &str) -> Option<BadPath> {
     if segment.is_empty() {
         return Some(BadPath::EmptySegment);
@@ -180,8 +180,8 @@ fn ambiguity_of(segment: &str) -> Option<BadPath> {
     (name == "." || name == "..").then_some(BadPath::DotSegment)
 }
 
-/// Only what cannot stand in a request at all is encoded.
-fn as_it_is(raw: &str) -> String {
+/// Encodes only the bytes that are not allowed in a request target at all.
+fn encode_minimally(raw: &str) -> String {
     let mut path = String::with_capacity(raw.len() + 1);
     path.push('/');
     for byte in raw.bytes() {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn one_form() {
+    fn equivalent_paths_have_one_canonical_form() {
         for (raw, expected) in [
             ("", "/"),
             ("/", "/"),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_two_meanings_goes_through_as_it_is_and_says_so() {
+    fn an_ambiguous_path_is_kept_unchanged_and_flagged() {
         for (raw, sent, why) in [
             ("admin%2F..%2Fpublic", "/admin%2F..%2Fpublic", BadPath::HiddenSlash),
             ("a%2fb//c%41", "/a%2fb//c%41", BadPath::HiddenSlash),
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn refused() {
+    fn invalid_paths_are_rejected() {
         let long = "a".repeat(PATH_BYTES_MAX);
         for (raw, expected) in [
             ("a%2Fb%00", BadPath::Control),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn grpc_paths_are_taken_as_they_are_or_not_at_all() {
+    fn grpc_paths_must_already_be_canonical() {
         assert!(CanonicalPath::parse_grpc("/helloworld.Greeter/SayHello").is_ok());
         for bad in [
             "/a", "a/b", "/a/b/", "/a//b", "/a/%62", "/a/b/c", "/a/b#", "", "/", "/a/..",
@@ -285,12 +285,12 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
 
         #[test]
-        fn what_is_sent_is_what_was_checked(raw in any::<String>()) {
+        fn the_canonical_form_is_stable_for_any_string(raw in any::<String>()) {
             check(&raw)?;
         }
 
         #[test]
-        fn also_for_the_tricky_alphabet(
+        fn the_canonical_form_is_stable_for_special_characters(
             raw in prop::collection::vec(prop::sample::select(ALPHABET), 0..24),
         ) {
             check(&raw.concat())?;

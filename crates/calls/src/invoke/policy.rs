@@ -1,13 +1,13 @@
 //! The resiliency policy of calls to one target, and its state.
 //!
 //! ```text
-//!   headers --CallContext--> Stack::call( attempt, attempt, .. ) --> answer, or why there is none
+//!   headers --CallContext--> Stack::call( attempt, attempt, .. ) --> response or error
 //!      ^ deadline, criticality, attempt,          |
-//!        idempotency                              +-- headers of the attempt: what is left, which attempt
+//!        idempotency                              +-- headers of the attempt: time left, attempt number
 //! ```
 //!
-//! The machines are those of `outrigger_resilience`; here is what only this crate knows: how a call says in headers what they
-//! have to know, and in `outcome.rs` what an answer means for them. Nothing of ours goes to external services.
+//! The state machines are those of `outrigger_resilience`. This file reads their input from a call's headers and writes
+//! the context of each attempt; `outcome.rs` classifies responses. External services get none of these headers.
 
 use super::{
     Invocation, Outgoing, Terms, Timeouts,
@@ -31,28 +31,28 @@ use std::{
     time::Duration,
 };
 
-/// What a callee says on trying again, and we say to our caller.
+/// The header in which a callee says whether to retry, and this runtime tells its caller.
 pub const RETRY: HeaderName = HeaderName::from_static(header::RETRY);
 
 const TIMEOUT_MS: HeaderName = HeaderName::from_static(header::TIMEOUT_MS);
 const ENVOY_TIMEOUT_MS: HeaderName = HeaderName::from_static(header::ENVOY_TIMEOUT_MS);
 const REQUEST_TIMEOUT: HeaderName = HeaderName::from_static(header::REQUEST_TIMEOUT);
 
-/// A deadline for calls that end by other means.
+/// A deadline that never expires.
 pub(crate) const NEVER: Deadline = Deadline(Mono(u64::MAX));
 
-/// What a policy has besides the parts of `outrigger_resilience`.
+/// The settings of a policy beyond those of `outrigger_resilience`.
 #[derive(Clone, Debug, Default)]
 pub struct CallOptions {
     /// Whether every call to the target may be repeated, whatever its method.
     pub repeat_all: bool,
     /// How the instances of the target are balanced; without, they are called round-robin.
     pub balance: Option<BalanceSettings>,
-    /// What keeps a caller with an instance, where the balancer sticks.
+    /// The source of the session key for sticky balancing.
     pub sticky: Option<StickyBy>,
-    /// Where answers are kept.
+    /// The response cache.
     pub cache: Option<Arc<HttpCache>>,
-    /// What calls that failed for good are answered with.
+    /// The fallback for calls whose attempts have all failed.
     pub fallback: Option<Arc<CallFallback>>,
     /// Injected faults.
     pub faults: Option<Arc<FaultInjection>>,
@@ -60,17 +60,17 @@ pub struct CallOptions {
     pub limits: CallerLimits,
 }
 
-/// A policy for one target and what is remembered under it: a breaker for each operation and one for all of them, the rest
-/// for the target.
+/// The policy for one target, and its state: a breaker for each operation, one for the whole target, and the state of
+/// the other parts, which is per target.
 #[derive(Clone, Debug)]
 pub struct CallPolicy {
     policy: Policy,
-    /// The same for a call that can be sent once only.
-    once: Policy,
+    /// The same without retry and hedge, for requests that cannot be replayed.
+    single_attempt: Policy,
     options: CallOptions,
     state: PolicyState,
     breakers: Option<Arc<Breakers>>,
-    /// Whether the target is there at all.
+    /// Opens when the whole target is unreachable.
     target_breaker: Option<Arc<TargetBreaker>>,
     balancer: Option<Arc<InstanceBalancer>>,
     operations: usize,
@@ -79,19 +79,18 @@ pub struct CallPolicy {
 }
 
 impl CallPolicy {
-    /// A policy for one target that remembers at most `operations` breakers.
+    /// A policy for one target that keeps at most `operations` breakers.
     #[must_use]
     pub fn new(policy: Policy, operations: usize) -> Self {
         Self::seeded(policy, operations, 0)
     }
 
-    /// The same, with a seed for the random part of the breakers' open times, so that many processes do not probe in one
-    /// instant.
+    /// The same, with a seed for the jitter of the breakers' open times, so that many processes do not probe at once.
     #[must_use]
     pub fn seeded(policy: Policy, operations: usize, seed: u64) -> Self {
         let breaker = policy.breaker.as_ref();
         Self {
-            once: Policy { retry: None, restraint: None, hedge: None, ..policy.clone() },
+            single_attempt: Policy { retry: None, restraint: None, hedge: None, ..policy.clone() },
             options: CallOptions::default(),
             state: PolicyState::seeded(&policy, seed),
             breakers: breaker
@@ -106,7 +105,7 @@ impl CallPolicy {
         }
     }
 
-    /// The same with these options.
+    /// Sets the options.
     #[must_use]
     pub fn with(self, options: CallOptions) -> Self {
         let balancer =
@@ -114,7 +113,7 @@ impl CallPolicy {
         Self { options, balancer, ..self }
     }
 
-    /// The same policy for another target, of which nothing is known yet.
+    /// A copy of the policy with fresh state, for another target.
     #[must_use]
     pub fn anew(&self) -> Self {
         let limits = self.options.limits.anew(self.seed);
@@ -122,8 +121,8 @@ impl CallPolicy {
             .with(CallOptions { limits, ..self.options.clone() })
     }
 
-    /// The same policy with what `old`, whose place it takes, remembers: each part whose settings have not changed goes on
-    /// with what it knows.
+    /// A copy of the policy that takes over the state of `old`, which it replaces, for each part whose settings have
+    /// not changed.
     #[must_use]
     pub fn keeping(&self, old: &Self) -> Self {
         let mut new = Self { watch: OnceLock::new(), ..self.clone() };
@@ -140,7 +139,7 @@ impl CallPolicy {
         if let Some((own, known)) = fallbacks {
             own.adopt(known);
         }
-        // Faults that are edited begin anew; others end when they were to end.
+        // Edited faults start again; unchanged ones keep their end time.
         if let Some((own, known)) = self.options.faults.as_ref().zip(old.options.faults.as_ref())
             && own.settings() == known.settings()
         {
@@ -150,13 +149,13 @@ impl CallPolicy {
             new.breakers.clone_from(&old.breakers);
             new.target_breaker.clone_from(&old.target_breaker);
         } else if let Some(forced) = old.forced() {
-            // What an operator made of the breakers is not for a file to undo.
+            // An operator's override of the breakers survives a reload.
             new.force(Some(forced), Mono(0));
         }
         new
     }
 
-    /// Whether it leaves calls as they are.
+    /// Whether the policy has no effect on calls.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let CallOptions { balance, cache, fallback, faults, limits, .. } = &self.options;
@@ -174,7 +173,7 @@ impl CallPolicy {
         &self.policy
     }
 
-    /// Tells the watch that `make` makes what the policy does, unless it has one already.
+    /// Sets the watch that is notified of the policy's decisions. `make` runs only if there is none yet.
     pub fn watch_with(&self, make: impl FnOnce() -> Arc<dyn Watch>) {
         self.watch.get_or_init(make);
     }
@@ -188,55 +187,54 @@ impl CallPolicy {
     /// The breaker for all paths, which opens when the target cannot be reached.
     #[must_use]
     pub fn target_breaker(&self) -> Option<&Breaker> {
-        self.target_breaker.as_ref().map(|whole| whole.breaker())
+        self.target_breaker.as_ref().map(|target_wide| target_wide.breaker())
     }
 
-    /// Takes the decision out of the hands of all breakers, or gives it back. Returns whether there are any.
+    /// Forces the state of all breakers, or with `None` ends the override. Returns whether there are any breakers.
     pub fn force(&self, forced: Option<Forced>, now: Mono) -> bool {
-        if let Some(whole) = &self.target_breaker {
-            whole.breaker().force(forced, now);
+        if let Some(target_wide) = &self.target_breaker {
+            target_wide.breaker().force(forced, now);
         }
         self.breakers.as_ref().inspect(|breakers| breakers.force(forced, now)).is_some()
     }
 
-    /// What an operator made of the breakers.
+    /// The state that an operator forced on the breakers.
     #[must_use]
     pub fn forced(&self) -> Option<Forced> {
         self.breakers.as_ref()?.forced()
     }
 
-    /// What it has besides.
+    /// The options.
     #[must_use]
     pub fn options(&self) -> &CallOptions {
         &self.options
     }
 
-    /// Whether it may have an answer though the target is not there to give one.
+    /// Whether the policy can respond while the target is absent: it has a cache or a fallback.
     #[must_use]
     pub fn answers_without_target(&self) -> bool {
         self.options.cache.is_some() || self.options.fallback.is_some()
     }
 
-    /// What is done to an attempt on purpose, if anything.
+    /// The faults to inject into an attempt, if any.
     pub(crate) fn faults(&self, request: &Outgoing, world: &dyn World) -> Option<FaultPlan> {
         let plan = self.options.faults.as_ref()?.plan(request, world);
         for reason in fault_injection::reasons(&plan) {
-            self.tell(reason);
+            self.report_decision(reason);
         }
         (!plan.is_nothing()).then_some(plan)
     }
 
-    /// Tells the watch.
-    pub(crate) fn tell(&self, reason: &'static str) {
+    /// Reports a decision to the watch.
+    pub(crate) fn report_decision(&self, reason: &'static str) {
         if let Some(watch) = self.watch.get() {
             watch.decided(reason);
         }
     }
 
-    /// What holds for a call that can be sent again, or that cannot. What is left for one that cannot is everything but
-    /// retry and hedge.
+    /// The policy for a call: without retry and hedge if its request cannot be replayed.
     pub(crate) fn for_call(&self, replayable: bool) -> &Policy {
-        if replayable { &self.policy } else { &self.once }
+        if replayable { &self.policy } else { &self.single_attempt }
     }
 
     /// Whether there may be more than one attempt.
@@ -245,7 +243,7 @@ impl CallPolicy {
         settings.retry.is_some() || settings.hedge.is_some()
     }
 
-    /// Where the attempts of a call go.
+    /// The balancing of a call's attempts.
     pub(crate) fn balancing(
         &self,
         instances: &Arc<Instances>,
@@ -257,10 +255,12 @@ impl CallPolicy {
         balancer.among(instances, key, headers, now)
     }
 
-    /// What is remembered of calls to `operation`, and of who makes this one.
+    /// The state for a call: the breaker of `operation`, and the bulkhead of the request's caller.
     pub(crate) fn state(&self, operation: &str, request: &Outgoing, now: Mono) -> PolicyState {
-        let whole = self.target_breaker.as_ref().and_then(|whole| whole.in_charge(now));
-        let breaker = whole.or_else(|| self.breakers.as_ref().map(|known| known.get(operation)));
+        let target_wide =
+            self.target_breaker.as_ref().and_then(|target_wide| target_wide.unless_closed(now));
+        let breaker =
+            target_wide.or_else(|| self.breakers.as_ref().map(|known| known.get(operation)));
         let mut state = self.state.clone().breaking(breaker);
         if let Some(cell) = self.options.limits.cell(request, now) {
             state = state.with_bulkhead(Some(cell));
@@ -271,30 +271,29 @@ impl CallPolicy {
         }
     }
 
-    /// A call to `operation` has ended.
+    /// Records the result of a call to `operation` in the target-wide breaker.
     #[inline]
-    pub(crate) fn heard(
+    pub(crate) fn record_result(
         &self,
-        ended: &Result<Response<Body>, CallError>,
+        result: &Result<Response<Body>, CallError>,
         operation: &str,
         world: &dyn World,
     ) {
-        if let Some(whole) = &self.target_breaker {
-            whole.heard(ended, operation, world);
+        if let Some(target_wide) = &self.target_breaker {
+            target_wide.record_result(result, operation, world);
         }
     }
 
-    /// Whether any part of the policy wants to know what a callee says on trying again. Timeouts, retries and breakers of the
-    /// old kind do not.
-    pub(crate) fn heeds_pushback(&self) -> bool {
+    /// Whether any part of the policy uses a callee's retry pushback. Plain timeouts, retries and breakers do not.
+    pub(crate) fn uses_pushback(&self) -> bool {
         let Policy { restraint, throttle, bulkhead, .. } = &self.policy;
         restraint.is_some() || throttle.is_some() || bulkhead.is_some() || self.balancer.is_some()
     }
 
-    /// What the call brings along, as far as the policy asks.
+    /// Reads the call's context (deadline, criticality, idempotency) from its headers.
     pub(crate) fn context(&self, call: &Invocation<'_>, now: Mono) -> CallContext {
         let header = |name: &str| call.headers.get(name)?.to_str().ok();
-        // Calls come from the app beside us, which is as trusted as we are.
+        // Calls come from the local app, which is as trusted as this runtime.
         let method = call.method.as_str();
         let incoming = Incoming { method, limit: Duration::MAX, trusted: true };
         let context = CallContext::read(&incoming, header, now);
@@ -306,16 +305,16 @@ impl CallPolicy {
         }
     }
 
-    /// When no further attempt is made and the last one is given up.
-    pub(crate) fn last_moment(&self, world: &dyn World, timeouts: Timeouts) -> Deadline {
+    /// The deadline for all attempts together.
+    pub(crate) fn overall_deadline(&self, world: &dyn World, timeouts: Timeouts) -> Deadline {
         let endless = self.policy.retry.as_ref().is_some_and(|retry| retry.max_retries.is_none());
-        // Attempts have ends of their own, so only retries without number need one more.
-        let enough = if endless { Deadline::after(world, timeouts.stream_idle) } else { NEVER };
-        timeouts.due().map_or(enough, |due| due.earliest(enough))
+        // Each attempt has its own timeout, so only unlimited retries need an overall one.
+        let limit = if endless { Deadline::after(world, timeouts.stream_idle) } else { NEVER };
+        timeouts.due().map_or(limit, |due| due.earliest(limit))
     }
 }
 
-/// By when a caller wants its answer, if a header of its says so.
+/// The earliest deadline that the caller's timeout headers set, if any.
 pub(crate) fn named_deadline(headers: &HeaderMap, now: Mono) -> Option<Deadline> {
     let read = |name: &HeaderName, parse: fn(&str) -> Option<Duration>| {
         headers.get(name).and_then(|value| parse(value.to_str().ok()?))
@@ -330,9 +329,9 @@ pub(crate) fn named_deadline(headers: &HeaderMap, now: Mono) -> Option<Deadline>
     Some(Deadline(now.plus(left)))
 }
 
-/// Makes a call's headers say what is left until `deadline`, if they name a time at all: for a call that is made anew out
-/// of one that has been under way.
-pub(crate) fn name_deadline(headers: &mut HeaderMap, deadline: Deadline, now: Mono) {
+/// Replaces the timeout headers, if there are any, with the time left until `deadline`: for a new call made from one
+/// that has already used some of its time.
+pub(crate) fn rewrite_timeout_headers(headers: &mut HeaderMap, deadline: Deadline, now: Mono) {
     let names = [&GRPC_TIMEOUT, &TIMEOUT_MS, &ENVOY_TIMEOUT_MS, &REQUEST_TIMEOUT];
     if names.into_iter().filter(|name| headers.remove(*name).is_some()).count() > 0 {
         let left = u64::try_from(deadline.remaining(now).as_millis()).unwrap_or(u64::MAX);
@@ -340,15 +339,15 @@ pub(crate) fn name_deadline(headers: &mut HeaderMap, deadline: Deadline, now: Mo
     }
 }
 
-/// Tells an app what is left of the time, where the caller named one.
-pub(crate) fn tell_deadline(request: &mut Outgoing, terms: &Terms<'_>, world: &dyn World) {
-    let Some(due) = terms.named else { return };
+/// Writes the time left into a request to an app, if the caller set a deadline.
+pub(crate) fn write_deadline(request: &mut Outgoing, terms: &Terms<'_>, world: &dyn World) {
+    let Some(due) = terms.header_deadline else { return };
     let attempt = Attempt { deadline: due, ..Attempt::default() };
-    tell(request, terms.target, &attempt, &CallContext::until(due), world);
+    write_context(request, terms.target, &attempt, &CallContext::until(due), world);
 }
 
-/// Tells an app what it has to know of an attempt: how long it may take, which one it is, how much it matters.
-pub(crate) fn tell(
+/// Writes an attempt's context into a request to an app: time left, attempt number and criticality.
+pub(crate) fn write_context(
     request: &mut Outgoing,
     target: &Target,
     attempt: &Attempt,
@@ -361,7 +360,7 @@ pub(crate) fn tell(
     let due = context.deadline.earliest(attempt.deadline);
     let onward = CallContext { deadline: due, ..*context }.onward(world.mono(), None);
     let left = onward.filter(|_| due != NEVER);
-    // gRPC has a header of its own for it, which is written when the request is.
+    // A gRPC call gets its `grpc-timeout` later, when the request is sent.
     let has_own_budget = request.budget.is_some();
     let context_headers = Headers {
         context: *context,
@@ -370,7 +369,7 @@ pub(crate) fn tell(
         hedge: attempt.hedge,
     };
     let headers = request.headers_mut();
-    // Each hop counts its own.
+    // Each hop counts its own attempts.
     headers.remove(header::ATTEMPT);
     context_headers.print(|name, value| {
         let timeout = name == header::GRPC_TIMEOUT || name == header::TIMEOUT_MS;

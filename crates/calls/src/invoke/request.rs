@@ -41,18 +41,18 @@ static HOP_BY_HOP: [HeaderName; 9] = [
     TRANSFER_ENCODING,
     UPGRADE,
     HeaderName::from_static("http2-settings"),
-    // Answered by the server that reads the body, which is ours; the next one is asked without waiting.
+    // This runtime's server has answered it by reading the body, which is forwarded without waiting.
     EXPECT,
 ];
 
-/// A request on its way.
+/// An outgoing request.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) head: Parts,
     pub(crate) upload: Upload,
-    /// When the caller wants to be done, if the callee is to be told.
+    /// The deadline to send to the callee in `grpc-timeout`, if any.
     pub(crate) budget: Option<Deadline>,
-    /// What another runtime has to know of the call, if it may go through one.
+    /// Caller and operation, if a peer runtime or a per-caller limit may need them.
     pub(crate) info: Option<Arc<CallInfo>>,
 }
 
@@ -60,14 +60,14 @@ pub(crate) struct Outgoing {
 #[derive(Debug)]
 pub(crate) enum Upload {
     Empty,
-    /// All of it is here.
+    /// The whole body, in memory.
     Whole(Bytes),
-    /// What was read of it, and the rest.
+    /// The data read so far, and the rest.
     Stream {
         first: Option<Bytes>,
         rest: Body,
     },
-    /// It was a stream and is gone.
+    /// The body has been consumed.
     Gone,
 }
 
@@ -82,7 +82,7 @@ impl Outgoing {
     }
 
     /// Reads a body of known, small length into memory, so that it can be sent again.
-    pub(crate) async fn hold_if_small(
+    pub(crate) async fn buffer_if_small(
         &mut self,
         timeouts: Timeouts,
         world: &dyn World,
@@ -104,7 +104,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// The same request once more, if its body allows it.
+    /// A copy of the request, if its body can be replayed.
     pub(crate) fn replay(&self) -> Option<Self> {
         let (upload, info) = (self.upload.replay()?, self.info.clone());
         Some(Self { head: self.head.clone(), upload, budget: self.budget, info })
@@ -112,7 +112,7 @@ impl Outgoing {
 }
 
 impl Upload {
-    /// Looks once whether the whole body is there already, as it is for most small requests.
+    /// Polls the body once, to see whether all of it is available already, as it is for most small requests.
     async fn of(mut body: Body) -> Self {
         if body.is_end_stream() {
             return Self::Empty;
@@ -135,14 +135,14 @@ impl Upload {
                 }
                 Ok(Ok(data)) if data.is_empty() => Self::Empty,
                 Ok(Ok(data)) => Self::Whole(data),
-                // Trailers and no data at all, or an error: rare enough to be put back together.
-                Ok(Err(frame)) => Self::Stream { first: None, rest: only(Ok(frame)) },
-                Err(error) => Self::Stream { first: None, rest: only(Err(error)) },
+                // Trailers without data, or an error: both are rare, so wrap the frame in a new body.
+                Ok(Err(frame)) => Self::Stream { first: None, rest: single_frame(Ok(frame)) },
+                Err(error) => Self::Stream { first: None, rest: single_frame(Err(error)) },
             },
         }
     }
 
-    /// The next piece.
+    /// Polls for the next frame.
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -161,7 +161,7 @@ impl Upload {
         }
     }
 
-    /// Whether nothing is left of it.
+    /// Whether the body has no more frames.
     pub(crate) fn is_end(&self) -> bool {
         match self {
             Self::Empty | Self::Gone => true,
@@ -170,7 +170,7 @@ impl Upload {
         }
     }
 
-    /// The same content once more, if that is possible.
+    /// A copy of the body, if it is in memory.
     pub(crate) fn replay(&self) -> Option<Self> {
         match self {
             Self::Empty => Some(Self::Empty),
@@ -179,7 +179,7 @@ impl Upload {
         }
     }
 
-    /// Its length in bytes, if it is known.
+    /// The length in bytes, if known.
     pub(crate) fn length(&self) -> Option<u64> {
         match self {
             Self::Empty | Self::Gone => Some(0),
@@ -196,15 +196,15 @@ impl Upload {
     }
 }
 
-/// A body of this frame.
-fn only(frame: Result<Frame<Bytes>, BoxError>) -> Body {
+/// A body of this one frame.
+fn single_frame(frame: Result<Frame<Bytes>, BoxError>) -> Body {
     body::streamed(http_body_util::StreamBody::new(futures_util::stream::iter([frame])))
 }
 
-/// Who passes a request on, as `Forwarded`, `X-Forwarded-For` and `X-Forwarded-Host` say it.
+/// This proxy's entries in `Forwarded`, `X-Forwarded-For` and `X-Forwarded-Host`.
 ///
-/// `X-Forwarded-Host` is left alone when the request already has one: apps build links from it, and the name the
-/// outermost caller used is the only one they can mean.
+/// An existing `X-Forwarded-Host` is kept: apps build links from it, and those need the name that the outermost caller
+/// used.
 #[derive(Clone, Debug)]
 pub struct Forwarding {
     address: HeaderValue,
@@ -213,10 +213,10 @@ pub struct Forwarding {
 }
 
 impl Forwarding {
-    /// Says that `address`, called `host`, passes requests on. A host that cannot stand in a header is left out.
+    /// The entries for a proxy at `address` named `host`. A host name that is not valid in a header is left out.
     #[must_use]
     pub fn new(address: IpAddr, host: &str) -> Self {
-        // RFC 7239: an IPv6 address stands in brackets and quotes.
+        // RFC 7239: an IPv6 address is bracketed and quoted.
         let node = match address {
             IpAddr::V4(v4) => v4.to_string(),
             IpAddr::V6(v6) => format!("\"[{v6}]\""),
@@ -243,19 +243,19 @@ impl Forwarding {
     }
 }
 
-/// What happens to the headers of a request besides losing the hop-by-hop ones.
+/// The edits to a request's headers, besides the removal of hop-by-hop headers.
 #[derive(Clone, Debug, Default)]
 pub struct HeaderEdits<'a> {
-    /// Taken away: what was meant for us, such as the caller's token.
+    /// Headers to remove: those meant for this runtime, such as the caller's token.
     pub remove: &'a [HeaderName],
-    /// Set towards the callee; what the caller sent under these names is replaced.
+    /// Headers to set; they replace any values that the caller sent.
     pub set: Vec<(HeaderName, HeaderValue)>,
-    /// Who passes it on.
+    /// The forwarding headers to add.
     pub forwarding: Option<&'a Forwarding>,
 }
 
 impl HeaderEdits<'_> {
-    /// Does all of it, in the order that leaves nothing of the caller's own under a name we set.
+    /// Applies the edits, in an order that leaves no value of the caller's under a name in `set`.
     pub(crate) fn apply(self, headers: &mut HeaderMap) {
         strip_hop_by_hop(headers);
         for name in self.remove {
@@ -270,9 +270,9 @@ impl HeaderEdits<'_> {
     }
 }
 
-/// Takes away what belongs to one connection only. `TE: trailers` stays, as it is what lets trailers (and gRPC) through.
+/// Removes the hop-by-hop headers. `TE: trailers` stays, because trailers (and gRPC) depend on it.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    // Most messages have none of them, and one look at each header costs less than a search for each name.
+    // Most messages have none, and one pass over the headers is cheaper than a lookup for each name.
     if !headers.keys().any(|name| *name == TE || HOP_BY_HOP.contains(name)) {
         return;
     }
@@ -293,7 +293,7 @@ fn strip_named_by_connection(headers: &mut HeaderMap) {
         .iter()
         .flat_map(names)
         .filter_map(|name| HeaderName::from_bytes(name.as_bytes()).ok())
-        // What says where the message ends or where it goes cannot be wished away.
+        // `Connection` must not remove the headers that frame or route the message.
         .filter(|name| *name != TE && *name != CONTENT_LENGTH && *name != http::header::HOST)
         .collect();
     for name in named {
@@ -305,7 +305,7 @@ fn names(value: &HeaderValue) -> impl Iterator<Item = &str> {
     value.to_str().unwrap_or_default().split(',').map(str::trim)
 }
 
-/// Makes `Content-Length` tell the truth about a body of `length` bytes, or nothing about one of unknown length.
+/// Corrects an existing `Content-Length` to `length` bytes, or removes it if the length is unknown.
 pub(crate) fn correct_length(headers: &mut HeaderMap, length: Option<u64>) {
     match length {
         None => {
@@ -323,7 +323,7 @@ pub(crate) fn correct_length(headers: &mut HeaderMap, length: Option<u64>) {
     }
 }
 
-/// Whether a message is one of gRPC.
+/// Whether the content type is gRPC.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_headers_stay_behind() {
+    fn hop_by_hop_headers_are_removed() {
         let mut headers = map(&[
             ("connection", "close, X-One"),
             ("connection", "x-two, te, content-length"),
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn edits_replace_what_the_caller_sent() {
+    fn edits_replace_the_callers_headers() {
         let forwarding = Forwarding::new([10, 0, 0, 7].into(), "node-1");
         let set = |n, v| (HeaderName::from_static(n), HeaderValue::from_static(v));
         let edits = HeaderEdits {
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_of_proxies_adds_up_and_the_first_host_stays() {
+    fn forwarding_headers_accumulate_and_the_first_host_stays() {
         let mut headers = map(&[("x-forwarded-for", "1.2.3.4"), ("x-forwarded-host", "shop.eu")]);
         let v6 = Forwarding::new("::1".parse().unwrap(), "bad host\r\n");
         HeaderEdits { forwarding: Some(&v6), ..HeaderEdits::default() }.apply(&mut headers);
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn the_length_is_told_right_or_not_at_all() {
+    fn content_length_is_corrected_or_removed() {
         let mut headers = map(&[("content-length", "5"), ("content-length", "7")]);
         correct_length(&mut headers, Some(5));
         assert_eq!(headers, map(&[("content-length", "5")]));

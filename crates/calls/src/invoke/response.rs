@@ -11,67 +11,67 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// A frame of a body, or its end.
-pub(crate) type Flowing = Option<Result<Frame<Bytes>, BoxError>>;
+/// The result of polling a body: a frame, an error, or the end.
+pub(crate) type PolledFrame = Option<Result<Frame<Bytes>, BoxError>>;
 
 struct Observed<F> {
     body: Body,
     observe: F,
-    over: bool,
+    finished: bool,
 }
 
-/// Shows `observe` each frame of a body, which it may replace, and whether it is the last one.
+/// Calls `observe` with each frame of a body, which it may replace, and with whether the frame is the last.
 pub(crate) fn observed<F>(body: Body, mut observe: F) -> Body
 where
-    F: FnMut(&mut Flowing, bool) + Send + Unpin + 'static,
+    F: FnMut(&mut PolledFrame, bool) + Send + Unpin + 'static,
 {
     if body.is_end_stream() {
         observe(&mut None, true);
         return body;
     }
-    streamed(Observed { body, observe, over: false })
+    streamed(Observed { body, observe, finished: false })
 }
 
-impl<F: FnMut(&mut Flowing, bool) + Unpin> http_body::Body for Observed<F> {
+impl<F: FnMut(&mut PolledFrame, bool) + Unpin> http_body::Body for Observed<F> {
     type Data = Bytes;
     type Error = BoxError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Flowing> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<PolledFrame> {
         let this = &mut *self;
-        if this.over {
+        if this.finished {
             return Poll::Ready(None);
         }
         let mut frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
-        let goes_on = matches!(&frame, Some(Ok(frame)) if frame.is_data());
-        this.over = !goes_on || this.body.is_end_stream();
-        (this.observe)(&mut frame, this.over);
+        let is_data_frame = matches!(&frame, Some(Ok(frame)) if frame.is_data());
+        this.finished = !is_data_frame || this.body.is_end_stream();
+        (this.observe)(&mut frame, this.finished);
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.over
+        self.finished
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.over { SizeHint::with_exact(0) } else { self.body.size_hint() }
+        if self.finished { SizeHint::with_exact(0) } else { self.body.size_hint() }
     }
 }
 
-/// Keeps a bulkhead permit taken and the instance busy until the body of an answer has ended. To be called before the
-/// attempt as such ends.
+/// Holds a bulkhead permit and counts the instance as busy until the response body ends. Must be called before the
+/// attempt ends.
 ///
-/// For policies a call ends with the head of its answer: that is what breakers, retries and latencies go by. The target is
-/// busy with it for longer, with a download or a stream of events perhaps for hours.
+/// For breakers, retries and latency statistics a call ends with the response headers. The target stays busy for
+/// longer, with a download or a stream of events perhaps for hours.
 pub(super) fn busy_until_end(
-    answer: Response<Body>,
+    response: Response<Body>,
     bulkhead: Option<&Bulkhead>,
     answerer: Option<&Answerer<Arc<AppChannel>>>,
 ) -> Response<Body> {
-    if answer.body().is_end_stream() || (bulkhead.is_none() && answerer.is_none()) {
-        return answer;
+    if response.body().is_end_stream() || (bulkhead.is_none() && answerer.is_none()) {
+        return response;
     }
     let mut held = Some((bulkhead.map(Bulkhead::force_acquire), answerer.map(Answerer::busy)));
-    answer.map(|body| {
+    response.map(|body| {
         observed(body, move |_, is_last| {
             if is_last {
                 drop(held.take());

@@ -1,15 +1,16 @@
 //! The target-wide circuit breaker, beside those of its paths: opens when the target is unreachable.
 //!
-//! Where paths have ids in them, each is called once or twice and its own breaker never learns enough to open. What says
-//! nothing of a path is therefore counted for the target as a whole, by calls: no connection, and no answer in time.
+//! A path with an id in it is called once or twice, so its own breaker never sees enough failures to open. Failures
+//! that do not depend on the path are therefore counted for the whole target, once per call: no connection, and no
+//! response in time.
 //!
 //! ```text
 //!   closed:   the breaker of the path decides          a call ended: unreachable --> counts here
-//!   else:     this one decides for all paths, and its probes say when it is over
+//!   else:     this one decides for all paths, until its probes close it
 //! ```
 //!
-//! One path that hangs is no reason to leave the others alone, so no answer in time counts only when it was another path
-//! than the last time. While nothing is wrong, all of it costs a look at a number.
+//! One hanging path must not block the others, so a timeout counts only if its path differs from that of the previous
+//! timeout. While there are no failures, the cost per call is an atomic load.
 
 use crate::{Body, CallError, Phase as Stage};
 use http::Response;
@@ -21,28 +22,28 @@ use std::{
     time::Duration,
 };
 
-/// For how long after a failure successes are counted, too.
+/// How long successes are counted after a failure.
 const WATCHED_FOR: Duration = Duration::from_secs(60);
 
-/// What is known of a target, whatever the path.
+/// The breaker for all paths of a target.
 #[derive(Debug)]
 pub(crate) struct TargetBreaker {
     breaker: Breaker,
-    /// Until when successes are counted, in nanoseconds; 0 while nothing is wrong.
+    /// Until when successes are counted, in nanoseconds; 0 while there are no recent failures.
     watched_until: AtomicU64,
-    /// A hash of the path that was not answered in time the last time.
+    /// A hash of the path of the last timeout.
     path: AtomicU64,
 }
 
-/// What the end of a call says of the target.
+/// What the result of a call shows about the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sign {
-    /// It answers.
-    There,
-    /// It cannot be reached.
-    Gone,
-    /// It does not answer on this path.
-    Silent,
+enum Evidence {
+    /// The target responded.
+    Responded,
+    /// The target is unreachable.
+    Unreachable,
+    /// The target did not respond on this path.
+    Unresponsive,
 }
 
 impl TargetBreaker {
@@ -55,9 +56,9 @@ impl TargetBreaker {
         &self.breaker
     }
 
-    /// The breaker, while it is not closed and so decides for all paths.
+    /// The breaker, if it is not fully closed and so decides for all paths.
     #[inline]
-    pub(crate) fn in_charge(&self, now: Mono) -> Option<Breaker> {
+    pub(crate) fn unless_closed(&self, now: Mono) -> Option<Breaker> {
         if self.watched_until.load(Relaxed) == 0 {
             return None;
         }
@@ -69,41 +70,41 @@ impl TargetBreaker {
         status.phase == Phase::Closed && status.ramping.is_none()
     }
 
-    /// A call to `path` has ended.
+    /// Records the result of a call to `path`.
     #[inline]
-    pub(crate) fn heard(
+    pub(crate) fn record_result(
         &self,
-        ended: &Result<Response<Body>, CallError>,
+        result: &Result<Response<Body>, CallError>,
         path: &str,
         world: &dyn World,
     ) {
-        if ended.is_err() || self.watched_until.load(Relaxed) != 0 {
-            self.weigh(ended, path, world.mono());
+        if result.is_err() || self.watched_until.load(Relaxed) != 0 {
+            self.record_at(result, path, world.mono());
         }
     }
 
     #[cold]
-    fn weigh(&self, ended: &Result<Response<Body>, CallError>, path: &str, now: Mono) {
-        let Some(sign) = sign(ended) else { return };
-        let counts = match sign {
-            Sign::Silent => {
+    fn record_at(&self, result: &Result<Response<Body>, CallError>, path: &str, now: Mono) {
+        let Some(evidence) = evidence(result) else { return };
+        let counts = match evidence {
+            Evidence::Unresponsive => {
                 let mut hash = DefaultHasher::new();
                 path.hash(&mut hash);
                 let hash = hash.finish();
                 self.path.swap(hash, Relaxed) != hash
             }
-            Sign::There | Sign::Gone => true,
+            Evidence::Responded | Evidence::Unreachable => true,
         };
-        // Otherwise calls went by it, and it has heard of this one already.
+        // When this breaker is not closed, the call went through it and is recorded already.
         let closed = self.is_closed(now);
         if counts
             && closed
             && let Ok(pass) = self.breaker.enter(now)
         {
-            let well = sign == Sign::There;
-            pass.report(if well { Outcome::Success } else { Outcome::FAILURE }, now);
+            let success = evidence == Evidence::Responded;
+            pass.report(if success { Outcome::Success } else { Outcome::FAILURE }, now);
         }
-        if sign != Sign::There {
+        if evidence != Evidence::Responded {
             self.watched_until.store(now.plus(WATCHED_FOR).0, Relaxed);
         } else if closed && now.0 >= self.watched_until.load(Relaxed) {
             self.watched_until.store(0, Relaxed);
@@ -111,10 +112,10 @@ impl TargetBreaker {
     }
 }
 
-/// `None` for an end that says nothing of the target: our own refusals, and mistakes of the caller.
-fn sign(ended: &Result<Response<Body>, CallError>) -> Option<Sign> {
-    let error = match ended {
-        Ok(_) => return Some(Sign::There),
+/// `None` for a result that shows nothing about the target: local rejections and the caller's errors.
+fn evidence(result: &Result<Response<Body>, CallError>) -> Option<Evidence> {
+    let error = match result {
+        Ok(_) => return Some(Evidence::Responded),
         Err(error) => error.root(),
     };
     match error {
@@ -122,10 +123,10 @@ fn sign(ended: &Result<Response<Body>, CallError>) -> Option<Sign> {
         | CallError::SwitchedOff { .. }
         | CallError::Unready { .. }
         | CallError::Timeout { waiting_for: Stage::Turn | Stage::Start, .. } => None,
-        CallError::Timeout { waiting_for: Stage::Connection, .. } => Some(Sign::Gone),
+        CallError::Timeout { waiting_for: Stage::Connection, .. } => Some(Evidence::Unreachable),
         _ => match error.kind() {
-            Kind::Unavailable => Some(Sign::Gone),
-            Kind::Timeout | Kind::Internal => Some(Sign::Silent),
+            Kind::Unavailable => Some(Evidence::Unreachable),
+            Kind::Timeout | Kind::Internal => Some(Evidence::Unresponsive),
             _ => None,
         },
     }
@@ -145,58 +146,58 @@ mod tests {
         TargetBreaker::new(BreakerSettings { trip, ..BreakerSettings::default() }, 0)
     }
 
-    fn gone() -> Result<Response<Body>, CallError> {
+    fn unreachable() -> Result<Response<Body>, CallError> {
         let source = io::ErrorKind::ConnectionRefused.into();
         Err(CallError::Connect { target: "shop".to_owned(), source })
     }
 
-    fn late() -> Result<Response<Body>, CallError> {
+    fn timed_out() -> Result<Response<Body>, CallError> {
         Err(CallError::Timeout { target: "shop".to_owned(), waiting_for: Stage::Answer })
     }
 
-    fn well() -> Result<Response<Body>, CallError> {
+    fn success() -> Result<Response<Body>, CallError> {
         Ok(Response::new(body::empty()))
     }
 
     #[test]
-    fn a_target_that_cannot_be_reached_is_left_alone_on_all_paths() {
+    fn an_unreachable_target_opens_the_breaker_for_all_paths() {
         let target = target();
         for number in 0..3 {
-            assert!(target.in_charge(Mono(1)).is_none(), "{number}");
-            target.weigh(&gone(), &format!("/orders/{number}"), Mono(1));
+            assert!(target.unless_closed(Mono(1)).is_none(), "{number}");
+            target.record_at(&unreachable(), &format!("/orders/{number}"), Mono(1));
         }
-        let breaker = target.in_charge(Mono(2)).expect("it is open");
+        let breaker = target.unless_closed(Mono(2)).expect("it is open");
         assert!(breaker.enter(Mono(2)).is_err());
-        // The first call when it is time to look is the probe, and its answer lets the others through.
+        // After the open time the first call is the probe, and its success closes the breaker.
         let later = Mono(2).plus(BreakerSettings::default().timeout);
-        let probe = target.in_charge(later).expect("it is half open");
+        let probe = target.unless_closed(later).expect("it is half open");
         probe.enter(later).unwrap().report(outrigger_resilience::Outcome::Success, later);
-        assert!(target.in_charge(later).is_none());
+        assert!(target.unless_closed(later).is_none());
     }
 
     #[test]
-    fn a_path_that_hangs_is_no_reason_to_leave_others_alone() {
+    fn one_hanging_path_does_not_open_the_breaker() {
         let target = target();
         for _ in 0..100 {
-            target.weigh(&late(), "/report", Mono(1));
+            target.record_at(&timed_out(), "/report", Mono(1));
         }
-        assert!(target.in_charge(Mono(1)).is_none());
+        assert!(target.unless_closed(Mono(1)).is_none());
         for path in ["/orders/1", "/orders/2"] {
-            target.weigh(&late(), path, Mono(1));
+            target.record_at(&timed_out(), path, Mono(1));
         }
-        assert!(target.in_charge(Mono(1)).is_some());
+        assert!(target.unless_closed(Mono(1)).is_some());
     }
 
     #[test]
-    fn answers_between_failures_count_and_cost_nothing_when_all_is_well_again() {
+    fn successes_are_counted_only_for_a_while_after_a_failure() {
         let target = target();
         for _ in 0..10 {
-            target.weigh(&gone(), "/a", Mono(1));
-            target.weigh(&well(), "/b", Mono(1));
+            target.record_at(&unreachable(), "/a", Mono(1));
+            target.record_at(&success(), "/b", Mono(1));
         }
-        assert!(target.in_charge(Mono(1)).is_none());
+        assert!(target.unless_closed(Mono(1)).is_none());
         assert_ne!(target.watched_until.load(super::Relaxed), 0);
-        target.weigh(&well(), "/b", Mono(1).plus(Duration::from_secs(61)));
+        target.record_at(&success(), "/b", Mono(1).plus(Duration::from_secs(61)));
         assert_eq!(target.watched_until.load(super::Relaxed), 0);
     }
 }

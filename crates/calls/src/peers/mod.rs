@@ -3,16 +3,16 @@
 //! ```text
 //!   caller's process                                      owner's process
 //!   Invoker -> AppChannel (a Unix socket) --request + headers--> Relay -> access list -> AppChannel -> app
-//!                  ^---- answer, or why there is none -----------/
+//!                  ^---- response, or the error -----------------/
 //! ```
 //!
-//! The owner has the last word on its app: its access list, its concurrency limit, its view of the app's health. So the
-//! caller's process does not guess: it says who calls and by when, and gets an answer, or the reason why there is none
-//! with the one thing that decides what happens next, whether the app can have seen anything.
+//! The owner decides for its app: access list, concurrency limit and health. The caller's process sends the caller's
+//! identity and the deadline. It gets back a response or an error, and the error says whether the app may have received
+//! the request, which decides about a retry.
 //!
-//! All of it travels in headers whose names begin with `outrigger-peer-`. Neither an app's request nor an app's answer
-//! gets past us with such a header. Processes of other hosts are spoken to in the same way, over connections that prove who
-//! calls (`remote.rs`).
+//! All of this travels in headers whose names begin with `outrigger-peer-`. They are stripped from the requests and
+//! responses of apps. Runtimes on other hosts use the same protocol, over connections that authenticate the caller
+//! (`remote.rs`).
 
 mod remote;
 
@@ -25,7 +25,7 @@ use crate::{
     caller_limits::{RATE_LIMIT, RATE_LIMIT_POLICY},
     directory::key,
     grpc::{self, Code},
-    invoke::{Outgoing, Question, is_grpc},
+    invoke::{AccessQuery, Outgoing, is_grpc},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use outrigger_kernel::{
@@ -51,18 +51,18 @@ const REASON: HeaderName = HeaderName::from_static("outrigger-peer-reason");
 const PROTOCOL: HeaderName = HeaderName::from_static("outrigger-peer-protocol");
 const STAMP: HeaderName = HeaderName::from_static("outrigger-peer-stamp");
 const CLOCK: HeaderName = HeaderName::from_static("outrigger-peer-clock");
-static ALL: [HeaderName; 9] =
+static PEER_HEADERS: [HeaderName; 9] =
     [CALLEE, CALLER, OPERATION, DUE, REFUSED, REASON, PROTOCOL, STAMP, CLOCK];
 
-/// What another process says on trying again.
+/// The retry and rate limit headers that are relayed with an error.
 static ADVICE: [HeaderName; 4] = [header::RETRY_AFTER, RETRY, RATE_LIMIT, RATE_LIMIT_POLICY];
 
-/// What is encoded in a value of ours: what cannot stand in a header, and what separates its parts.
-const OUTSIDE_VALUE: &AsciiSet = &CONTROLS.add(b'%').add(b'/').add(b' ');
-/// The longest reason that is passed on.
+/// The bytes that are percent-encoded in peer headers: those not allowed in a header, and the separator.
+const VALUE_ESCAPES: &AsciiSet = &CONTROLS.add(b'%').add(b'/').add(b' ');
+/// The maximum length of a relayed error message.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// An app of another process, and what to do when that process turns out to be gone.
+/// An app of another process, with a callback for when that process turns out to be gone.
 pub struct PeerApp {
     app_id: String,
     callee: HeaderValue,
@@ -78,7 +78,8 @@ impl PeerApp {
         Self { app_id: app_id.to_owned(), callee, on_gone, suspected: Arc::default() }
     }
 
-    /// While `suspected` says so, its process seems to be away, and new calls go to other instances as long as there are any.
+    /// Sets the flag that marks the app's process as suspected to be down. While it is set, new calls prefer other
+    /// instances.
     #[must_use]
     pub fn suspected_by(self, suspected: Arc<AtomicBool>) -> Self {
         Self { suspected, ..self }
@@ -88,7 +89,7 @@ impl PeerApp {
         self.suspected.load(Ordering::Relaxed)
     }
 
-    /// Puts what the owner has to know into the request.
+    /// Adds the peer headers to the request: callee, clock stamp, deadline, caller and operation.
     pub(crate) fn address(&self, request: &mut Outgoing, timeouts: Timeouts, world: &dyn World) {
         let info = request.info.clone();
         let headers = request.headers_mut();
@@ -99,8 +100,8 @@ impl PeerApp {
             let left = due.remaining(world.mono()).as_millis();
             headers.insert(DUE, HeaderValue::from(u64::try_from(left).unwrap_or(u64::MAX)));
         }
-        let Some(CallInfo { caller, operation, is_question }) = info.as_deref() else { return };
-        if *is_question {
+        let Some(CallInfo { caller, operation, is_describe }) = info.as_deref() else { return };
+        if *is_describe {
             headers.insert(PROTOCOL, HeaderValue::from_static("?"));
         }
         if let Some(Caller { trust_domain, namespace, app_id }) = caller {
@@ -115,10 +116,10 @@ impl PeerApp {
         &self.app_id
     }
 
-    /// Looks whether a failure says that the process is gone, and reports that.
+    /// Whether `error` shows that the process is gone; if so, runs `on_gone`.
     pub(crate) fn is_gone(&self, error: &CallError) -> bool {
         let CallError::Connect { source, .. } = error else { return false };
-        // A closed socket, or none at all, is proof; anything else (a full queue, no descriptors) is not.
+        // A closed or missing socket is proof; other errors (a full backlog, no file descriptors) are not.
         let gone =
             matches!(source.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound);
         if gone {
@@ -134,7 +135,7 @@ impl fmt::Debug for PeerApp {
     }
 }
 
-/// The answer of an app behind another runtime, or why that runtime says there is none.
+/// Reads a peer's response: the app's response without the peer headers, or the error that the peer reports.
 pub(crate) fn read(
     mut answer: Response<Body>,
     world: &dyn World,
@@ -144,50 +145,50 @@ pub(crate) fn read(
     if let Some(refused) = refused(headers) {
         return Err(refused);
     }
-    let said = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    let protocol: Option<AppProtocol> = said(PROTOCOL).and_then(|name| name.parse().ok());
-    let clock = said(CLOCK).and_then(|millis| millis.parse().ok()).map(Wall);
+    let header_text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let protocol: Option<AppProtocol> = header_text(PROTOCOL).and_then(|name| name.parse().ok());
+    let clock = header_text(CLOCK).and_then(|millis| millis.parse().ok()).map(Wall);
     strip(answer.headers_mut());
-    // What is asked of the runtime itself, and never of an app.
+    // Only the response to a describe request has this header; an app's never does.
     if let Some(protocol) = protocol {
         answer.extensions_mut().insert(AppDescription { protocol, clock });
     }
     Ok(answer)
 }
 
-/// What is known of a call besides its request, for access lists and limits of each caller.
+/// The caller and operation of a call, for access lists and per-caller limits.
 #[derive(Clone, Debug)]
 pub(crate) struct CallInfo {
     pub(crate) caller: Option<Caller>,
-    /// What is called inside of a message, where that is not the path.
+    /// The method name inside a message, if the operation is not the path.
     pub(crate) operation: Option<String>,
-    /// Whether the runtime itself is asked, and not the app.
-    is_question: bool,
+    /// Whether this is a describe request, which the runtime answers itself.
+    is_describe: bool,
 }
 
 impl CallInfo {
-    /// Of a question of `caller` to the other runtime.
-    pub(crate) fn question(caller: Caller) -> Self {
-        Self { caller: Some(caller), operation: None, is_question: true }
+    /// The info for a describe request of `caller` to a peer runtime.
+    pub(crate) fn describe(caller: Caller) -> Self {
+        Self { caller: Some(caller), operation: None, is_describe: true }
     }
 
-    /// What `call` says; nothing where all who could take it are apps of this process without limits for each caller.
+    /// The info for `call`; `None` if neither a peer nor a per-caller limit can need it.
     pub(crate) fn of(call: &Invocation<'_>) -> Option<Arc<Self>> {
         let by_target =
             matches!(call.target, Target::App(instances) if instances.needs_call_info());
         let by_policy =
             || call.policy.is_some_and(|policy| policy.options().limits.need_call_info());
-        (by_target || by_policy()).then(|| Self::from_question(&Question::of(call)))
+        (by_target || by_policy()).then(|| Self::from_access_query(&AccessQuery::of(call)))
     }
 
-    /// What an access list is told of a call.
-    pub(crate) fn from_question(question: &Question<'_>) -> Arc<Self> {
-        let operation = question.operation.map(|path| path.as_str().to_owned());
-        Arc::new(Self { caller: question.caller.cloned(), operation, is_question: false })
+    /// The info with the caller and operation of `query`.
+    pub(crate) fn from_access_query(query: &AccessQuery<'_>) -> Arc<Self> {
+        let operation = query.operation.map(|path| path.as_str().to_owned());
+        Arc::new(Self { caller: query.caller.cloned(), operation, is_describe: false })
     }
 }
 
-/// The owner's end: calls of other processes to the apps of this one.
+/// The owner's end of the peer protocol: forwards calls of other processes to the apps of this one.
 #[derive(Debug)]
 pub struct Relay {
     directory: Arc<Directory>,
@@ -195,7 +196,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// To the apps that `directory` has of this process.
+    /// A relay to the apps of this process in `directory`.
     #[must_use]
     pub fn new(directory: Arc<Directory>, invoker: Arc<Invoker>) -> Self {
         Self { directory, invoker }
@@ -207,17 +208,17 @@ impl Relay {
         headers.contains_key(CALLEE)
     }
 
-    /// Passes a call of another process on to its app. There always is an answer; one that is not the app's says so
-    /// where the caller's process looks.
+    /// Forwards a call of another process to its app. Always returns a response; an error is encoded in its peer
+    /// headers.
     ///
-    /// No policy is applied: the caller's process has applied it already.
+    /// No caller-side policy is applied: the caller's process has applied it already.
     pub async fn answer(&self, request: Request<Body>) -> Response<Body> {
         self.respond(request, None).await
     }
 
-    /// The same for a call of another host. The caller is the one that the connection has proved, whatever a header says; it
-    /// reaches no other app than the one that the connection was made for; and the access list judges `operation`, where
-    /// that was read out of the very message that is sent, or the path, and never what a header says.
+    /// The same for a call from another host, whose headers are not trusted. The caller is the one that the connection
+    /// authenticated, and it can reach only the app that the connection was made for. The access list checks
+    /// `operation`, which must have been read from the message that is sent, or else the path.
     pub async fn answer_authenticated(
         &self,
         request: Request<Body>,
@@ -232,26 +233,26 @@ impl Relay {
         request: Request<Body>,
         identity: Option<(&PeerIdentity, Option<String>)>,
     ) -> Response<Body> {
-        let passed = Box::pin(self.pass_on(request, identity)).await;
-        let mut answer = passed.unwrap_or_else(|error| refusal(&error));
+        let forwarded = Box::pin(self.forward(request, identity)).await;
+        let mut answer = forwarded.unwrap_or_else(|error| refusal(&error));
         stamp(answer.headers_mut(), self.invoker.world());
         answer
     }
 
-    /// Whether the app that `identity` is for has an access list, which may have to look into messages.
+    /// Whether the callee of `identity` has an access list, which may need the operation from inside a message.
     #[must_use]
     pub fn has_access_list(&self, identity: &PeerIdentity) -> bool {
         let hosted = self.directory.hosted(&identity.app_id, &identity.namespace);
         hosted.is_ok_and(|app| app.channels().iter().any(|channel| channel.access().is_some()))
     }
 
-    /// The answer for a call that goes no further, because of `error`.
+    /// The response that reports `error` to the caller's process.
     #[must_use]
     pub fn refuse(error: &CallError) -> Response<Body> {
         refusal(error)
     }
 
-    async fn pass_on(
+    async fn forward(
         &self,
         request: Request<Body>,
         identity: Option<(&PeerIdentity, Option<String>)>,
@@ -261,12 +262,12 @@ impl Relay {
         observe_stamp(headers, world);
         let [namespace, app_id] = parts(headers, &CALLEE)?.ok_or_else(|| unreadable(&CALLEE))?;
         let (caller, operation) = match identity {
-            Some((identity, judged)) => {
+            Some((identity, operation)) => {
                 if key(&app_id, &namespace) != key(&identity.app_id, &identity.namespace) {
                     let reason = "the connection was made for another app";
                     return Err(CallError::BadTarget { target: app_id, reason });
                 }
-                (Some(identity.caller.clone()), judged)
+                (Some(identity.caller.clone()), operation)
             }
             None => {
                 let caller = parts(headers, &CALLER)?;
@@ -281,7 +282,7 @@ impl Relay {
         if headers.contains_key(PROTOCOL) {
             return self.describe(&namespace, &app_id);
         }
-        // The caller's own process has the bounds, and its end is the call's end.
+        // The caller's process enforces the idle timeouts, and ends the call by cancelling it.
         let mut timeouts = Timeouts::stream(Duration::MAX);
         if let Some(due) = headers.get(DUE) {
             let millis = due.to_str().ok().and_then(|text| text.parse().ok());
@@ -301,10 +302,10 @@ impl Relay {
             operation: operation.as_ref(),
             query: head.uri.query(),
             headers: head.headers,
-            edits: HeaderEdits { remove: &ALL, ..HeaderEdits::default() },
+            edits: HeaderEdits { remove: &PEER_HEADERS, ..HeaderEdits::default() },
             body,
             policy: None,
-            // The caller's process waits for the app, not both.
+            // Only the caller's process retries an unreachable app.
             reconnect: None,
             timeouts,
             alternates: None,
@@ -318,7 +319,7 @@ impl Relay {
         Ok(answer)
     }
 
-    /// What the app speaks, and what time it is.
+    /// Responds to a describe request with the app's protocol and the wall clock.
     fn describe(&self, namespace: &str, app_id: &str) -> Result<Response<Body>, CallError> {
         let instances = self.directory.hosted(app_id, namespace)?;
         let channel = instances.channels().first();
@@ -332,33 +333,33 @@ impl Relay {
     }
 }
 
-/// What a connection from another host has proved.
+/// The identities that a connection from another host has authenticated.
 #[derive(Clone, Debug)]
 pub struct PeerIdentity {
-    /// Who calls.
+    /// The calling app.
     pub caller: Caller,
-    /// The namespace of the app that it was made for.
+    /// The namespace of the app that the connection was made for.
     pub namespace: String,
-    /// That app.
+    /// The id of that app.
     pub app_id: String,
 }
 
-/// What another runtime says of an app and of itself.
+/// A peer runtime's response to a describe request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppDescription {
-    /// What the app speaks.
+    /// The app's protocol.
     pub protocol: AppProtocol,
-    /// What time it was there; `None` from releases that do not say.
+    /// The peer's wall clock when it responded; `None` from releases that do not send it.
     pub clock: Option<Wall>,
 }
 
-/// Says by the hybrid clock when this is sent: whatever the peer does about it comes after it.
+/// Stamps a message with the hybrid logical clock, so that the peer's later events are ordered after it.
 fn stamp(headers: &mut HeaderMap, world: &dyn World) {
     let now = logical::stamp(world, world.wall());
     headers.insert(STAMP, HeaderValue::from(now.to_bits()));
 }
 
-/// Whatever is done here from now on comes after what the peer had done.
+/// Advances the hybrid logical clock past the peer's stamp.
 fn observe_stamp(headers: &HeaderMap, world: &dyn World) {
     let stamp = headers.get(STAMP).and_then(|value| value.to_str().ok()?.parse().ok());
     if let Some(stamp) = stamp {
@@ -372,12 +373,12 @@ fn unreadable(name: &HeaderName) -> CallError {
 }
 
 fn joined(parts: &[&str]) -> HeaderValue {
-    let encoded = parts.iter().map(|part| utf8_percent_encode(part, OUTSIDE_VALUE).to_string());
+    let encoded = parts.iter().map(|part| utf8_percent_encode(part, VALUE_ESCAPES).to_string());
     HeaderValue::try_from(encoded.collect::<Vec<_>>().join("/"))
         .unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-/// The parts of a header that [`joined`] made; `None` where there is no such header.
+/// Splits a header value made by [`joined`]; `None` if the header is absent.
 fn parts<const N: usize>(
     headers: &HeaderMap,
     name: &HeaderName,
@@ -390,14 +391,14 @@ fn parts<const N: usize>(
     parts.map(Some).ok_or_else(|| unreadable(name))
 }
 
-/// Takes away what two processes tell each other.
+/// Removes the peer headers.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    for name in &ALL {
+    for name in &PEER_HEADERS {
         headers.remove(name);
     }
 }
 
-/// The kinds as they travel; a name is never used for another kind.
+/// The wire names of error kinds; a name is never reused for another kind.
 const KINDS: [(Kind, &str); 10] = [
     (Kind::Invalid, "invalid"),
     (Kind::NotFound, "not-found"),
@@ -411,7 +412,7 @@ const KINDS: [(Kind, &str); 10] = [
     (Kind::Internal, "internal"),
 ];
 
-/// The owner's answer for a call that got none: kind, gRPC code, and whether the app can have seen anything.
+/// Encodes an error as a response: kind, gRPC code, and whether the app may have received the request.
 fn refusal(error: &CallError) -> Response<Body> {
     let kind = error.kind();
     let name = KINDS.iter().find(|(known, _)| *known == kind).map_or("internal", |(_, name)| name);
@@ -431,13 +432,13 @@ fn refusal(error: &CallError) -> Response<Body> {
     answer
 }
 
-/// The error that a [`refusal`] stands for.
+/// Decodes the error that [`refusal`] encoded, if the response has one.
 fn refused(headers: &HeaderMap) -> Option<CallError> {
     let verdict = headers.get(REFUSED)?.to_str().unwrap_or_default();
-    let mut words = verdict.split(';');
-    let kind = words.next().and_then(|name| KINDS.iter().find(|(_, known)| *known == name));
-    let code = words.next().and_then(|number| number.parse().ok()).and_then(Code::from_number);
-    let nothing_sent = words.next() == Some("unseen");
+    let mut fields = verdict.split(';');
+    let kind = fields.next().and_then(|name| KINDS.iter().find(|(_, known)| *known == name));
+    let code = fields.next().and_then(|number| number.parse().ok()).and_then(Code::from_number);
+    let nothing_sent = fields.next() == Some("unseen");
     let reason = parts(headers, &REASON).ok().flatten().map(|[reason]| reason);
     let advice = ADVICE.iter().filter_map(|name| Some((name.clone(), headers.get(name)?.clone())));
     Some(CallError::Relayed {
@@ -458,7 +459,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn names_survive_the_way() {
+    fn names_round_trip_through_a_header() {
         for names in [["", "shop"], ["a/b", "c%2Fd"], ["prod", "caf\u{e9} 1"]] {
             let headers = http::HeaderMap::from_iter([(CALLEE, joined(&names))]);
             assert_eq!(parts(&headers, &CALLEE).unwrap().unwrap(), names);
@@ -467,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_the_error_that_it_stands_for() {
+    fn errors_round_trip_through_a_refusal() {
         let errors = [
             CallError::Unhealthy { app: "shop".to_owned() },
             CallError::NotAdmitted {

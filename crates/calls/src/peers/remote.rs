@@ -5,9 +5,9 @@
 //!   AppChannel --HTTP/2 in TLS, as the calling app--> the certificate says who calls --> Relay --> access list --> app
 //! ```
 //!
-//! What travels is what travels between processes of one machine ([`PeerApp`](super::PeerApp)), with one difference: the
-//! caller is not written in a header but proved by the connection. So every calling app has connections of its own to a
-//! endpoint. And the app that is called is proved as well: an address that meanwhile belongs to another app answers nothing.
+//! The protocol is that between processes of one machine ([`PeerApp`](super::PeerApp)), with one difference: the caller
+//! is not named in a header but authenticated by the connection. So every calling app has its own connections to an
+//! endpoint. The callee is authenticated too: an address that now belongs to another app gets no calls.
 
 use crate::{
     AppChannel, AppProtocol, AppTarget, CallError, Caller, ClientTls,
@@ -22,21 +22,21 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// Most apps of one process that call one endpoint.
+/// The maximum number of apps of one process that call one endpoint.
 const CALLERS_MAX: usize = 1_024;
 
-/// Makes channels to apps that runtimes of other hosts have. Discovery knows where such a runtime is; how it is spoken to,
-/// and how both prove who they are, is the connector's business.
+/// Makes channels to apps on other hosts. Discovery finds the address of their runtime; the connector handles the
+/// protocol and mutual authentication.
 pub trait PeerConnector: fmt::Debug + Send + Sync {
-    /// A channel to the app `app_id` of `namespace` by the runtime at `endpoint`, whose [`Endpoint::at`] is an address or a host
-    /// with a port, never a channel.
+    /// Makes a channel to the app `app_id` of `namespace` through the runtime at `endpoint`, whose [`Endpoint::at`] is
+    /// an address or a host with a port, never a channel.
     ///
-    /// Asked once for an endpoint; what it answers is kept for as long as the endpoint is in the set, and is then dropped.
-    /// Asked again, after a pause, where it failed. It may talk to the other runtime first, to learn what the app speaks,
-    /// say: it is asked beside the calls, and for a few seconds at most.
+    /// Called once for an endpoint; the channel is kept while the endpoint is in the set, and is then dropped. Called
+    /// again after a pause if it failed. It may talk to the other runtime first, for example to learn the app's
+    /// protocol: it runs in the background, for a few seconds at most.
     ///
     /// # Errors
-    /// Any; callers get to see the error when no endpoint of the app has a channel.
+    /// Any; callers see the error when no endpoint of the app has a channel.
     fn connect<'a>(
         &'a self,
         app_id: &'a str,
@@ -45,9 +45,9 @@ pub trait PeerConnector: fmt::Debug + Send + Sync {
     ) -> BoxFuture<'a, Result<Arc<AppChannel>, CallError>>;
 }
 
-/// What apps of this process prove themselves with on other hosts.
+/// The credentials with which apps of this process authenticate on other hosts.
 pub trait PeerCredentials: fmt::Debug + Send + Sync {
-    /// TLS as `caller`, for the app `app_id` of `namespace` and no other.
+    /// The TLS configuration that authenticates as `caller`, and accepts only the app `app_id` of `namespace`.
     ///
     /// # Errors
     /// When the caller has no identity; the text says what to do.
@@ -76,7 +76,7 @@ pub(crate) struct RemoteApp {
     app: (String, String),
     credentials: Arc<dyn PeerCredentials>,
     pools: ArcSwap<Vec<(Caller, Opaque<Arc<Pool>>)>>,
-    changing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 impl RemoteApp {
@@ -87,10 +87,10 @@ impl RemoteApp {
         credentials: Arc<dyn PeerCredentials>,
     ) -> Self {
         let app = (namespace.to_owned(), app_id.to_owned());
-        Self { address, app, credentials, pools: ArcSwap::default(), changing: Mutex::default() }
+        Self { address, app, credentials, pools: ArcSwap::default(), write_lock: Mutex::default() }
     }
 
-    /// The connections of `caller`.
+    /// The connection pool of `caller`, created on first use.
     pub(crate) fn pool(
         &self,
         caller: Option<&Caller>,
@@ -104,7 +104,7 @@ impl RemoteApp {
         if let Some(pool) = known(&self.pools.load()) {
             return Ok(pool);
         }
-        let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut pools = self.pools.load().to_vec();
         if let Some(pool) = known(&pools) {
             return Ok(pool);
@@ -123,7 +123,7 @@ impl RemoteApp {
         Ok(pool)
     }
 
-    /// Whether no app of this process has got a connection there lately.
+    /// Whether connecting has failed recently for every calling app of this process.
     pub(crate) fn is_away(&self) -> bool {
         let pools = self.pools.load();
         !pools.is_empty() && pools.iter().all(|(_, pool)| pool.is_away())

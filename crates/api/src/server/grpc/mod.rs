@@ -320,7 +320,7 @@ impl GrpcRouter {
             "dapr.proto.runtime.v1.Dapr" | TASKS => self.api(request).await,
             "grpc.health.v1.Health" => served(self.health.clone().call(request).await),
             // A service that is not ours is another app's, if the call says whose.
-            _ => Box::pin(calls::pass_on(Call::new(self, request.headers()), request)).await,
+            _ => Box::pin(calls::proxy(Call::new(self, request.headers()), request)).await,
         }
     }
 
