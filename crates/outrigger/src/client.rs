@@ -20,7 +20,7 @@ use serde_json::Value;
 use std::{error::Error, fmt, path::PathBuf, sync::Arc, time::Duration};
 use tokio::net::UnixStream;
 
-/// What stands for itself in a segment of a path.
+/// The characters that are percent-encoded in a path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Where a runtime of this machine serves its HTTP API.
@@ -30,7 +30,7 @@ pub(crate) enum Address {
     Port(u16),
     /// At a Unix socket.
     Socket(PathBuf),
-    /// Nowhere yet: this process answers for it.
+    /// No runtime runs yet: this process handles the requests on the data folder.
     Folder(StoreInFolder),
 }
 
@@ -50,7 +50,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// A runtime to talk to, until a deadline.
+/// A client of one runtime, with a deadline for all its requests.
 #[derive(Clone)]
 pub(crate) struct Client {
     http: legacy::Client<HttpConnector, Full<Bytes>>,
@@ -60,16 +60,16 @@ pub(crate) struct Client {
     world: Arc<dyn World>,
 }
 
-/// Its answer.
+/// A complete HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ApiResponse {
     pub(crate) status: StatusCode,
     pub(crate) etag: Option<String>,
     pub(crate) body: Bytes,
 }
 
 impl Client {
-    /// The runtime that serves its HTTP API at `address`, for `budget` from now on.
+    /// A client of the HTTP API at `address`, whose deadline is `budget` from now.
     pub(crate) fn new(
         address: impl Into<Address>,
         token: Option<String>,
@@ -81,22 +81,22 @@ impl Client {
         Self { http, address: address.into(), token, deadline, world }
     }
 
-    /// The same runtime, with `budget` from now on.
+    /// A copy of this client whose deadline is `budget` from now.
     pub(crate) fn within(&self, budget: Duration) -> Self {
         Self { deadline: Deadline::after(&*self.world, budget), ..self.clone() }
     }
 
-    /// Sends one request and reads the whole answer.
+    /// Sends one request and reads the whole response.
     ///
     /// # Errors
-    /// When nothing answers there, or not in time.
+    /// When the runtime is unreachable, or the deadline expires.
     pub(crate) async fn send(
         &self,
         method: Method,
         path: &str,
         headers: &[(&str, &str)],
         body: impl Into<Bytes>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ApiResponse, Failure> {
         let mut request = Request::builder().method(method);
         request = match &self.address {
             Address::Port(port) => request.uri(format!("http://127.0.0.1:{port}{path}")),
@@ -116,14 +116,14 @@ impl Client {
             let etag = head.headers.get("etag").and_then(|etag| etag.to_str().ok());
             let (status, etag) = (head.status, etag.map(ToOwned::to_owned));
             let body = body.collect().await?.to_bytes();
-            Ok::<_, BoxError>(Answer { status, etag, body })
+            Ok::<_, BoxError>(ApiResponse { status, etag, body })
         };
         match within(&*self.world, self.deadline, exchange).await {
-            Ok(answer) => answer.map_err(|error| match error.downcast::<Failure>() {
+            Ok(response) => response.map_err(|error| match error.downcast::<Failure>() {
                 Ok(failure) => *failure,
                 Err(error) => {
                     let what = format!("no runtime answers at {}", self.address);
-                    Failure::new("OUTR-0020", Exit::Unavailable, what).why(cause(&*error)).help(
+                    Failure::new("OUTR-0020", Exit::Unavailable, what).why(root_cause(&*error)).help(
                         "start one with `outrigger run`, or name its port with --dapr-http-port",
                     )
                 }
@@ -137,7 +137,7 @@ impl Client {
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Response<Body>, BoxError> {
         let path = match &self.address {
             Address::Port(_) => return Ok(self.http.request(request).await?.map(streamed)),
-            Address::Folder(store) => return Ok(store.answer(request, &self.world).await?),
+            Address::Folder(store) => return Ok(store.respond(request, &self.world).await?),
             Address::Socket(path) => path,
         };
         let stream = TokioIo::new(UnixStream::connect(path).await?);
@@ -147,17 +147,17 @@ impl Client {
         Ok(sender.send_request(request).await?.map(streamed))
     }
 
-    /// Whether the runtime says that it is ready.
+    /// Whether the runtime's health endpoint reports it ready.
     pub(crate) async fn is_ready(&self) -> bool {
-        let answer = self.send(Method::GET, "/v1.0/healthz", &[], "").await;
-        answer.is_ok_and(|answer| answer.status == StatusCode::NO_CONTENT)
+        let response = self.send(Method::GET, "/v1.0/healthz", &[], "").await;
+        response.is_ok_and(|response| response.status == StatusCode::NO_CONTENT)
     }
 
-    /// Sends one request and reads the JSON of a good answer; `what` says in a failure what was to be done.
+    /// Sends one request and returns the JSON of a successful response. `what` names the operation in error messages.
     ///
     /// # Errors
-    /// As [`Client::send`], and when the runtime refuses.
-    pub(crate) async fn ask(
+    /// As [`Client::send`], and when the response has an error status.
+    pub(crate) async fn request_json(
         &self,
         method: Method,
         path: &str,
@@ -168,40 +168,40 @@ impl Client {
     }
 }
 
-/// What an error goes back to.
-fn cause<'a>(mut error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+/// The root cause of `error`.
+fn root_cause<'a>(mut error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     while let Some(source) = error.source() {
         error = source;
     }
     error
 }
 
-impl Answer {
-    /// The body of a good answer.
+impl ApiResponse {
+    /// The body of a successful response.
     ///
     /// # Errors
-    /// The runtime's refusal, with the exit code that fits its status.
+    /// The runtime's error, with the exit code that fits its status.
     pub(crate) fn success(self, what: &str) -> Result<Bytes, Failure> {
-        if self.status.is_success() { Ok(self.body) } else { Err(self.refusal(what)) }
+        if self.status.is_success() { Ok(self.body) } else { Err(self.to_failure(what)) }
     }
 
-    /// The same as JSON; null where it is none.
+    /// The body of a successful response as JSON; null if it is not JSON.
     ///
     /// # Errors
-    /// As [`Answer::success`].
+    /// As [`ApiResponse::success`].
     pub(crate) fn json(self, what: &str) -> Result<Value, Failure> {
         Ok(serde_json::from_slice(&self.success(what)?).unwrap_or_default())
     }
 
-    /// The failure that a bad answer is.
-    pub(crate) fn refusal(&self, what: &str) -> Failure {
+    /// Converts an error response into a failure.
+    pub(crate) fn to_failure(&self, what: &str) -> Failure {
         let reply: Value = serde_json::from_slice(&self.body).unwrap_or_default();
         let (code, message) = (reply["errorCode"].as_str(), reply["message"].as_str());
         let missing =
             |code: &str| code.ends_with("_NOT_FOUND") || code.ends_with("_NOT_CONFIGURED");
         let exit = match self.status.as_u16() {
             _ if code.is_some_and(missing) => Exit::NotFound,
-            // A call to an unknown app has the same code as one that failed on its way.
+            // An unknown app has the same error code as a failed call, so check the message.
             500 if message.is_some_and(|text| text.contains("no app named")) => Exit::NotFound,
             404 => Exit::NotFound,
             409 | 412 => Exit::Conflict,

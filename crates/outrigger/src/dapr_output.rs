@@ -1,24 +1,24 @@
 //! The lines that Dapr's CLI prints, word for word and on the streams where tutorials and scripts look for them.
 //!
-//! Printed only when the binary is called `dapr`; what people read besides them goes to standard error.
+//! Printed only when the binary is called `dapr`; other messages for the user go to standard error.
 
 use std::io::Write;
 
-/// What a line is about, which is the mark before it.
+/// The kind of a line, shown as a symbol before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
     /// Something worked.
     Success,
-    /// Good to know.
+    /// Information.
     Info,
-    /// Not as it was meant.
+    /// A warning.
     Warning,
-    /// Something failed: the one kind that goes to standard error.
+    /// A failure: the only kind that goes to standard error.
     Failure,
 }
 
 /// Prints a line.
-pub(crate) fn say(mark: Mark, text: &str) {
+pub(crate) fn print(mark: Mark, text: &str) {
     let line = line(mark, text);
     drop(match mark {
         Mark::Failure => std::io::stderr().lock().write_all(line.as_bytes()),
@@ -36,11 +36,11 @@ fn line(mark: Mark, text: &str) -> String {
     format!("{mark}  {text}\n")
 }
 
-/// The runtime beside an app has ended, and the app with it unless it had `ended` by itself.
+/// Reports that an app's sidecar has exited, and the app too unless it had already `ended` by itself.
 pub(crate) fn exited(ended: bool) {
-    say(Mark::Success, "Exited Dapr successfully");
+    print(Mark::Success, "Exited Dapr successfully");
     if !ended {
-        say(Mark::Success, "Exited App successfully");
+        print(Mark::Success, "Exited App successfully");
     }
 }
 
@@ -49,7 +49,7 @@ mod tests {
     use super::{Mark, line};
 
     #[test]
-    fn as_tutorials_compare_it() {
+    fn lines_match_the_output_that_tutorials_expect() {
         let exited = line(Mark::Success, "Exited Dapr successfully");
         assert_eq!(exited, "\u{2705}  Exited Dapr successfully\n");
         assert_eq!(line(Mark::Info, "x"), "\u{2139}\u{fe0f}  x\n");

@@ -3,7 +3,7 @@
 use crate::{
     failure::Failure,
     launch,
-    lifecycle::{self, Options, Reason},
+    lifecycle::{self, RunOptions, ShutdownReason},
     ports::WhenTaken,
     settings::{Environment, flags::Flags},
 };
@@ -11,7 +11,7 @@ use clap::{Args, Command, FromArgMatches};
 use outrigger_api::Shutdown;
 use outrigger_kernel::TokioWorld;
 
-/// A runtime that runs on the tokio runtime of this program, which is its app.
+/// A runtime embedded in this program, which is its app. It runs on the program's tokio runtime.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), outrigger::StartError> {
@@ -23,9 +23,9 @@ use outrigger_kernel::TokioWorld;
 /// # }
 /// ```
 ///
-/// It logs through `tracing`, and handles no signals: those are the program's.
+/// It logs through `tracing`, and leaves signal handling to the program.
 #[must_use = "dropped without `stop`, it does not end in order"]
-pub struct Runtime(lifecycle::Runtime);
+pub struct Runtime(lifecycle::StartedRuntime);
 
 /// Why a runtime could not start: what failed, where, and what to do about it.
 #[derive(Debug, thiserror::Error)]
@@ -33,11 +33,11 @@ pub struct Runtime(lifecycle::Runtime);
 pub struct StartError(String);
 
 impl Runtime {
-    /// Starts a runtime with the flags of `outrigger run`, and returns when its ports answer. A port that no flag names is
-    /// the next free one.
+    /// Starts a runtime with the flags of `outrigger run`, and returns when its ports are served. If a default port is
+    /// taken, the next free one is used.
     ///
     /// # Errors
-    /// When a flag is unknown or has no such value, or the runtime cannot start.
+    /// When a flag is unknown or has an invalid value, or the runtime cannot start.
     pub async fn start(
         flags: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, StartError> {
@@ -61,22 +61,22 @@ impl Runtime {
         self.0.ports().grpc
     }
 
-    /// Waits until it is to be stopped: a client has called its shutdown API, or its store cannot write any more.
+    /// Waits until the runtime should be stopped: a client has called its shutdown API, or its store has failed.
     pub async fn ending(&mut self) {
         self.0.until_shutdown(None).await;
     }
 
-    /// Ends it in order: calls under way are finished, and what was acknowledged is on disk.
+    /// Shuts down gracefully: calls in flight finish, and all acknowledged writes are on disk.
     pub async fn stop(self) {
-        let _code = self.0.stop(Reason::Request(Shutdown::Graceful)).await;
+        let _code = self.0.stop(ShutdownReason::Request(Shutdown::Graceful)).await;
     }
 }
 
-async fn start(flags: &Flags) -> Result<lifecycle::Runtime, Failure> {
+async fn start(flags: &Flags) -> Result<lifecycle::StartedRuntime, Failure> {
     let environment = Environment::of_process();
     let (layers, _) = flags.layers(None, &environment)?;
     let launch = launch::one_app(&layers, &environment, &[])?;
-    let options = Options {
+    let options = RunOptions {
         line: std::env::args().collect::<Vec<_>>().join(" "),
         environment,
         banner: false,
@@ -95,7 +95,7 @@ mod tests {
     use std::{net::TcpListener, time::Duration};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn it_tells_its_ports_and_frees_them_when_it_is_stopped() {
+    async fn a_runtime_reports_its_ports_and_frees_them_on_stop() {
         let folder = tempfile::tempdir().unwrap();
         let flags = [format!("--data-dir={}", folder.path().display()), "--app-id=mine".to_owned()];
         let runtime = Runtime::start(flags).await.unwrap();

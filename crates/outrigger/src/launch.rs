@@ -17,23 +17,23 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// What is to be started.
+/// The node and apps to start.
 #[derive(Clone, Debug)]
 pub(crate) struct Launch {
-    /// What all apps share.
+    /// The settings that all apps share.
     pub(crate) node: NodeSettings,
     /// The apps, in the order they are started.
     pub(crate) apps: Vec<AppLaunch>,
     /// The run file, if the apps come from one.
     pub(crate) run_file: Option<PathBuf>,
-    /// What the user should know of it.
+    /// Notices for the user.
     pub(crate) notices: Vec<Notice>,
 }
 
 /// One app.
 #[derive(Clone, Debug)]
 pub(crate) struct AppLaunch {
-    /// What it wants of the runtime.
+    /// The settings of its sidecar.
     pub(crate) settings: AppSettings,
     /// Its process; `None` when it is started elsewhere.
     pub(crate) command: Option<Command>,
@@ -43,8 +43,8 @@ pub(crate) struct AppLaunch {
     pub(crate) logs_dir: PathBuf,
 }
 
-/// Keys that belong to one app: of no effect on a command line that names a run file.
-pub(crate) const OF_ONE_APP: [&str; 10] = [
+/// Keys of per-app settings, whose flags have no effect together with a run file.
+pub(crate) const PER_APP_KEYS: [&str; 10] = [
     "app.id",
     "app.port",
     "app.protocol",
@@ -57,7 +57,7 @@ pub(crate) const OF_ONE_APP: [&str; 10] = [
     "unix-domain-socket",
 ];
 
-/// What `sidecar` starts: the runtime beside one app that is started elsewhere.
+/// The plan of `sidecar`: the runtime for one app that is started elsewhere.
 ///
 /// # Errors
 /// When a setting is out of range.
@@ -72,7 +72,7 @@ pub(crate) fn sidecar(layers: &Layers, environment: &Environment) -> Result<Laun
     Ok(Launch { node, apps: vec![app], run_file: None, notices: Vec::new() })
 }
 
-/// What `run -- command` starts: one app, ours to start when there is a command.
+/// The plan of `run -- command`: one app, which is started as a child process if there is a command.
 ///
 /// # Errors
 /// When a setting is out of range.
@@ -91,11 +91,11 @@ pub(crate) fn one_app(
     Ok(Launch { node, apps: vec![app], run_file: None, notices: Vec::new() })
 }
 
-/// What `run -f file` starts.
+/// The plan of `run -f file`: all apps of the run file.
 ///
 /// # Errors
 /// When the file has errors, or an app's settings are out of range.
-pub(crate) fn all_of_file(
+pub(crate) fn from_run_file(
     layers: &Layers,
     environment: &Environment,
     path: &Path,
@@ -110,7 +110,7 @@ pub(crate) fn all_of_file(
     })?;
     let path = &file.origin.file;
     let folder = path.parent().unwrap_or(Path::new(""));
-    let apps = file.apps.iter().map(|app| app_of_file(layers, folder, app));
+    let apps = file.apps.iter().map(|app| app_from_run_file(layers, folder, app));
     Ok(Launch {
         apps: apps.collect::<Result<_, _>>()?,
         node: NodeSettings::read(layers, environment, ComponentsMode::Auto)?,
@@ -119,10 +119,10 @@ pub(crate) fn all_of_file(
     })
 }
 
-/// An app of a run file in `folder`: its own values over the common ones.
-fn app_of_file(layers: &Layers, folder: &Path, app: &App) -> Result<AppLaunch, Failure> {
+/// The plan for one app of a run file in `folder`. The app's own values override the common ones.
+fn app_from_run_file(layers: &Layers, folder: &Path, app: &App) -> Result<AppLaunch, Failure> {
     let mut layers = layers.clone();
-    // The runtime beside an app has its variables, too: a token, for instance.
+    // The app's variables also configure its sidecar, for example with a token.
     let environment: Environment = app.env.clone().into_iter().collect();
     read_environment(&mut layers, &environment)?;
     for (key, values) in &app.settings {
@@ -144,7 +144,7 @@ fn logs_dir(folder: &Path) -> PathBuf {
     folder.join(".dapr").join("logs")
 }
 
-/// The id of an app that was given none: its folder's name, as far as an id can be made of it.
+/// The default app id: the name of the current folder, with invalid characters replaced.
 fn default_id() -> String {
     let folder = std::env::current_dir().ok();
     let name =

@@ -11,7 +11,7 @@
 //!
 //! The invariant: below [`node`] no code knows a concrete engine, above it none knows a block.
 //!
-//! Programs in Rust can have a runtime inside: [`Runtime`].
+//! Rust programs can embed a runtime: [`Runtime`].
 #![forbid(unsafe_code)]
 
 pub mod cli;

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-// Small pieces of many sizes, freed by other threads than took them: what a runtime of many connections does all day.
+// mimalloc suits the workload: many small allocations of various sizes, often freed by another thread.
 // Built without transparent huge pages: with them an idle runtime holds 19 MB instead of 3.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -19,14 +19,14 @@ const FORWARD_MAX: u16 = 200;
 /// What to do when a port is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhenTaken {
-    /// Fail: what started us counts on this port.
+    /// Fail: the process that started this one relies on this port.
     Fail,
     /// Take the next free one, unless exactly this one was asked for.
     Forward,
 }
 
-/// The ports that a default port must not take: those this process has bound, since one app's is the next one's
-/// neighbour, and those that were named for something else.
+/// The ports that a default port must skip: those that this process has bound, and those that are configured for
+/// something else.
 #[derive(Debug, Default)]
 pub(crate) struct ReservedPorts(Mutex<BTreeSet<u16>>);
 
@@ -35,11 +35,11 @@ impl ReservedPorts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps the ports free that `app` names: its own and those of its APIs.
+    /// Reserves the ports that `app` configures: its own and those of its APIs.
     pub(crate) fn reserve(&self, app: &AppSettings) {
         let PortSettings { http, grpc, public, metrics, .. } = &app.ports;
         let served = [Some(http), Some(grpc), public.as_ref(), metrics.as_ref()];
-        let served = served.into_iter().flatten().filter(|port| port.asked_for);
+        let served = served.into_iter().flatten().filter(|port| port.explicit);
         let own = app.channel.as_ref().and_then(|channel| channel.port);
         self.ports().extend(served.map(|port| port.number).chain(own));
     }
@@ -79,7 +79,7 @@ pub(crate) fn bind(
     when_taken: WhenTaken,
     ours: &ReservedPorts,
 ) -> Result<Bound, Failure> {
-    let may_move = when_taken == WhenTaken::Forward && !port.asked_for && port.number != 0;
+    let may_move = when_taken == WhenTaken::Forward && !port.explicit && port.number != 0;
     let mut ours = ours.ports();
     let bound = if may_move {
         bind_next(addresses, port, &ours)?
@@ -119,12 +119,14 @@ fn bind_all(addresses: &[IpAddr], number: u16) -> Result<Bound, (ErrorKind, Stri
                 port = socket.local_addr().map_err(failed)?.port();
                 sockets.push(socket);
             }
-            // Lines for many machines name ::1 too, and not every one has it.
-            Err(error) if at.is_ipv6() && is_without(&error) => missing = Some(failed(error)),
+            // Command lines written for many machines list ::1, which not every machine has.
+            Err(error) if at.is_ipv6() && is_address_missing(&error) => {
+                missing = Some(failed(error))
+            }
             Err(error) => return Err(failed(error)),
         }
     }
-    // Some clients try ::1 first for "localhost". It is served where the machine has it, and not missed elsewhere.
+    // Some clients try ::1 first for "localhost", so bind it too if the machine has it.
     if loopback_only {
         sockets.extend(listen((Ipv6Addr::LOCALHOST, port).into(), true).ok());
     }
@@ -134,19 +136,20 @@ fn bind_all(addresses: &[IpAddr], number: u16) -> Result<Bound, (ErrorKind, Stri
     }
 }
 
-/// Whether the machine has no such address, or none of its family.
-fn is_without(error: &std::io::Error) -> bool {
+/// Whether `error` means that the machine lacks the address or its address family.
+fn is_address_missing(error: &std::io::Error) -> bool {
     error.kind() == ErrorKind::AddrNotAvailable
         || error.raw_os_error() == Some(nix::errno::Errno::EAFNOSUPPORT as i32)
 }
 
-/// A socket that takes connections, with a queue as long as the system allows. One of several leaves IPv4 to the others.
+/// A listening socket with the largest backlog that the system allows. If it is one of several, an IPv6 socket is
+/// IPv6-only.
 fn listen(at: SocketAddr, is_one_of_several: bool) -> std::io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
     if at.is_ipv6() {
         socket.set_only_v6(is_one_of_several)?;
     }
-    // Connections that have ended do not keep the port from the next start.
+    // Connections in TIME_WAIT must not block a restart.
     socket.set_reuse_address(true)?;
     socket.bind(&at.into())?;
     socket.listen(i32::MAX)?;
@@ -209,7 +212,7 @@ mod tests {
     #[test]
     fn a_taken_port_names_its_holder_and_flag() {
         let (_socket, number) = taken();
-        let port = Port { number, asked_for: false, flag: "dapr-http-port" };
+        let port = Port { number, explicit: false, flag: "dapr-http-port" };
         let failure = bind(&LOCAL, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap_err();
         let text = failure.to_string();
         assert_eq!(failure.code(), "OUTR-0004");
@@ -218,22 +221,24 @@ mod tests {
     }
 
     #[test]
-    fn a_default_port_moves_and_one_asked_for_does_not() {
+    fn a_default_port_moves_and_an_explicit_one_does_not() {
         let (_socket, number) = taken();
-        let default = Port { number, asked_for: false, flag: "dapr-http-port" };
+        let default = Port { number, explicit: false, flag: "dapr-http-port" };
         let bound = bind(&LOCAL, &default, WhenTaken::Forward, &ReservedPorts::default()).unwrap();
         assert_ne!(bound.port, number);
         assert_eq!(bound.moved_from.map(|(from, _)| from), Some(number));
-        let asked = Port { asked_for: true, ..default };
+        let explicit_port = Port { explicit: true, ..default };
         assert_eq!(
-            bind(&LOCAL, &asked, WhenTaken::Forward, &ReservedPorts::default()).unwrap_err().code(),
+            bind(&LOCAL, &explicit_port, WhenTaken::Forward, &ReservedPorts::default())
+                .unwrap_err()
+                .code(),
             "OUTR-0004"
         );
     }
 
     #[test]
     fn zero_takes_any_and_all_addresses_share_it() {
-        let port = Port { number: 0, asked_for: true, flag: "dapr-http-port" };
+        let port = Port { number: 0, explicit: true, flag: "dapr-http-port" };
         let bound = bind(&LOCAL, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap();
         assert!(bound.port > 0);
         for socket in &bound.sockets {
@@ -242,18 +247,18 @@ mod tests {
     }
 
     #[test]
-    fn everywhere_at_once() {
+    fn ipv4_and_ipv6_wildcards_share_a_port() {
         let everywhere = ["0.0.0.0".parse().unwrap(), "::".parse().unwrap()];
-        let port = Port { number: 0, asked_for: true, flag: "dapr-http-port" };
+        let port = Port { number: 0, explicit: true, flag: "dapr-http-port" };
         let bound = bind(&everywhere, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap();
         let reached = std::net::TcpStream::connect(("127.0.0.1", bound.port));
         assert!(reached.is_ok());
     }
 
-    /// The system's own default of 128 makes some clients of a burst wait a second, or fail.
+    /// A default backlog of 128 makes some clients of a burst wait a second, or fail.
     #[test]
     fn a_burst_of_clients_is_queued() {
-        let port = Port { number: 0, asked_for: true, flag: "dapr-http-port" };
+        let port = Port { number: 0, explicit: true, flag: "dapr-http-port" };
         let bound = bind(&LOCAL, &port, WhenTaken::Fail, &ReservedPorts::default()).unwrap();
         let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
         let clients = allowed.trim().parse::<usize>().unwrap().min(300);
@@ -268,7 +273,7 @@ mod tests {
     fn our_own_ports_are_skipped_without_a_notice() {
         let (socket, number) = taken();
         drop(socket);
-        let default = Port { number, asked_for: false, flag: "dapr-http-port" };
+        let default = Port { number, explicit: false, flag: "dapr-http-port" };
         let ours = ReservedPorts::default();
         let first = bind(&LOCAL, &default, WhenTaken::Forward, &ours).unwrap();
         let second = bind(&LOCAL, &default, WhenTaken::Forward, &ours).unwrap();
@@ -277,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_port_gives_way() {
+    fn a_default_port_skips_reserved_ports() {
         let (socket, number) = taken();
         drop(socket);
         let mut layers = Layers::default();
@@ -286,16 +291,16 @@ mod tests {
         }
         let ours = ReservedPorts::default();
         ours.reserve(&AppSettings::read(&layers, "app", false).unwrap());
-        let default = Port { number, asked_for: false, flag: "dapr-http-port" };
+        let default = Port { number, explicit: false, flag: "dapr-http-port" };
         assert!(bind(&LOCAL, &default, WhenTaken::Forward, &ours).unwrap().port > number + 1);
-        let named = Port { asked_for: true, ..default };
+        let named = Port { explicit: true, ..default };
         assert_eq!(bind(&LOCAL, &named, WhenTaken::Forward, &ours).unwrap().port, number);
     }
 
     #[test]
-    fn a_foreign_address_is_said_to_be_one() {
+    fn an_address_of_another_machine_is_rejected() {
         let foreign = ["192.0.2.1".parse().unwrap()];
-        let port = Port { number: 0, asked_for: true, flag: "dapr-http-port" };
+        let port = Port { number: 0, explicit: true, flag: "dapr-http-port" };
         let failure =
             bind(&foreign, &port, WhenTaken::Forward, &ReservedPorts::default()).unwrap_err();
         assert_eq!(failure.code(), "OUTR-0005");

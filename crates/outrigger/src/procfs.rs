@@ -1,7 +1,7 @@
 //! Reads Linux's `/proc`: which process listens on which port, and process trees.
 //!
-//! Two questions of people who start things: "which process holds the port I wanted?" and "on which port did the app I
-//! started begin to listen?". Where there is no `/proc` both have no answer, and the callers get along without.
+//! Used to find the process that holds a taken port, and the port that a started app listens on. Without `/proc` both
+//! lookups return nothing, and the callers continue without the result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use std::{
     io::Read,
 };
 
-/// Room for some fifty children's numbers.
+/// Buffer size for about fifty child process ids.
 const CHILDREN_BYTES: usize = 512;
 
 /// A process that holds a port.
@@ -40,10 +40,10 @@ pub(crate) fn holder(port: u16) -> Option<Holder> {
     Some(Holder { pid, name: name(pid) })
 }
 
-/// The ports that the process `root` and its descendants listen on, lowest first. Costs a few reads per process of that
-/// family, however many others the machine runs.
-pub(crate) fn family_ports(root: i32) -> BTreeSet<u16> {
-    let owned: BTreeSet<u64> = family(root).into_iter().flat_map(sockets).collect();
+/// The ports that the process `root` and its descendants listen on, lowest first. Costs a few reads per process in that
+/// tree, however many others the machine runs.
+pub(crate) fn tree_ports(root: i32) -> BTreeSet<u16> {
+    let owned: BTreeSet<u64> = process_tree(root).into_iter().flat_map(sockets).collect();
     if owned.is_empty() {
         return BTreeSet::new();
     }
@@ -55,9 +55,9 @@ pub(crate) fn family_ports(root: i32) -> BTreeSet<u16> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ProcessSummary(Vec<(i32, u64)>);
 
-/// Summarises the process tree of `root`, for less than a tenth of what [`family_ports`] costs. Two that are the same say
-/// that hardly anything can have changed: children of other threads than a process's first are not seen. `None` where
-/// files are not counted (before Linux 6.2) or there is no such process.
+/// Summarises the process tree of `root`, for less than a tenth of the cost of [`tree_ports`]. Equal summaries mean
+/// that a change is unlikely; only children of each process's main thread are seen. `None` if the kernel does not count
+/// open files (before Linux 6.2) or there is no such process.
 pub(crate) fn summary(root: i32) -> Option<ProcessSummary> {
     let (mut seen, mut open) = (Vec::new(), vec![root]);
     while let Some(pid) = open.pop() {
@@ -71,26 +71,25 @@ pub(crate) fn summary(root: i32) -> Option<ProcessSummary> {
     seen.iter().any(|(_, files)| *files > 0).then_some(ProcessSummary(seen))
 }
 
-/// The children of a process's first thread.
+/// The children of a process's main thread.
 fn children(pid: i32) -> Vec<i32> {
     let mut text = [0; CHILDREN_BYTES];
     let read = |mut file: File| file.read(&mut text);
     let length = File::open(format!("/proc/{pid}/task/{pid}/children")).and_then(read);
-    // More of them than fit are found by a closer look.
+    // Children that do not fit in the buffer are found by the full scan.
     let text = String::from_utf8_lossy(&text[..length.unwrap_or(0)]);
     text.split_whitespace().filter_map(|child| child.parse().ok()).collect()
 }
 
 /// The children of this process that have ended and were not waited for.
-pub(crate) fn ended_children() -> BTreeSet<i32> {
+pub(crate) fn zombie_children() -> BTreeSet<i32> {
     let own = i32::try_from(std::process::id()).unwrap_or_default();
     let ended = |pid: &i32| stat(*pid).is_some_and(|stat| stat.state == 'Z' && stat.parent == own);
     pids().filter(ended).collect()
 }
 
-/// `root` and its descendants, as the kernel lists children; without such lists (an unusual kernel) the members of its
-/// group.
-fn family(root: i32) -> BTreeSet<i32> {
+/// `root` and its descendants. On a kernel that does not list children, the members of its process group instead.
+fn process_tree(root: i32) -> BTreeSet<i32> {
     let mut found = BTreeSet::new();
     let mut open = vec![root];
     while let Some(pid) = open.pop() {
@@ -119,8 +118,8 @@ fn family(root: i32) -> BTreeSet<i32> {
     found
 }
 
-/// When a living process started, in clock ticks since boot: with its id, a name that is never reused. `None` for one that
-/// is gone or a zombie.
+/// The start time of a live process in clock ticks since boot, which together with its id is unique. `None` if the
+/// process is gone or a zombie.
 pub(crate) fn started(pid: i32) -> Option<u64> {
     stat(pid).filter(|stat| !matches!(stat.state, 'Z' | 'X')).map(|stat| stat.started)
 }
@@ -183,20 +182,20 @@ fn listener(line: &str) -> Option<(u64, u16)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{family_ports, holder, listener, started, summary};
+    use super::{holder, listener, started, summary, tree_ports};
     use std::net::TcpListener;
 
     #[test]
-    fn a_line_of_the_table() {
+    fn a_line_of_the_tcp_table_is_parsed() {
         let line = "   0: 0100007F:0DAC 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 34567 1";
         assert_eq!(listener(line), Some((34567, 3500)));
         assert_eq!(listener(&line.replace(" 0A ", " 01 ")), None);
         assert_eq!(listener("garbage"), None);
     }
 
-    /// In a process that does nothing else, which this one with its tests is not.
+    /// Uses a separate shell, since other tests open files in this process.
     #[test]
-    fn a_glimpse_changes_with_a_file_and_with_a_child() {
+    fn a_summary_changes_with_a_file_and_with_a_child() {
         let mut shell = std::process::Command::new("sh")
             .args(["-c", "read go; exec 9</dev/null; read go; sleep 60 & read go"])
             .stdin(std::process::Stdio::piped())
@@ -217,13 +216,13 @@ mod tests {
         };
         go(&mut shell);
         until(&|| summary(root) != first);
-        // The shell opens the file under one number and moves it to another; then it rests.
+        // The shell opens the file and then moves its descriptor; wait until that has settled.
         until(&|| super::name(root) == "sh" && (0..200).all(|_| summary(root) == summary(root)));
         let second = summary(root);
         go(&mut shell);
         until(&|| summary(root) != second);
         drop(shell.stdin.take());
-        for pid in super::family(root) {
+        for pid in super::process_tree(root) {
             let _ = nix::sys::signal::kill(
                 nix::unistd::Pid::from_raw(pid),
                 nix::sys::signal::Signal::SIGKILL,
@@ -239,9 +238,9 @@ mod tests {
         let port = socket.local_addr().unwrap().port();
         let own = i32::try_from(std::process::id()).unwrap();
         assert_eq!(holder(port).map(|holder| holder.pid), Some(own));
-        assert!(family_ports(own).contains(&port));
+        assert!(tree_ports(own).contains(&port));
         // A parent sees what its children listen on; our parent is the test runner.
-        assert!(family_ports(nix::unistd::getppid().as_raw()).contains(&port));
+        assert!(tree_ports(nix::unistd::getppid().as_raw()).contains(&port));
         assert!(started(own).is_some());
     }
 }

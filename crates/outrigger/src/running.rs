@@ -17,7 +17,7 @@ use std::{
 pub(crate) struct Running {
     /// Its process.
     pub pid: i32,
-    /// Its version; empty for one that does not say it yet.
+    /// Its version; empty for older releases, which do not record it.
     #[serde(default)]
     pub version: String,
     /// When that process started, in clock ticks since boot.
@@ -60,7 +60,7 @@ pub(crate) struct RunningApp {
     /// Its exit code, once it has ended.
     #[serde(default)]
     pub app_ended: Option<u8>,
-    /// Whether it was stopped, and the runtime beside it ended.
+    /// Whether the app and its sidecar were stopped.
     #[serde(default)]
     pub stopped: bool,
     /// Its command line.
@@ -96,18 +96,18 @@ impl Announcement {
     /// Writes the file of this process.
     ///
     /// # Errors
-    /// When the folder cannot be written. Nothing but `list` and its like suffers.
+    /// When the folder cannot be written. Only `list` and similar commands are affected.
     pub(crate) fn write(folder: &Path, running: Running) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         write(folder, &running)?;
         Ok(Self { folder: folder.to_owned(), running: Mutex::new(running) })
     }
 
-    /// Changes what the file says.
+    /// Changes the record and rewrites the file.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Running)) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut running);
-        // The file stays as it was when the disk refuses: a stale port in `list` does little harm.
+        // A write error leaves the old file: a stale port in `list` does little harm.
         drop(write(&self.folder, &running));
     }
 }
@@ -120,7 +120,7 @@ impl Drop for Announcement {
     }
 }
 
-/// Written aside and renamed, so that a reader never sees half of it.
+/// Writes a temporary file and renames it, so that a reader never sees a partial file.
 fn write(folder: &Path, running: &Running) -> io::Result<()> {
     let unfinished = folder.join(format!("{}.tmp", running.pid));
     fs::write(&unfinished, serde_json::to_vec(running)?)?;
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_living_are_listed_and_the_dead_are_buried() {
+    fn live_runtimes_are_listed_and_stale_files_removed() {
         let folder = tempfile::tempdir().unwrap();
         let own = i32::try_from(std::process::id()).unwrap();
         let started = procfs::started(own).unwrap();

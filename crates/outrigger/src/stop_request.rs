@@ -1,7 +1,7 @@
 //! How `outrigger stop` ends one app of several: over the runtime's socket for commands, which only its own user can reach.
 //! So it needs neither the API token nor a port.
 //!
-//! On the upgraded connection the app's id is one line, and so is the answer.
+//! On the upgraded connection, the request is one line with the app's id, and the response is one line.
 
 use crate::node::{Node, peers::connect};
 use outrigger_kernel::BoxFuture;
@@ -11,25 +11,25 @@ use tokio::{
     net::UnixStream,
 };
 
-/// What the connection is upgraded to.
+/// The upgrade protocol of the connection.
 pub(crate) const PROTOCOL: &str = "outrigger-stop-1";
-/// What an app's id may be long.
+/// Maximum length of an app id.
 const ID_BYTES_MAX: u64 = 4 * 1024;
 const ENDING: &str = "ending\n";
 
-/// Asks the runtime behind `socket` to end its apps called `app_id`; returns once it has begun.
+/// Asks the runtime at `socket` to stop its apps called `app_id`; returns once the shutdown has begun.
 ///
 /// # Errors
-/// When it does not answer, or is of a version that knows no such request.
+/// When the runtime is unreachable, has no such app, or is of a version without this request.
 pub(crate) async fn send(socket: &Path, app_id: &str) -> io::Result<()> {
     let mut stream = connect(socket, PROTOCOL).await?;
     stream.write_all(format!("{app_id}\n").as_bytes()).await?;
-    let mut answer = String::new();
-    stream.take(ID_BYTES_MAX).read_to_string(&mut answer).await?;
-    if answer == ENDING { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    let mut response = String::new();
+    stream.take(ID_BYTES_MAX).read_to_string(&mut response).await?;
+    if response == ENDING { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
 }
 
-/// Answers the request that comes over `stream`.
+/// Handles the request on `stream`.
 pub(crate) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (read, mut write) = stream.into_split();

@@ -26,11 +26,11 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// What the connection is upgraded to.
+/// The upgrade protocol of the connection.
 pub(crate) const PROTOCOL: &str = "outrigger-topic-tail-1";
-/// What a question may be long.
-const QUESTION_BYTES_MAX: u64 = 64 * 1024;
-/// Groups of this name are ours: no app keeps messages under them.
+/// Maximum size of a request.
+const REQUEST_BYTES_MAX: u64 = 64 * 1024;
+/// Name prefix of the temporary consumer groups of `topic tail`, which no app uses.
 const TAIL_GROUP: &str = "outrigger-tail-";
 /// Messages read ahead of a slow terminal.
 const AHEAD: u32 = 64;
@@ -38,7 +38,7 @@ const AHEAD: u32 = 64;
 /// A request for the stored and new messages of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TailRequest {
-    /// The app whose components count; the first one when absent.
+    /// The app whose components to use; the first app if absent.
     pub app: Option<String>,
     /// The broker.
     pub pubsub: String,
@@ -46,7 +46,7 @@ pub(crate) struct TailRequest {
     pub topic: String,
 }
 
-/// Where process `pid` is asked.
+/// The path of the command socket of process `pid`.
 pub(crate) fn socket(folder: &Path, pid: i32) -> PathBuf {
     folder.join(format!("{pid}.sock"))
 }
@@ -64,10 +64,10 @@ impl Drop for Socket {
     }
 }
 
-/// Answers questions from now on.
+/// Opens the command socket at `path`.
 ///
 /// # Errors
-/// When the socket cannot be made. Nothing but `topic tail` suffers.
+/// When the socket cannot be created. Only `topic tail` is affected.
 pub(crate) fn open(path: PathBuf, node: &Arc<Node>) -> io::Result<Socket> {
     drop(std::fs::remove_file(&path));
     let stop = CancellationToken::new();
@@ -82,24 +82,24 @@ pub(crate) fn open(path: PathBuf, node: &Arc<Node>) -> io::Result<Socket> {
     Ok(Socket { path, _stop: stop.drop_guard() })
 }
 
-/// Answers the question that comes over `stream`.
+/// Handles the request on `stream`.
 pub(crate) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         if let Some(node) = node.upgrade() {
             // The other side may hang up at any time.
-            drop(answer(stream, &node).await);
+            drop(handle_request(stream, &node).await);
         }
     })
 }
 
-async fn answer(stream: UnixStream, node: &Node) -> io::Result<()> {
+async fn handle_request(stream: UnixStream, node: &Node) -> io::Result<()> {
     let (read, mut write) = stream.into_split();
-    let mut question = String::new();
-    let mut read = BufReader::new(read.take(QUESTION_BYTES_MAX));
-    read.read_line(&mut question).await?;
+    let mut request = String::new();
+    let mut read = BufReader::new(read.take(REQUEST_BYTES_MAX));
+    read.read_line(&mut request).await?;
     let refused = |why: String| json!({ "error": why });
-    let TailRequest { app, pubsub, topic } = match serde_json::from_str(&question) {
-        Ok(question) => question,
+    let TailRequest { app, pubsub, topic } = match serde_json::from_str(&request) {
+        Ok(request) => request,
         Err(error) => return send(&mut write, &refused(error.to_string())).await,
     };
     let Some(broker) = node.broker(app.as_deref(), &pubsub) else {
@@ -112,7 +112,7 @@ async fn answer(stream: UnixStream, node: &Node) -> io::Result<()> {
     tail(node, &broker, &topic, &mut write, hung_up).await
 }
 
-/// Hands messages on, and acknowledges them so that the next ones come.
+/// A consumer that forwards messages to a channel and acknowledges them.
 struct Tail(mpsc::Sender<Delivery>);
 
 impl Consumer for Tail {
@@ -120,7 +120,7 @@ impl Consumer for Tail {
         Box::pin(async move {
             let mut verdicts = Vec::with_capacity(batch.len());
             for delivery in batch {
-                // A reader that is gone has no use for the message, and it is alone in this group.
+                // If the reader is gone, the message can be dropped: the group has no other consumer.
                 drop(self.0.send(delivery).await);
                 verdicts.push(Verdict::Ack);
             }
@@ -138,7 +138,7 @@ async fn tail(
 ) -> io::Result<()> {
     let group = format!("{TAIL_GROUP}{}-{:016x}", node.process_name(), node.world.random());
     let (give, mut take) = mpsc::channel(1);
-    // One batch at a time is the order of the topic.
+    // One batch at a time keeps the order of the topic.
     let batch = Some(Batch { max_messages: AHEAD, max_wait: Duration::from_millis(10) });
     let options =
         SubscribeOptions { max_in_flight: AHEAD, batch, ..SubscribeOptions::new(topic, &group) };
@@ -166,10 +166,10 @@ async fn tail(
     ended
 }
 
-/// Forgets groups that a runtime killed under `topic tail` left behind: they would keep messages for ever.
+/// Deletes the groups that a runtime left behind when it was killed during `topic tail`; they would retain messages for
+/// ever.
 ///
-/// A group's name begins with the name of its process, so that those of other processes that share the store are left
-/// alone as long as they live.
+/// A group's name contains the name of its process, so the groups of live processes that share the store are kept.
 pub(crate) async fn forget_tails(broker: &Broker, peers: Option<&PeerProcesses>) {
     let Ok(left) = broker.without_consumers(TAIL_GROUP).await else { return };
     for (topic, group) in left {

@@ -1,13 +1,13 @@
 //! Rewrites the command line before clap parses it: the program's name, flags with one dash, and flags after the app's
 //! command.
 
-use crate::settings::catalogue::{CATALOGUE, Setting, Shape};
+use crate::settings::catalogue::{CATALOGUE, Setting, ValueType};
 use std::{ffi::OsString, path::Path};
 
-/// The name we were started under.
+/// The program name that the binary was started under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Name {
-    /// Our own, or any other.
+pub(crate) enum ProgramName {
+    /// `outrigger`, or any unknown name.
     Outrigger,
     /// Dapr's CLI.
     Dapr,
@@ -15,8 +15,8 @@ pub(crate) enum Name {
     Daprd,
 }
 
-impl Name {
-    /// By the first word of the command line.
+impl ProgramName {
+    /// Detects the name from the first word of the command line.
     pub(crate) fn of(program: Option<&OsString>) -> Self {
         match program.and_then(|word| Path::new(word).file_stem()?.to_str()) {
             Some("daprd") => Self::Daprd,
@@ -26,15 +26,15 @@ impl Name {
     }
 }
 
-/// The line as clap reads it. `daprd` becomes `outrigger sidecar`; flags of the runtime written with one dash, as Go
-/// programs take them, get their second one. Words after `--` belong to the app and are left alone.
-pub(super) fn normalise(name: Name, arguments: Vec<OsString>) -> Vec<OsString> {
+/// Rewrites the command line for clap. `daprd` becomes `outrigger sidecar`, and Go-style runtime flags with one dash
+/// get a second one. Words after `--` belong to the app and stay unchanged.
+pub(super) fn normalise(name: ProgramName, arguments: Vec<OsString>) -> Vec<OsString> {
     let mut words = arguments.into_iter();
     let mut line: Vec<OsString> = words.next().into_iter().collect();
-    if name == Name::Daprd {
+    if name == ProgramName::Daprd {
         line.push("sidecar".into());
     }
-    let mut runtime_flags = name == Name::Daprd;
+    let mut runtime_flags = name == ProgramName::Daprd;
     let mut ended = false;
     for word in words.by_ref() {
         ended = word == "--";
@@ -47,7 +47,7 @@ pub(super) fn normalise(name: Name, arguments: Vec<OsString>) -> Vec<OsString> {
         line.push(if runtime_flags { double_dash(word) } else { word });
     }
     let mut command = Vec::new();
-    if name == Name::Dapr && line.get(1).is_some_and(|verb| verb == "run") {
+    if name == ProgramName::Dapr && line.get(1).is_some_and(|verb| verb == "run") {
         let flags;
         (flags, command) = split_flags(line.split_off(2));
         line.extend(flags);
@@ -59,7 +59,7 @@ pub(super) fn normalise(name: Name, arguments: Vec<OsString>) -> Vec<OsString> {
     line
 }
 
-/// The flags of `dapr run`, wherever they stand, and the other words, which are the app's command.
+/// Splits the words of `dapr run` into its flags, in any position, and the rest, which is the app's command.
 fn split_flags(words: Vec<OsString>) -> (Vec<OsString>, Vec<OsString>) {
     let (mut flags, mut command) = (Vec::new(), Vec::new());
     let mut words = words.into_iter();
@@ -77,16 +77,16 @@ fn split_flags(words: Vec<OsString>) -> (Vec<OsString>, Vec<OsString>) {
     (flags, command)
 }
 
-/// Whether the next word is the value of this one; `None` for a word that is no flag of `run`.
+/// Whether the flag `word` takes the next word as its value; `None` if `word` is not a flag of `run`.
 fn takes_value(word: &str) -> Option<bool> {
-    /// Those of `run` that are no settings, and whether they take a value.
+    /// The flags of `run` that are not settings: long name, short name, and whether the flag takes a value.
     const OWN: [(&str, &str, bool); 4] = [
         ("run-file", "f", true),
         ("settings", "", true),
         ("restart", "", false),
         ("help", "h", false),
     ];
-    let has_value = |setting: &Setting| setting.shape != Shape::Switch;
+    let has_value = |setting: &Setting| setting.value_type != ValueType::Switch;
     if let Some(long) = word.strip_prefix("--") {
         let (flag, value) = long.split_once('=').map_or((long, None), |(f, v)| (f, Some(v)));
         let own = OWN.iter().find(|own| own.0 == flag).map(|own| own.2);
@@ -97,7 +97,7 @@ fn takes_value(word: &str) -> Option<bool> {
     let letter = letters.chars().next()?;
     let own = OWN.iter().find(|own| own.1.starts_with(letter)).map(|own| own.2);
     let settings = || CATALOGUE.iter().find(|setting| setting.short == Some(letter)).map(has_value);
-    // `-p3000` has its value with it.
+    // In `-p3000` the value is attached.
     own.or_else(settings).map(|takes| takes && letters.len() == 1)
 }
 
@@ -117,17 +117,17 @@ fn double_dash(word: OsString) -> OsString {
 
 #[cfg(test)]
 mod tests {
-    use super::{Name, normalise};
+    use super::{ProgramName, normalise};
     use std::ffi::OsString;
 
     fn line(words: &[&str]) -> Vec<String> {
         let words: Vec<OsString> = words.iter().map(OsString::from).collect();
-        let name = Name::of(words.first());
+        let name = ProgramName::of(words.first());
         normalise(name, words).into_iter().map(|word| word.into_string().unwrap()).collect()
     }
 
     #[test]
-    fn the_sidecar_by_its_other_name() {
+    fn daprd_becomes_the_sidecar_command() {
         assert_eq!(
             line(&[
                 "/usr/bin/daprd",
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_values_and_the_app_are_left_alone() {
+    fn short_flags_values_and_app_arguments_are_unchanged() {
         assert_eq!(
             line(&["outrigger", "run", "-a", "x", "-app-port", "-1", "--", "app", "-app-id"]),
             ["outrigger", "run", "-a", "x", "--app-port", "-1", "--", "app", "-app-id"]
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reference_reads_its_flags_wherever_they_stand() {
+    fn dapr_run_accepts_flags_in_any_position() {
         let line = |text: &str| line(&text.split(' ').collect::<Vec<_>>()).join(" ");
         for (typed, read) in [
             (

@@ -1,7 +1,7 @@
 //! `outrigger backup`, `restore` and `verify`: the data folder as a whole.
 //!
-//! A backup is taken while runtimes go on. This process joins those that share the folder, as any other would, and asks
-//! the process that holds it; without any, it holds the folder itself for that long.
+//! A backup is taken online. This process joins the processes that share the folder and asks the holder for a
+//! checkpoint; if none runs, it holds the folder itself during the backup.
 
 use super::{
     Context, Outcome,
@@ -24,13 +24,13 @@ use std::{
     time::Duration,
 };
 
-/// How long a runtime that takes the folder over from this process waits for it.
+/// How long a runtime that takes the folder over from this process waits for the handover.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
 
-/// The data folder a command is about.
+/// The data folder that a command works on.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DataArgs {
-    /// Folder that keeps everything [default: that of `outrigger run`].
+    /// Data folder [default: that of `outrigger run`].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
 }
@@ -42,7 +42,7 @@ impl DataArgs {
         data_dir::choose(named, &context.environment)
     }
 
-    /// The database that has the data instead, where no folder is named here and the settings name one.
+    /// The PostgreSQL store from the settings, if they name one and `--data-dir` is not given.
     pub(super) fn database(&self, context: &Context) -> Result<Option<StoreDatabase>, Failure> {
         let (layers, _) = context.layers(&Flags::default())?;
         let settled =
@@ -51,9 +51,9 @@ impl DataArgs {
     }
 }
 
-/// Take a backup of everything, while runtimes go on.
+/// Back up all data while runtimes keep running.
 ///
-/// Into the folder of an earlier one, only what is new.
+/// A backup into the folder of an earlier one is incremental.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct BackupArgs {
     /// Folder of the backup: empty, absent, or with an earlier backup of the same data.
@@ -83,7 +83,7 @@ pub(super) async fn backup(args: BackupArgs, context: Context) -> Outcome {
     shared.close(GRACE).await;
     let revision = taken.map_err(|error| failed(&target, "backed up to").why(error))?;
     output::done(
-        args.output.form(),
+        args.output.format(),
         &format!("{} holds everything up to revision {revision}", target.display()),
         "revision",
         &json!({ "folder": target, "revision": revision }),
@@ -91,17 +91,17 @@ pub(super) async fn backup(args: BackupArgs, context: Context) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Make a data folder of a backup, or fill a PostgreSQL database with it.
+/// Restore a backup into a data folder or a PostgreSQL database.
 ///
-/// As it was after any commit that the backup holds.
+/// The data can be restored to any commit in the backup.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct RestoreArgs {
     /// Folder of the backup.
     folder: PathBuf,
-    /// As it was after the last commit up to this revision.
+    /// Restore up to this revision.
     #[arg(long, value_name = "N", conflicts_with = "time")]
     revision: Option<u64>,
-    /// As it was at this time: 2026-11-21T10:30:00Z, or without a zone (UTC) or a time (the start of the day).
+    /// Restore up to this time: 2026-11-21T10:30:00Z. The zone defaults to UTC, the time of day to midnight.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     time: Option<Timestamp>,
     /// Restore into this empty database: postgres://USER@HOST/DATABASE [default: that of `outrigger run`].
@@ -113,7 +113,7 @@ pub(super) struct RestoreArgs {
     output: OutputArgs,
 }
 
-/// A moment as people write it. What is not said is UTC and 0 o'clock, as the times that commands print are UTC.
+/// Parses a timestamp. The zone defaults to UTC, in which commands print times, and the time of day to midnight.
 fn parse_time(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
     let in_utc = || text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok();
@@ -132,7 +132,7 @@ pub(super) async fn restore(args: RestoreArgs, context: Context) -> Outcome {
     let options = store::Options::default();
     let unpack = |to: &Path| {
         store::restore(&args.folder, to, goal, &*context.world, &options)
-            .map_err(|error| refused(&args.folder, "restored from", &error))
+            .map_err(|error| backup_failure(&args.folder, "restored from", &error))
     };
     let url = match args.store {
         None => args.data.database(&context)?.map(|database| database.url),
@@ -147,7 +147,7 @@ pub(super) async fn restore(args: RestoreArgs, context: Context) -> Outcome {
     };
     let (revision, time) = (restored.last.revision, output::time(restored.last.time.0));
     output::done(
-        args.output.form(),
+        args.output.format(),
         &format!("{destination} is as it was at revision {revision}, {time}"),
         "revision",
         &json!({ field: destination, "revision": revision, "time": time, "commits": restored.commits }),
@@ -171,11 +171,12 @@ pub(super) fn verify(args: &VerifyArgs, context: &Context) -> Outcome {
         Some(folder) => folder.clone(),
         None => args.data.folder(context)?,
     };
-    let verified = store::verify(&folder).map_err(|error| refused(&folder, "verified", &error))?;
+    let verified =
+        store::verify(&folder).map_err(|error| backup_failure(&folder, "verified", &error))?;
     let store::Verified { is_backup, bytes, rows, commits, revision } = verified;
     let kind = if is_backup { "backup" } else { "data" };
     output::done(
-        args.output.form(),
+        args.output.format(),
         &format!(
             "{}: {kind} up to revision {revision}; {bytes} bytes, {rows} rows and {commits} commits are as they were written",
             folder.display()
@@ -193,7 +194,7 @@ fn failed(folder: &Path, what: &str) -> Failure {
     Failure::new("OUTR-0031", Exit::Failed, message)
 }
 
-fn refused(folder: &Path, what: &str, error: &BackupError) -> Failure {
+fn backup_failure(folder: &Path, what: &str, error: &BackupError) -> Failure {
     match error {
         BackupError::Absent { .. } => Failure::new("OUTR-0022", Exit::NotFound, error.to_string())
             .help("a backup is a folder with a file BACKUP, data one with a file FORMAT"),
@@ -210,7 +211,7 @@ mod tests {
     use super::parse_time;
 
     #[test]
-    fn moments_as_people_write_them() {
+    fn times_default_to_utc_and_midnight() {
         for (text, read) in [
             ("2026-12-01", "2026-12-01T00:00:00Z"),
             ("2026-12-01 10:30", "2026-12-01T10:30:00Z"),

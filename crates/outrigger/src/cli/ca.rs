@@ -1,6 +1,6 @@
 //! `outrigger ca`: the certificate authority in the data folder, and joining one elsewhere.
 //!
-//! Works while runtimes use the folder, and without any. A user who may read the folder may do all of this.
+//! Works whether or not runtimes use the folder. Read access to the folder is the only permission needed.
 
 use super::{
     Context, Outcome,
@@ -34,29 +34,29 @@ use std::{
     time::Duration,
 };
 
-/// How long a runtime that takes the folder over from this process waits for it.
+/// How long a runtime that takes the folder over from this process waits for the handover.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Keep the certificate authority of the data folder, or join one on another host.
+/// Manage the certificate authority of the data folder, or join one on another host.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CaArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: CaCommand,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum Verb {
-    /// Make an authority; where there is one, it stays.
+enum CaCommand {
+    /// Create a certificate authority, unless one exists.
     Init(InitArgs),
-    /// Show its roots; on a host that has joined one elsewhere, those it trusts.
+    /// Show the authority's roots, or on a host that has joined a remote authority, the trusted roots.
     Show(ShowArgs),
-    /// Make a token with which another host can join once, within 15 minutes, as one app.
+    /// Create a token with which another host can join once, within 15 minutes, as one app.
     Token(TokenArgs),
-    /// Join an authority on another host, and keep what it gives in the data folder here.
+    /// Join an authority on another host, and save the credentials in the local data folder.
     Join(JoinArgs),
     /// Write a certificate, its key and the roots to files, for an app elsewhere.
     Issue(IssueArgs),
-    /// Make a new root that signs from now on; the one before is trusted until its last certificate has expired.
+    /// Create a new signing root; the previous root is trusted until its last certificate has expired.
     Rotate(ShowArgs),
     /// Stop trusting an earlier root at once.
     Retire(RetireArgs),
@@ -66,7 +66,7 @@ enum Verb {
 
 #[derive(Clone, Debug, clap::Args)]
 struct InitArgs {
-    /// Its trust domain [default: that of the settings, else public].
+    /// The trust domain [default: that of the settings, else public].
     #[arg(long, value_name = "NAME")]
     trust_domain: Option<String>,
     #[command(flatten)]
@@ -102,7 +102,7 @@ struct TokenArgs {
     /// The app's namespace.
     #[arg(short, long, value_name = "NAME", default_value = "", conflicts_with = "store")]
     namespace: String,
-    /// For runtimes of the other host that use this data folder (`outrigger run --store`).
+    /// Create a token for runtimes of another host that use this data folder (`outrigger run --store`).
     #[arg(long, conflicts_with = "app_id")]
     store: bool,
     #[command(flatten)]
@@ -116,7 +116,7 @@ struct JoinArgs {
     /// The authority: https://host:port of the runtime that has it.
     #[arg(long, value_name = "ADDRESS")]
     ca: String,
-    /// What `outrigger ca token` printed there.
+    /// The token that `outrigger ca token` printed on that host.
     #[arg(
         long = "token",
         value_name = "TOKEN",
@@ -139,7 +139,7 @@ struct IssueArgs {
     /// Folder for tls.crt, tls.key and ca.crt.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Life of the certificate in hours, up to 90 days.
+    /// Lifetime of the certificate in hours, up to 90 days.
     #[arg(long, value_name = "HOURS", default_value_t = 24)]
     ttl_hours: u32,
     #[command(flatten)]
@@ -150,7 +150,7 @@ struct IssueArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 struct RetireArgs {
-    /// The root's fingerprint, or how it begins.
+    /// The root's fingerprint, or a prefix of it.
     fingerprint: String,
     #[command(flatten)]
     data: DataArgs,
@@ -165,14 +165,14 @@ struct ExportArgs {
 }
 
 pub(super) async fn run(args: CaArgs, context: Context) -> Outcome {
-    let data = match &args.verb {
-        Verb::Init(args) => &args.data,
-        Verb::Show(args) | Verb::Rotate(args) => &args.data,
-        Verb::Token(args) => &args.data,
-        Verb::Join(args) => &args.data,
-        Verb::Issue(args) => &args.data,
-        Verb::Retire(args) => &args.data,
-        Verb::Export(args) => &args.data,
+    let data = match &args.subcommand {
+        CaCommand::Init(args) => &args.data,
+        CaCommand::Show(args) | CaCommand::Rotate(args) => &args.data,
+        CaCommand::Token(args) => &args.data,
+        CaCommand::Join(args) => &args.data,
+        CaCommand::Issue(args) => &args.data,
+        CaCommand::Retire(args) => &args.data,
+        CaCommand::Export(args) => &args.data,
     };
     let world = Arc::clone(&context.world);
     let (folder, shared) = match data.database(&context)? {
@@ -182,8 +182,8 @@ pub(super) async fn run(args: CaArgs, context: Context) -> Outcome {
         }
         None => {
             let folder = data.folder(&context)?;
-            let makes = matches!(args.verb, Verb::Init(_) | Verb::Join(_));
-            if !makes && !folder.join("FORMAT").exists() {
+            let creates_folder = matches!(args.subcommand, CaCommand::Init(_) | CaCommand::Join(_));
+            if !creates_folder && !folder.join("FORMAT").exists() {
                 let what = format!("there is no data in {}, and so no authority", folder.display());
                 return Err(Failure::new("OUTR-0034", Exit::NotFound, what).help(
                     "make one with `outrigger ca init`, or name the data folder with --data-dir",
@@ -193,13 +193,13 @@ pub(super) async fn run(args: CaArgs, context: Context) -> Outcome {
             (folder, shared)
         }
     };
-    let store = Store::of(shared, &folder, world).await?;
-    let done = store.run(args.verb, &context).await;
+    let store = Store::open(shared, &folder, world).await?;
+    let done = store.run(args.subcommand, &context).await;
     store.shared.close(GRACE).await;
     done
 }
 
-/// The data folder.
+/// The open store of the data folder, with its seal key.
 struct Store {
     shared: Arc<Shared>,
     space: Space,
@@ -208,12 +208,12 @@ struct Store {
 }
 
 impl Store {
-    async fn of(
+    async fn open(
         shared: Arc<Shared>,
         folder: &Path,
         world: Arc<TokioWorld>,
     ) -> Result<Self, Failure> {
-        let seal = match seal_file::of(folder) {
+        let seal = match seal_file::load_or_create(folder) {
             Ok(seal) => seal,
             Err(failure) => {
                 shared.close(GRACE).await;
@@ -224,7 +224,7 @@ impl Store {
         Ok(Self { shared, space, seal, world })
     }
 
-    async fn run(&self, verb: Verb, context: &Context) -> Outcome {
+    async fn run(&self, subcommand: CaCommand, context: &Context) -> Outcome {
         let (layers, _) = context.layers(&Flags::default())?;
         let time = |key| layers.duration(key).unwrap_or_default();
         let settings = AuthoritySettings {
@@ -233,27 +233,27 @@ impl Store {
             ..AuthoritySettings::default()
         };
         let authority = Authority::new(self.space.clone(), self.seal.clone(), settings);
-        match verb {
-            Verb::Init(args) => {
+        match subcommand {
+            CaCommand::Init(args) => {
                 let domain = args.trust_domain.as_deref().or(layers.text("identity.trust-domain"));
-                let made = authority.init(domain.unwrap_or("public")).await;
-                if !made.map_err(source_failed)? {
+                let created = authority.init(domain.unwrap_or("public")).await;
+                if !created.map_err(source_failed)? {
                     output::note("there is an authority already; it stays as it is");
                 }
-                show(args.output.form(), authority.status().await)
+                show(args.output.format(), authority.status().await)
             }
-            Verb::Show(args) => match authority.status().await {
-                Err(AuthorityError::Absent) => self.show_joined(args.output.form()).await,
-                status => show(args.output.form(), status),
+            CaCommand::Show(args) => match authority.status().await {
+                Err(AuthorityError::Absent) => self.show_joined(args.output.format()).await,
+                status => show(args.output.format(), status),
             },
-            Verb::Rotate(args) => show(args.output.form(), authority.rotate().await),
-            Verb::Retire(args) => {
-                show(args.output.form(), authority.retire(&args.fingerprint).await)
+            CaCommand::Rotate(args) => show(args.output.format(), authority.rotate().await),
+            CaCommand::Retire(args) => {
+                show(args.output.format(), authority.retire(&args.fingerprint).await)
             }
-            Verb::Token(args) => token(&authority, &args).await,
-            Verb::Issue(args) => issue(&authority, &args).await,
-            Verb::Join(args) => self.join(args).await,
-            Verb::Export(_) => {
+            CaCommand::Token(args) => token(&authority, &args).await,
+            CaCommand::Issue(args) => issue(&authority, &args).await,
+            CaCommand::Join(args) => self.join(args).await,
+            CaCommand::Export(_) => {
                 let status = authority.status().await.map_err(source_failed)?;
                 let trusted = status.roots.iter().filter(|root| root.state != RootState::Retired);
                 trusted.for_each(|root| output::raw(root.pem().as_bytes()));
@@ -262,8 +262,8 @@ impl Store {
         }
     }
 
-    /// What a host trusts that has joined an authority elsewhere.
-    async fn show_joined(&self, form: OutputFormat) -> Outcome {
+    /// Shows the trusted roots of a host that has joined a remote authority.
+    async fn show_joined(&self, format: OutputFormat) -> Outcome {
         let unreadable = |error: String| Failure::new("OUTR-0034", Exit::Failed, error);
         let joined = Enrolments::new(self.space.clone(), self.seal.clone()).all().await;
         let joined = joined.map_err(unreadable)?;
@@ -273,17 +273,17 @@ impl Store {
         let mut roots = Vec::new();
         for Enrolled { authority, credentials } in &joined {
             let identity = credentials.identity();
-            if form == OutputFormat::Table {
+            if format == OutputFormat::Table {
                 output::note(&format!("{identity} has joined the authority at {authority}"));
             }
             let known = credentials.roots().map_err(|refused| unreadable(refused.to_string()))?;
             let known = known.iter().map(|root| root_row(identity.trust_domain(), root));
             roots.extend(known);
         }
-        // Apps of one host mostly trust the same.
+        // The apps of one host usually trust the same roots.
         roots.sort_by_key(|row| row["fingerprint"].to_string());
         roots.dedup();
-        output::rows(form, &ROOTS, &roots);
+        output::rows(format, &ROOTS, &roots);
         Ok(ExitCode::SUCCESS)
     }
 
@@ -306,7 +306,7 @@ impl Store {
             "joined as {identity}; run the app with --ca {} and without a token from now on",
             args.ca
         );
-        output::done(args.output.form(), &message, "identity", &of(&enrolled.credentials)?);
+        output::done(args.output.format(), &message, "identity", &summary(&enrolled.credentials)?);
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -319,18 +319,18 @@ const ROOTS: [Column; 5] = [
     Column("NOT AFTER", "notAfter"),
 ];
 
-fn show(form: OutputFormat, status: Result<AuthorityStatus, AuthorityError>) -> Outcome {
+fn show(format: OutputFormat, status: Result<AuthorityStatus, AuthorityError>) -> Outcome {
     let status = status.map_err(source_failed)?;
     let rows: Vec<_> =
         status.roots.iter().map(|root| root_row(&status.trust_domain, root)).collect();
-    output::rows(form, &ROOTS, &rows);
+    output::rows(format, &ROOTS, &rows);
     Ok(ExitCode::SUCCESS)
 }
 
 fn root_row(trust_domain: &str, root: &RootStatus) -> Value {
     let (state, until) = match root.state {
         RootState::Signing => ("signs", None),
-        RootState::TrustedUntil(until) => ("trusted", Some(at(until))),
+        RootState::TrustedUntil(until) => ("trusted", Some(timestamp(until))),
         RootState::Retired => ("retired", None),
     };
     json!({
@@ -338,8 +338,8 @@ fn root_row(trust_domain: &str, root: &RootStatus) -> Value {
         "trustDomain": trust_domain,
         "state": state,
         "trustedUntil": until,
-        "notBefore": at(root.not_before),
-        "notAfter": at(root.not_after),
+        "notBefore": timestamp(root.not_before),
+        "notAfter": timestamp(root.not_after),
     })
 }
 
@@ -349,9 +349,9 @@ async fn token(authority: &Authority, args: &TokenArgs) -> Outcome {
         None => STORE,
     };
     let token = authority.token(namespace, app_id).await.map_err(source_failed)?;
-    // The token alone, so that it can be passed on; what to do with it goes to people.
+    // Only the token goes to stdout, so that it can be piped; the usage hint goes to stderr.
     let text = token.text();
-    if args.output.form() == OutputFormat::Table {
+    if args.output.format() == OutputFormat::Table {
         let joins = if args.store {
             "a runtime that uses this data folder within 15 minutes: outrigger run --store outrigger://HOST:PORT".to_owned()
         } else {
@@ -362,7 +362,7 @@ async fn token(authority: &Authority, args: &TokenArgs) -> Outcome {
         output::note(&format!("for {joins} --join-token TOKEN -- COMMAND"));
     }
     let done = json!({ "token": text, "appId": app_id });
-    output::done(args.output.form(), &text, "token", &done);
+    output::done(args.output.format(), &text, "token", &done);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -377,16 +377,16 @@ async fn issue(authority: &Authority, args: &IssueArgs) -> Outcome {
     })?;
     let identity = issued.identity();
     let message = format!("{} has the key and the certificate of {identity}", out.display());
-    output::done(args.output.form(), &message, "identity", &of(&issued)?);
+    output::done(args.output.format(), &message, "identity", &summary(&issued)?);
     Ok(ExitCode::SUCCESS)
 }
 
-fn of(credentials: &Credentials) -> Result<Value, Failure> {
+fn summary(credentials: &Credentials) -> Result<Value, Failure> {
     let (_, until) =
         credentials.span().map_err(|refused| Failure::internal(refused.to_string()))?;
-    Ok(json!({ "identity": credentials.identity().to_string(), "notAfter": at(until) }))
+    Ok(json!({ "identity": credentials.identity().to_string(), "notAfter": timestamp(until) }))
 }
 
-fn at(time: Wall) -> String {
+fn timestamp(time: Wall) -> String {
     output::time(time.0)
 }

@@ -26,11 +26,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ClusterArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: ClusterCommand,
 }
 
 #[derive(Clone, Debug, clap::Args)]
-struct Common {
+struct CommonArgs {
     #[command(flatten)]
     data: DataArgs,
     #[command(flatten)]
@@ -38,31 +38,31 @@ struct Common {
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum ClusterCommand {
     /// Show every node. Fails when there is no leader.
-    Status(Common),
+    Status(CommonArgs),
     /// Print the token with which a node joins. It contains the cluster's secret.
-    Token(Common),
+    Token(CommonArgs),
     /// Pass leadership to another voter.
-    HandOver(Common),
+    HandOver(CommonArgs),
     /// Make five voters of three voters and two learners.
-    Promote(Common),
+    Promote(CommonArgs),
     /// Remove a node. A learner, if there is one, takes the place of a voter.
     Remove {
         /// Its id or its address.
         node: String,
         #[command(flatten)]
-        common: Common,
+        common: CommonArgs,
     },
     /// Move the data of this stopped node aside, so that it joins as a new one at its next start.
-    Rejoin(Common),
+    Rejoin(CommonArgs),
     /// Found a new cluster from this stopped node, when the majority is lost for good.
     Recover {
-        /// Do it. Commits that only the lost nodes had are gone, and no other node's data can be used again.
+        /// Confirm. Commits that only the lost nodes had are gone, and no other node's data can be used again.
         #[arg(long)]
         accept_loss: bool,
         #[command(flatten)]
-        common: Common,
+        common: CommonArgs,
     },
 }
 
@@ -77,36 +77,36 @@ const COLUMNS: [Column; 8] = [
     Column("PROBLEM", "problem"),
 ];
 
-pub(super) async fn run(ClusterArgs { verb }: ClusterArgs, context: Context) -> Outcome {
-    let (Verb::Status(common)
-    | Verb::Token(common)
-    | Verb::HandOver(common)
-    | Verb::Promote(common)
-    | Verb::Rejoin(common)
-    | Verb::Remove { common, .. }
-    | Verb::Recover { common, .. }) = &verb;
-    let (folder, form) = (common.data.folder(&context)?, common.output.form());
+pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Context) -> Outcome {
+    let (ClusterCommand::Status(common)
+    | ClusterCommand::Token(common)
+    | ClusterCommand::HandOver(common)
+    | ClusterCommand::Promote(common)
+    | ClusterCommand::Rejoin(common)
+    | ClusterCommand::Remove { common, .. }
+    | ClusterCommand::Recover { common, .. }) = &subcommand;
+    let (folder, format) = (common.data.folder(&context)?, common.output.format());
     let file = ClusterFile::read(&folder).map_err(failed)?.ok_or_else(|| {
         Failure::new("OUTR-0022", Exit::NotFound, format!("{} is no node of a cluster", folder.display()))
             .help("name a node's folder with --data-dir, or found a cluster: outrigger run --cluster HOST:50002")
     });
-    if let Verb::Rejoin(_) = verb {
-        return rejoin(&folder, form, &context);
+    if let ClusterCommand::Rejoin(_) = subcommand {
+        return rejoin(&folder, format, &context);
     }
     let file = file?;
-    if let Verb::Token(_) = verb {
+    if let ClusterCommand::Token(_) = subcommand {
         let token = cluster::token(&file.addresses(), &file.secret);
-        output::done(form, &token, "token", &json!({ "token": token }));
+        output::done(format, &token, "token", &json!({ "token": token }));
         return Ok(ExitCode::SUCCESS);
     }
     let survey = Survey::take(&file, &context).await.map_err(failed)?;
-    let command = match &verb {
-        Verb::Recover { accept_loss, .. } => {
-            return recover(&folder, file, &survey, *accept_loss, form, &context);
+    let command = match &subcommand {
+        ClusterCommand::Recover { accept_loss, .. } => {
+            return recover(&folder, file, &survey, *accept_loss, format, &context);
         }
-        Verb::HandOver(_) => Command::HandOver,
-        Verb::Promote(_) => Command::Promote,
-        Verb::Remove { node, .. } => Command::Remove {
+        ClusterCommand::HandOver(_) => Command::HandOver,
+        ClusterCommand::Promote(_) => Command::Promote,
+        ClusterCommand::Remove { node, .. } => Command::Remove {
             node: survey.find(node).ok_or_else(|| {
                 Failure::new(
                     "OUTR-0022",
@@ -116,7 +116,7 @@ pub(super) async fn run(ClusterArgs { verb }: ClusterArgs, context: Context) -> 
                 .help("`outrigger cluster status` lists their ids")
             })?,
         },
-        _ => return show(&survey, &file, form),
+        _ => return show(&survey, &file, format),
     };
     let (client, world) = (file.client(context.world.clone()).map_err(failed)?, &*context.world);
     let done = raft::command(&client, survey.leader().ok_or_else(no_leader)?, command);
@@ -124,13 +124,13 @@ pub(super) async fn run(ClusterArgs { verb }: ClusterArgs, context: Context) -> 
         .await
         .map_err(failed)?
         .map_err(failed)?;
-    // A leader that has removed itself is being replaced just now.
-    output::rows(form, &COLUMNS, &Survey::take(&file, &context).await.map_err(failed)?.rows());
+    // If the leader has removed itself, an election may still be running.
+    output::rows(format, &COLUMNS, &Survey::take(&file, &context).await.map_err(failed)?.rows());
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(survey: &Survey, file: &ClusterFile, form: OutputFormat) -> Outcome {
-    output::rows(form, &COLUMNS, &survey.rows());
+fn show(survey: &Survey, file: &ClusterFile, format: OutputFormat) -> Outcome {
+    output::rows(format, &COLUMNS, &survey.rows());
     if survey.0.iter().all(|node| node.member.address != file.address) {
         output::note(
             "this folder's node is no member; if it was removed, `outrigger cluster rejoin` lets it join anew",
@@ -139,7 +139,7 @@ fn show(survey: &Survey, file: &ClusterFile, form: OutputFormat) -> Outcome {
     survey.leader().map(|_| ExitCode::SUCCESS).ok_or_else(no_leader)
 }
 
-fn rejoin(folder: &Path, form: OutputFormat, context: &Context) -> Outcome {
+fn rejoin(folder: &Path, format: OutputFormat, context: &Context) -> Outcome {
     if !folder.is_dir() {
         return Err(Failure::new(
             "OUTR-0022",
@@ -153,7 +153,7 @@ fn rejoin(folder: &Path, form: OutputFormat, context: &Context) -> Outcome {
         "the data is in {}; start the node, and delete that folder once it has joined",
         aside.display()
     );
-    output::done(form, &message, "aside", &json!({ "aside": aside }));
+    output::done(format, &message, "aside", &json!({ "aside": aside }));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -162,7 +162,7 @@ fn recover(
     file: ClusterFile,
     survey: &Survey,
     accept_loss: bool,
-    form: OutputFormat,
+    format: OutputFormat,
     context: &Context,
 ) -> Outcome {
     if let Some(leader) = survey.leader() {
@@ -180,7 +180,7 @@ fn recover(
     let message = format!(
         "this node is a cluster of its own, with all commits up to revision {revision}, {time}; start it, and let new nodes join"
     );
-    output::done(form, &message, "revision", &json!({ "revision": revision, "time": time }));
+    output::done(format, &message, "revision", &json!({ "revision": revision, "time": time }));
     Ok(ExitCode::SUCCESS)
 }
 

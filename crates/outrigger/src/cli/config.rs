@@ -8,7 +8,7 @@ use super::{
     output::{self, Column, OutputArgs, OutputFormat},
 };
 use crate::settings::{
-    catalogue::{CATALOGUE, Setting, Shape},
+    catalogue::{CATALOGUE, Setting, ValueType},
     data_dir,
     flags::Flags,
 };
@@ -20,10 +20,10 @@ use std::process::ExitCode;
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct ConfigArgs {
     #[command(subcommand)]
-    verb: Option<values::Verb>,
+    subcommand: Option<values::ConfigCommand>,
     #[command(flatten)]
     output: OutputArgs,
-    /// Show settings that have no effect in this build, too.
+    /// Also show settings that have no effect in this build.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -38,8 +38,8 @@ const COLUMNS: [Column; 4] = [
 ];
 
 pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
-    if let Some(verb) = args.verb {
-        return values::run(verb, context).await;
+    if let Some(subcommand) = args.subcommand {
+        return values::run(subcommand, context).await;
     }
     let (layers, file) = context.layers(&args.flags)?;
     let mut rows = Vec::new();
@@ -49,14 +49,16 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
             continue;
         }
         let (mut value, mut origin) = match entry {
-            Some(entry) => (shown(setting, &entry.values), entry.origin.to_string()),
+            Some(entry) => (display_value(setting, &entry.values), entry.origin.to_string()),
             None => match setting.default {
-                Some(default) => (shown(setting, &[default.to_owned()]), "default".to_owned()),
+                Some(default) => {
+                    (display_value(setting, &[default.to_owned()]), "default".to_owned())
+                }
                 None => (Value::Null, "unset".to_owned()),
             },
         };
         if setting.key == "data.dir" && entry.is_none() {
-            // The one value that is computed rather than listed: people look for it here.
+            // The only computed default; users look for it here.
             if let Ok(folder) = data_dir::choose(None, &context.environment) {
                 (value, origin) = (folder.display().to_string().into(), "default".to_owned());
             }
@@ -69,7 +71,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
             "variable": setting.variable(),
         }));
     }
-    match args.output.form() {
+    match args.output.format() {
         OutputFormat::Env => {
             for row in rows.iter().filter(|row| !row["value"].is_null()) {
                 let value = match &row["value"] {
@@ -82,22 +84,22 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
                 output::line(&format!("{variable}={}", output::shell_value(&value)));
             }
         }
-        form => output::rows(form, &COLUMNS, &rows),
+        format => output::rows(format, &COLUMNS, &rows),
     }
-    if args.output.form() == OutputFormat::Table {
+    if args.output.format() == OutputFormat::Table {
         let file = file.map_or_else(|| "none found".to_owned(), |path| path.display().to_string());
         output::note(&format!("settings file: {file}"));
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn shown(setting: &Setting, values: &[String]) -> Value {
+fn display_value(setting: &Setting, values: &[String]) -> Value {
     let text = values.last().map_or("", String::as_str);
-    let typed = match setting.shape {
+    let typed = match setting.value_type {
         _ if setting.secret || has_password(text) => return "(hidden)".into(),
-        Shape::List => return values.to_vec().into(),
-        Shape::Port | Shape::Number => text.parse::<i64>().ok().map(Value::from),
-        Shape::Switch => text.parse::<bool>().ok().map(Value::from),
+        ValueType::List => return values.to_vec().into(),
+        ValueType::Port | ValueType::Number => text.parse::<i64>().ok().map(Value::from),
+        ValueType::Switch => text.parse::<bool>().ok().map(Value::from),
         _ => None,
     };
     typed.unwrap_or_else(|| text.into())
@@ -113,16 +115,16 @@ fn has_password(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{CATALOGUE, shown};
+    use super::{CATALOGUE, display_value};
 
     #[test]
     fn a_url_with_a_password_is_hidden() {
         let store = CATALOGUE.iter().find(|setting| setting.key == "data.store").unwrap();
         for url in ["postgres://me:pw@db/x", "postgres://db/x?password=pw"] {
-            assert_eq!(shown(store, &[url.to_owned()]), "(hidden)");
+            assert_eq!(display_value(store, &[url.to_owned()]), "(hidden)");
         }
         for url in ["postgres://me@db:5432/x", "outrigger://a:1,b:2"] {
-            assert_eq!(shown(store, &[url.to_owned()]), url);
+            assert_eq!(display_value(store, &[url.to_owned()]), url);
         }
     }
 }

@@ -3,14 +3,14 @@
 use super::{Outcome, output};
 use std::process::ExitCode;
 
-/// What was typed after the command; nothing is done with it.
+/// The arguments after the command, which are ignored.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Ignored {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
     _rest: Vec<String>,
 }
 
-/// These commands.
+/// The commands that only print an explanation.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum DaprCommand {
     /// Says that there is nothing to initialise.
@@ -22,16 +22,16 @@ pub(super) enum DaprCommand {
     /// Says how to upgrade.
     #[command(hide = true)]
     Upgrade(Ignored),
-    /// Says what there is in place of a dashboard.
+    /// Says which commands replace the dashboard.
     #[command(hide = true)]
     Dashboard(Ignored),
-    /// Says what there is in place of the words for a cluster.
+    /// Says which commands replace those for Kubernetes.
     #[command(hide = true, aliases = ["configurations", "mtls", "logs", "annotate"])]
     Components(Ignored),
 }
 
-pub(super) fn run(word: &DaprCommand) -> Outcome {
-    let (answer, code) = match word {
+pub(super) fn run(command: &DaprCommand) -> Outcome {
+    let (message, code) = match command {
         DaprCommand::Init(_) => (
             "There is nothing to initialise: no containers, no downloads. Start your app with\n\n  \
              outrigger run -- your command\n",
@@ -59,6 +59,6 @@ pub(super) fn run(word: &DaprCommand) -> Outcome {
             ExitCode::FAILURE,
         ),
     };
-    output::note(answer);
+    output::note(message);
     Ok(code)
 }

@@ -1,4 +1,4 @@
-//! `outrigger dead-letter`: events that a group gave up.
+//! `outrigger dead-letter`: events that a consumer group failed to handle.
 
 use super::{
     Context, Outcome,
@@ -11,14 +11,14 @@ use outrigger_kernel::World;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
-/// Look through events that were given up, and have them delivered again.
+/// Inspect, redeliver and delete dead letters.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct DeadLetterArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: DeadLetterCommand,
 }
 
-/// Which topic.
+/// The dead-letter topic to work on.
 #[derive(Clone, Debug, clap::Args)]
 struct TopicName {
     /// The broker.
@@ -27,22 +27,22 @@ struct TopicName {
     topic: String,
 }
 
-/// Which of its dead letters.
+/// Filters on dead letters.
 #[derive(Clone, Debug, clap::Args)]
 struct Selection {
-    /// Only those with this text in the event.
+    /// Only dead letters with this text in the event.
     #[arg(long)]
     text: Option<String>,
-    /// Only those with this text in the first or last reason, or with this cause.
+    /// Only dead letters with this text in the first or last reason, or with this cause.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Only those that this group gave up.
+    /// Only dead letters of this consumer group.
     #[arg(long)]
     group: Option<String>,
-    /// Only those given up since then: a time, or how long ago.
+    /// Only dead letters since this time: a timestamp, or how long ago.
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
-    /// Only those given up before then.
+    /// Only dead letters before this time.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 }
@@ -57,23 +57,23 @@ impl Selection {
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum DeadLetterCommand {
     /// Print dead letters, the oldest first.
     List {
         #[command(flatten)]
         at: TopicName,
         #[command(flatten)]
-        choice: Selection,
-        /// Only those after this id.
+        selection: Selection,
+        /// Only dead letters after this id.
         #[arg(long, value_name = "ID")]
         after: Option<String>,
-        /// At most so many.
+        /// Maximum number of dead letters.
         #[arg(long, short = 'n', value_name = "COUNT", default_value = "100")]
         limit: usize,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Print one with its event.
+    /// Print a dead letter with its event.
     Show {
         #[command(flatten)]
         at: TopicName,
@@ -82,43 +82,43 @@ enum Verb {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Give them back to the group that gave them up, and to no other.
+    /// Redeliver dead letters, only to the consumer group that failed to handle them.
     Redrive {
         #[command(flatten)]
         at: TopicName,
         /// The dead letters.
         ids: Vec<String>,
-        /// Every one that fits.
+        /// All dead letters that match the filters.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        choice: Selection,
-        /// So many events a second.
+        selection: Selection,
+        /// Events per second.
         #[arg(long, value_name = "COUNT")]
         rate: Option<f64>,
-        /// Another payload, for a single one: JSON, `@file` or `-`.
+        /// Replacement payload, for a single dead letter: JSON, `@file` or `-`.
         #[arg(long, value_name = "JSON")]
         data: Option<String>,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Delete them.
+    /// Delete dead letters.
     Discard {
         #[command(flatten)]
         at: TopicName,
         /// The dead letters.
         ids: Vec<String>,
-        /// Every one that fits.
+        /// All dead letters that match the filters.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        choice: Selection,
+        selection: Selection,
         #[command(flatten)]
         client_args: ClientArgs,
     },
 }
 
-const LETTERS: [Column; 6] = [
+const COLUMNS: [Column; 6] = [
     Column("ID", "id"),
     Column("TIME", "time"),
     Column("GROUP", "group"),
@@ -132,46 +132,50 @@ fn path(at: &TopicName) -> String {
 }
 
 pub(super) async fn run(args: DeadLetterArgs, context: Context) -> Outcome {
-    match args.verb {
-        Verb::List { at, choice, after, limit, client_args } => {
-            list(&at, &choice, after, limit, &client_args, &context).await?;
+    match args.subcommand {
+        DeadLetterCommand::List { at, selection, after, limit, client_args } => {
+            list(&at, &selection, after, limit, &client_args, &context).await?;
         }
-        Verb::Show { at, id, client_args } => {
-            let (client, asked) = (client_args.runtime.client(&context)?, path(&at));
-            let asked = format!("{asked}?id={}", segment(&id));
-            let reply = client.ask(Method::GET, &asked, "", &format!("dead letter {id}")).await?;
-            output::detail(client_args.output.form(), "id", &reply);
+        DeadLetterCommand::Show { at, id, client_args } => {
+            let (client, request) = (client_args.runtime.client(&context)?, path(&at));
+            let request = format!("{request}?id={}", segment(&id));
+            let reply = client
+                .request_json(Method::GET, &request, "", &format!("dead letter {id}"))
+                .await?;
+            output::detail(client_args.output.format(), "id", &reply);
         }
-        Verb::Redrive { at, ids, all, choice, rate, data: given, client_args } => {
-            let mut asked = asked(&ids, all, &choice);
+        DeadLetterCommand::Redrive { at, ids, all, selection, rate, data: given, client_args } => {
+            let mut request = selection_body(&ids, all, &selection);
             if let Some(given) = given {
                 let given = data(&given)?;
                 let text = || Value::from(String::from_utf8_lossy(&given));
-                asked["data"] = serde_json::from_slice(&given).unwrap_or_else(|_| text());
+                request["data"] = serde_json::from_slice(&given).unwrap_or_else(|_| text());
             }
             if let Some(rate) = rate {
-                asked["rate"] = rate.into();
+                request["rate"] = rate.into();
             }
-            settle(&at, "redrive", "redriven", asked, rate, &client_args, &context).await?;
+            apply_to_selection(&at, "redrive", "redriven", request, rate, &client_args, &context)
+                .await?;
         }
-        Verb::Discard { at, ids, all, choice, client_args } => {
-            let asked = asked(&ids, all, &choice);
-            settle(&at, "discard", "discarded", asked, None, &client_args, &context).await?;
+        DeadLetterCommand::Discard { at, ids, all, selection, client_args } => {
+            let request = selection_body(&ids, all, &selection);
+            apply_to_selection(&at, "discard", "discarded", request, None, &client_args, &context)
+                .await?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn asked(ids: &[String], all: bool, choice: &Selection) -> Value {
-    let mut asked = json!({ "ids": ids, "all": all });
-    choice.fields().for_each(|(name, value)| asked[name] = value.as_str().into());
-    asked
+fn selection_body(ids: &[String], all: bool, selection: &Selection) -> Value {
+    let mut request = json!({ "ids": ids, "all": all });
+    selection.fields().for_each(|(name, value)| request[name] = value.as_str().into());
+    request
 }
 
 /// Prints up to `limit` dead letters, page by page.
 async fn list(
     at: &TopicName,
-    choice: &Selection,
+    selection: &Selection,
     mut after: Option<String>,
     limit: usize,
     client_args: &ClientArgs,
@@ -180,51 +184,53 @@ async fn list(
     let client = client_args.runtime.client(context)?;
     let mut found = Vec::new();
     while found.len() < limit {
-        let mut asked = format!("{}?limit={}", path(at), (limit - found.len()).min(1_000));
-        for (name, value) in choice.fields().chain(after.as_ref().map(|after| ("after", after))) {
-            asked.push_str(&format!("&{name}={}", segment(value)));
+        let mut request = format!("{}?limit={}", path(at), (limit - found.len()).min(1_000));
+        for (name, value) in selection.fields().chain(after.as_ref().map(|after| ("after", after)))
+        {
+            request.push_str(&format!("&{name}={}", segment(value)));
         }
-        let reply = client.ask(Method::GET, &asked, "", "dead letters").await?;
+        let reply = client.request_json(Method::GET, &request, "", "dead letters").await?;
         found.extend_from_slice(output::items(&reply["deadLetters"]));
         after = reply["next"].as_str().map(ToOwned::to_owned);
         if after.is_none() {
             break;
         }
     }
-    output::rows(client_args.output.form(), &LETTERS, &found);
+    output::rows(client_args.output.format(), &COLUMNS, &found);
     if let Some(after) = after {
         output::note(&format!("there may be more: --after {after}"));
     }
     Ok(())
 }
 
-/// Moves all that are meant, page by page.
-async fn settle(
+/// Redrives or discards all selected dead letters, page by page.
+async fn apply_to_selection(
     at: &TopicName,
-    verb: &str,
+    action: &str,
     done: &str,
-    mut asked: Value,
+    mut request: Value,
     rate: Option<f64>,
     client_args: &ClientArgs,
     context: &Context,
 ) -> Result<(), crate::failure::Failure> {
     let client = client_args.runtime.client(context)?;
     let (world, mut moved, mut stayed) = (&context.world, 0, 0);
-    let begun = world.mono();
+    let started = world.mono();
     loop {
-        let path = format!("{}/{verb}", path(at));
-        let reply = client.ask(Method::POST, &path, asked.to_string(), "dead letters").await?;
+        let path = format!("{}/{action}", path(at));
+        let reply =
+            client.request_json(Method::POST, &path, request.to_string(), "dead letters").await?;
         moved += reply[done].as_u64().unwrap_or_default();
         stayed += reply["withoutGroup"].as_u64().unwrap_or_default();
         if let Some(rate) = rate {
-            // From the first page on, not from the next one.
-            let passed = world.mono().since(begun).as_secs_f64();
-            asked["delayInSeconds"] = (moved as f64 / rate - passed).max(0.0).into();
+            // The rate counts from the first page, not from each page.
+            let passed = world.mono().since(started).as_secs_f64();
+            request["delayInSeconds"] = (moved as f64 / rate - passed).max(0.0).into();
         }
         if reply["next"].is_null() {
             break;
         }
-        asked["after"] = reply["next"].clone();
+        request["after"] = reply["next"].clone();
     }
     let mut text = format!("{moved} {done}");
     if stayed > 0 {
@@ -233,7 +239,7 @@ async fn settle(
         ));
     }
     output::done(
-        client_args.output.form(),
+        client_args.output.format(),
         &text,
         done,
         &json!({ done: moved, "withoutGroup": stayed }),

@@ -1,4 +1,4 @@
-//! `outrigger doctor`: what a runtime needs of this machine, checked one by one, with a hint for each problem.
+//! `outrigger doctor`: checks the requirements of a runtime on this machine, with a hint for each problem.
 
 use super::{
     Context, Outcome,
@@ -12,7 +12,7 @@ use crate::{
     node::{
         self,
         cluster::ClusterFile,
-        resolution::{Resolution, in_words},
+        resolution::{Resolution, format_endpoint},
     },
     ports::{ReservedPorts, WhenTaken, bind},
     settings::{Layers, app::AppSettings, data_dir, flags::Flags, node::StoreDatabase},
@@ -27,27 +27,27 @@ use std::{collections::HashSet, fs, path::Path, process::ExitCode, sync::Arc, ti
 pub(super) struct DoctorArgs {
     #[command(flatten)]
     output: OutputArgs,
-    /// Look for this app (`id` or `id.namespace`) where the configuration says, and show its addresses.
+    /// Resolve this app (`id` or `id.namespace`) with the configured name resolution, and show its addresses.
     #[arg(long, value_name = "APP")]
     resolve: Option<String>,
     #[command(flatten)]
     flags: Flags,
 }
 
-/// How far clocks may be apart before it is worth a word: half of what stamps of other machines may be ahead.
+/// Clock skew from which a warning is shown: half of how far timestamps of other machines may be ahead.
 const SKEW_MAX_MS: i64 = 250;
-/// How long another host, which is asked every ten seconds, may be silent.
+/// Silence of another host, which is probed every ten seconds, after which a warning is shown.
 const HOST_SILENT_MAX_MS: u64 = 30_000;
-/// Most instances of workflows that are named, for each app.
+/// Maximum number of stuck workflow instances listed per app.
 const STUCK_MAX: usize = 10;
-/// How long a runtime may take to look through its workflows.
-const WORKFLOWS_WITHIN: Duration = Duration::from_secs(5);
+/// Timeout for a runtime's scan for stuck workflows.
+const WORKFLOWS_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Grade {
     Passed,
     Warning,
-    Bad,
+    Error,
 }
 
 struct Finding {
@@ -57,26 +57,26 @@ struct Finding {
     hint: String,
 }
 
-/// A check that is good, unless there is a hint to warn with.
-fn checked(group: &'static str, check: impl Into<String>, hint: impl Into<String>) -> Finding {
+/// A finding that has passed if `hint` is empty, and is a warning otherwise.
+fn warn_if_hint(group: &'static str, check: impl Into<String>, hint: impl Into<String>) -> Finding {
     let hint = hint.into();
     let grade = if hint.is_empty() { Grade::Passed } else { Grade::Warning };
     Finding { group, check: check.into(), grade, hint }
 }
 
 fn passed(group: &'static str, check: impl Into<String>) -> Finding {
-    checked(group, check, "")
+    warn_if_hint(group, check, "")
 }
 
-fn bad(group: &'static str, check: impl Into<String>, hint: impl ToString) -> Finding {
-    Finding { group, check: check.into(), grade: Grade::Bad, hint: hint.to_string() }
+fn failed(group: &'static str, check: impl Into<String>, hint: impl ToString) -> Finding {
+    Finding { group, check: check.into(), grade: Grade::Error, hint: hint.to_string() }
 }
 
 pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
     let context = &context;
     let mut findings = Vec::new();
     match context.layers(&args.flags) {
-        Err(failure) => findings.push(bad("settings", "the settings can be read", failure)),
+        Err(failure) => findings.push(failed("settings", "the settings can be read", failure)),
         Ok((layers, file)) => {
             let from = file
                 .map_or_else(|| "no settings file".to_owned(), |path| path.display().to_string());
@@ -94,12 +94,12 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
         }
     }
     machine(&mut findings);
-    show(args.output.form(), &findings);
-    let bad = findings.iter().filter(|finding| finding.grade == Grade::Bad).count();
-    Ok(if bad == 0 { ExitCode::SUCCESS } else { Exit::Problems.into() })
+    show(args.output.format(), &findings);
+    let failed = findings.iter().filter(|finding| finding.grade == Grade::Error).count();
+    Ok(if failed == 0 { ExitCode::SUCCESS } else { Exit::Problems.into() })
 }
 
-/// Where the data folder is a node: whether its cluster survives the loss of one, and what is wrong with each.
+/// If the data folder is a cluster node: checks that the cluster survives the loss of a node, and the health of each.
 async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let group = "cluster";
     let Ok(folder) = data_dir::choose(layers.text("data.dir"), &context.environment) else {
@@ -108,11 +108,11 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
     let Some(file) = ClusterFile::read(&folder).transpose() else { return };
     let survey = match async { Survey::take(&file?, context).await }.await {
         Ok(survey) => survey,
-        Err(error) => return findings.push(bad(group, "its nodes can be asked", error)),
+        Err(error) => return findings.push(failed(group, "its nodes can be asked", error)),
     };
     findings.push(match survey.leader() {
         Some(leader) => passed(group, format!("it has a leader ({leader})")),
-        None => bad(group, "it has a leader", "start the nodes that do not answer"),
+        None => failed(group, "it has a leader", "start the nodes that do not answer"),
     });
     let voters = survey.0.iter().filter(|node| node.member.is_voter).count();
     let hint = if voters < 3 {
@@ -120,9 +120,9 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
     } else {
         ""
     };
-    findings.push(checked(group, format!("it has three voters or more ({voters})"), hint));
+    findings.push(warn_if_hint(group, format!("it has three voters or more ({voters})"), hint));
     for node in &survey.0 {
-        findings.push(checked(
+        findings.push(warn_if_hint(
             group,
             format!("{} is healthy", node.member.address),
             node.problem().unwrap_or_default(),
@@ -130,17 +130,18 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
     }
 }
 
-/// Whether those that run are heard, and agree about the time.
+/// Checks that the running runtimes send heartbeats and that their clocks agree.
 async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
     let group = "runtimes";
     let running = context.running();
-    let registry::RegistryReport { instances, hosts } = registry::ask_all(&running, context).await;
+    let registry::RegistryReport { instances, hosts } =
+        registry::query_all(&running, context).await;
     for runtime in &running {
         let reported = instances.get(&i64::from(runtime.pid)).and_then(|reported| reported.first());
         let check = format!("process {} is heard", runtime.pid);
         match reported {
             Some(reported) if reported["health"] != "silent" => findings.push(passed(group, check)),
-            _ => findings.push(checked(
+            _ => findings.push(warn_if_hint(
                 group,
                 check,
                 "calls pass it over; it is stopped (kill -CONT wakes it), or the machine is too busy".to_owned(),
@@ -150,7 +151,11 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
             reported.and_then(|reported| reported["clockSkewMs"].as_i64()).unwrap_or_default();
         if ahead.abs() >= SKEW_MAX_MS {
             let check = format!("its clock agrees with the others ({ahead} ms ahead)");
-            findings.push(checked(group, check, "let a time service set the clock".to_owned()));
+            findings.push(warn_if_hint(
+                group,
+                check,
+                "let a time service set the clock".to_owned(),
+            ));
         }
     }
     for (address, host) in hosts {
@@ -163,24 +168,24 @@ async fn runtimes(context: &Context, findings: &mut Vec<Finding>) {
             ""
         };
         let check = format!("host {address} is heard, and its clock agrees ({ahead} ms ahead)");
-        findings.push(checked(group, check, hint));
+        findings.push(warn_if_hint(group, check, hint));
     }
 }
 
-/// Which workflow instances of the apps that run here are stuck, and why.
+/// Reports the stuck workflow instances of the apps on this machine, with the reason.
 async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
     let group = "workflows";
-    let mut asked = HashSet::new();
+    let mut seen = HashSet::new();
     for (store, app) in context.running().into_iter().flat_map(|runtime| {
         let store = runtime.data_dir.ok_or(runtime.pid);
         runtime.apps.into_iter().map(move |app| (store.clone(), app))
     }) {
         let (port, app) = (app.http_port, app.app_id);
-        // Processes that share a store have the same ones.
-        if !asked.insert((store, app.clone())) {
+        // Processes that share a store have the same instances.
+        if !seen.insert((store, app.clone())) {
             continue;
         }
-        let reported = registry::ask(port, "workflows/stuck", WORKFLOWS_WITHIN, context).await;
+        let reported = registry::query(port, "workflows/stuck", WORKFLOWS_TIMEOUT, context).await;
         let Some(stuck) = reported["workflows"].as_array() else { continue };
         if stuck.is_empty() {
             findings.push(passed(group, format!("those of {app} make progress")));
@@ -188,16 +193,16 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
         for one in stuck.iter().take(STUCK_MAX) {
             let (id, why) = (output::cell(&one["instanceID"]), output::cell(&one["why"]));
             let hint = format!("{why}\n`outrigger workflow history {id} -a {app}` tells more");
-            findings.push(checked(group, format!("{id} of {app} makes progress"), hint));
+            findings.push(warn_if_hint(group, format!("{id} of {app} makes progress"), hint));
         }
         let more = stuck.len().saturating_sub(STUCK_MAX);
         if more > 0 {
             let hint = "they are named once those above make progress";
-            findings.push(checked(group, format!("{more} more of {app} make progress"), hint));
+            findings.push(warn_if_hint(group, format!("{more} more of {app} make progress"), hint));
         }
         if reported["all"] == false {
             let hint = "so many are under way that only a part of them was looked at";
-            findings.push(checked(group, format!("all of {app} were looked at"), hint));
+            findings.push(warn_if_hint(group, format!("all of {app} were looked at"), hint));
         }
     }
 }
@@ -205,7 +210,7 @@ async fn workflows(context: &Context, findings: &mut Vec<Finding>) {
 fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let group = "data";
     if layers.switch("data.ephemeral") {
-        findings.push(checked(
+        findings.push(warn_if_hint(
             group,
             "data is kept",
             "--ephemeral keeps everything in memory; leave it out to keep data".to_owned(),
@@ -215,14 +220,14 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
     let folder = match data_dir::choose(layers.text("data.dir"), &context.environment) {
         Ok(folder) => folder,
         Err(failure) => {
-            return findings.push(bad(group, "there is a data folder", failure));
+            return findings.push(failed(group, "there is a data folder", failure));
         }
     };
     let shown = folder.display();
     let existing = folder.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(Path::new("/"));
     match nix::unistd::access(existing, nix::unistd::AccessFlags::W_OK) {
         Ok(()) => findings.push(passed(group, format!("{shown} can be written"))),
-        Err(error) => findings.push(bad(
+        Err(error) => findings.push(failed(
             group,
             format!("{shown} can be written"),
             format!(
@@ -244,30 +249,30 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
         let free_mb = space.blocks_available().saturating_mul(space.fragment_size()) >> 20;
         let check = format!("the disk has room ({free_mb} MiB free)");
         let hint = "below 1 GiB a busy store fills it soon; make room or move the folder";
-        findings.push(checked(group, check, if free_mb < 1024 { hint } else { "" }));
+        findings.push(warn_if_hint(group, check, if free_mb < 1024 { hint } else { "" }));
     }
 }
 
-/// Whether a store in PostgreSQL survives a failover.
+/// Checks that a store in PostgreSQL survives a failover.
 async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let group = "PostgreSQL";
     let Some(Ok(store)) = StoreDatabase::of(layers, &context.environment) else { return };
-    let asked = async { postgres::Database::read(&store.url)?.replication(context).await };
-    let Replication { standby, lost_commits } = match asked.await {
+    let query = async { postgres::Database::read(&store.url)?.replication(context).await };
+    let Replication { standby, lost_commits } = match query.await {
         Ok(replication) => replication,
-        Err(failure) => return findings.push(bad(group, "the database answers", failure)),
+        Err(failure) => return findings.push(failed(group, "the database answers", failure)),
     };
     let (check, hint) =
         ("a synchronous standby is connected", standby.warning().unwrap_or_default());
     findings.push(match standby {
-        Standby::Disconnected => bad(group, check, hint),
-        Standby::Synchronous | Standby::NotRequired => checked(group, check, hint),
+        Standby::Disconnected => failed(group, check, hint),
+        Standby::Synchronous | Standby::NotRequired => warn_if_hint(group, check, hint),
     });
     let hint = format!(
         "{lost_commits} acknowledged commits were lost; the table outrigger_loss says when"
     );
     let check = "no loss of commits was recorded in the last 7 days";
-    findings.push(checked(group, check, if lost_commits > 0 { &hint } else { "" }));
+    findings.push(warn_if_hint(group, check, if lost_commits > 0 { &hint } else { "" }));
 }
 
 fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
@@ -275,7 +280,7 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let app = match AppSettings::read(layers, "doctor", false) {
         Ok(app) => app,
         Err(failure) => {
-            return findings.push(bad(group, "the app's settings make sense", failure));
+            return findings.push(failed(group, "the app's settings make sense", failure));
         }
     };
     let ours: Vec<i32> = context.running().iter().map(|r| r.pid).collect();
@@ -304,17 +309,17 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
                         port.flag
                     )
                 };
-                findings.push(checked(group, taken, hint));
+                findings.push(warn_if_hint(group, taken, hint));
             }
-            Err(failure) => findings.push(bad(group, taken, failure)),
+            Err(failure) => findings.push(failed(group, taken, failure)),
         }
     }
 }
 
 fn resources(layers: &Layers, findings: &mut Vec<Finding>) {
     let group = "resources";
-    let asked = layers.list("resources.paths").into_iter().map(Into::into).collect::<Vec<_>>();
-    let paths = node::resource_paths(&asked, Path::new(""));
+    let configured = layers.list("resources.paths").into_iter().map(Into::into).collect::<Vec<_>>();
+    let paths = node::resource_paths(&configured, Path::new(""));
     if paths.is_empty() {
         findings.push(passed(group, "no resource folder; the defaults are used".to_owned()));
         return;
@@ -328,13 +333,15 @@ fn resources(layers: &Layers, findings: &mut Vec<Finding>) {
     for issue in issues {
         let hint = format!("{}\n{}", issue, issue.remedy);
         match issue.severity {
-            outrigger_resources::Severity::Error => findings.push(bad(group, check.clone(), hint)),
-            _ => findings.push(checked(group, check.clone(), hint)),
+            outrigger_resources::Severity::Error => {
+                findings.push(failed(group, check.clone(), hint))
+            }
+            _ => findings.push(warn_if_hint(group, check.clone(), hint)),
         }
     }
 }
 
-/// Where `app` is found that this machine does not have.
+/// Resolves `app` with the configured name resolution, which finds apps of other hosts.
 async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
     let group = "names";
     let check = format!("{app} is found");
@@ -343,23 +350,23 @@ async fn resolve(app: &str, layers: &Layers, context: &Context, findings: &mut V
     let files: Vec<_> = layers.list("config.paths").into_iter().map(Into::into).collect();
     let (configuration, issues) = outrigger_resources::load_configuration(&files, &env);
     if let Some(issue) = issues.iter().find(|issue| issue.severity == Severity::Error) {
-        return findings.push(bad(group, check, issue.to_string()));
+        return findings.push(failed(group, check, issue.to_string()));
     }
     let lookup = match Resolution::read(&configuration, &(Arc::clone(&context.world) as _)) {
-        Err(failure) => return findings.push(bad(group, check, failure)),
+        Err(failure) => return findings.push(failed(group, check, failure)),
         Ok(Resolution { lookup: None, .. }) => {
             let hint = "no nameResolution is configured: only apps of this machine are found";
-            return findings.push(checked(group, check, hint));
+            return findings.push(warn_if_hint(group, check, hint));
         }
         Ok(Resolution { lookup: Some(lookup), .. }) => lookup,
     };
     findings.push(match lookup.look(id, namespace).await {
-        Err(error) => bad(group, check, error),
+        Err(error) => failed(group, check, error),
         Ok(found) if found.endpoints.is_empty() => {
-            checked(group, check, "name resolution knows no place of it".to_owned())
+            warn_if_hint(group, check, "name resolution knows no place of it".to_owned())
         }
         Ok(found) => {
-            let addresses: Vec<String> = found.endpoints.iter().map(in_words).collect();
+            let addresses: Vec<String> = found.endpoints.iter().map(format_endpoint).collect();
             let time = found.valid_for.map_or_else(
                 || "until the configuration changes".to_owned(),
                 |time| format!("for {time:?}"),
@@ -376,33 +383,33 @@ fn machine(findings: &mut Vec<Finding>) {
     {
         let check = format!("enough files may be open ({soft})");
         let hint = "every connection is one; raise it with `ulimit -n 65536`";
-        findings.push(checked(group, check, if soft < 4096 { hint } else { "" }));
+        findings.push(warn_if_hint(group, check, if soft < 4096 { hint } else { "" }));
     }
     let watches = fs::read_to_string("/proc/sys/fs/inotify/max_user_watches").ok();
     if let Some(watches) = watches.and_then(|text| text.trim().parse::<u64>().ok()) {
         let check = format!("files can be watched ({watches})");
         let hint = "hot reload falls back to comparing; raise fs.inotify.max_user_watches";
-        findings.push(checked(group, check, if watches < 1024 { hint } else { "" }));
+        findings.push(warn_if_hint(group, check, if watches < 1024 { hint } else { "" }));
     }
     let proc = Path::new("/proc/net/tcp").exists();
     let check = "processes and their ports can be seen (/proc)";
     let hint = "an app's port cannot be found by itself; give --app-port";
-    findings.push(checked(group, check, if proc { "" } else { hint }));
+    findings.push(warn_if_hint(group, check, if proc { "" } else { hint }));
 }
 
-fn show(form: OutputFormat, findings: &[Finding]) {
-    if form != OutputFormat::Table {
+fn show(format: OutputFormat, findings: &[Finding]) {
+    if format != OutputFormat::Table {
         let row = |finding: &Finding| {
             let result = match finding.grade {
                 Grade::Passed => "ok",
                 Grade::Warning => "warning",
-                Grade::Bad => "error",
+                Grade::Error => "error",
             };
             let Finding { check, group, hint, .. } = finding;
             json!({ "check": check, "group": group, "result": result, "hint": hint })
         };
         let rows: Vec<_> = findings.iter().map(row).collect();
-        return output::rows(form, &[output::Column("CHECK", "check")], &rows);
+        return output::rows(format, &[output::Column("CHECK", "check")], &rows);
     }
     let colour = coloured(Sink::Stdout);
     let mut group = "";
@@ -414,7 +421,7 @@ fn show(form: OutputFormat, findings: &[Finding]) {
         let (mark, code) = match finding.grade {
             Grade::Passed => ("\u{221a}", 32),
             Grade::Warning => ("\u{203c}", 33),
-            Grade::Bad => ("\u{d7}", 31),
+            Grade::Error => ("\u{d7}", 31),
         };
         let mark = if colour { format!("\u{1b}[{code}m{mark}\u{1b}[0m") } else { mark.to_owned() };
         output::line(&format!("{mark} {}", finding.check));
@@ -422,7 +429,7 @@ fn show(form: OutputFormat, findings: &[Finding]) {
             output::line(&format!("    {}", finding.hint.replace('\n', "\n    ")));
         }
     }
-    let worst = findings.iter().any(|finding| finding.grade == Grade::Bad);
+    let worst = findings.iter().any(|finding| finding.grade == Grade::Error);
     output::line(&format!(
         "\nStatus check results are {}",
         if worst { "\u{d7}" } else { "\u{221a}" }

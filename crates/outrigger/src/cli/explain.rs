@@ -14,22 +14,22 @@ pub(super) struct ExplainArgs {
 }
 
 pub(super) fn run(args: &ExplainArgs) -> Outcome {
-    let Some(asked) = &args.code else {
+    let Some(requested) = &args.code else {
         for page in pages::all() {
             output::line(&format!("{}  {}", page.id, page.title));
         }
         return Ok(ExitCode::SUCCESS);
     };
-    let code = asked.to_ascii_uppercase();
-    if let Some(page) = of_api(&code).or_else(|| of_identity(&code)) {
+    let code = requested.to_ascii_uppercase();
+    if let Some(page) = api_page(&code).or_else(|| identity_page(&code)) {
         output::line(&page);
         return Ok(ExitCode::SUCCESS);
     }
-    let number = asked.to_ascii_uppercase();
+    let number = requested.to_ascii_uppercase();
     let number = number.strip_prefix("OUTR-").unwrap_or(&number);
     let code = format!("OUTR-{number:0>4}");
     let page = pages::all().into_iter().find(|page| page.id == code).ok_or_else(|| {
-        Failure::new("OUTR-0022", Exit::NotFound, format!("there is no code {asked}"))
+        Failure::new("OUTR-0022", Exit::NotFound, format!("there is no code {requested}"))
             .help("`outrigger explain` lists those of the program; those of its API begin with ERR_ or DAPR_")
     })?;
     output::line(&format!(
@@ -39,11 +39,11 @@ pub(super) fn run(args: &ExplainArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What the API means by a code or a reason: one may stand for several causes, with a status each.
-fn of_api(code: &str) -> Option<String> {
-    let meant = catalogue::ALL.iter().filter(|entry| entry.code == code || entry.reason == code);
+/// The page for an error code or reason of the API. A code may have several causes, each with its own status.
+fn api_page(code: &str) -> Option<String> {
+    let matching = catalogue::ALL.iter().filter(|entry| entry.code == code || entry.reason == code);
     let mut lines: Vec<String> = Vec::new();
-    for entry in meant {
+    for entry in matching {
         let remedy = if entry.remedy.is_empty() { "See the message." } else { entry.remedy };
         let line = format!("  {} over HTTP, {:?} over gRPC: {remedy}", entry.http, entry.grpc);
         if !lines.contains(&line) {
@@ -54,8 +54,8 @@ fn of_api(code: &str) -> Option<String> {
     (!lines.is_empty()).then(|| format!("{code}: {what}\n\nRemedy\n{}", lines.join("\n")))
 }
 
-/// Why another host, or its certificate, was turned away.
-fn of_identity(code: &str) -> Option<String> {
+/// The page for a code with which another host, or its certificate, is rejected.
+fn identity_page(code: &str) -> Option<String> {
     let remedy = match code {
         "ERR_IDENTITY_NO_AUTHORITY" => {
             "name the host that has the authority: `outrigger ca init` made it there"
@@ -72,7 +72,7 @@ fn of_identity(code: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{catalogue, of_api, of_identity};
+    use super::{api_page, catalogue, identity_page};
 
     #[test]
     fn every_documented_code_of_identities_has_a_page() {
@@ -86,7 +86,7 @@ mod tests {
             .collect();
         assert!(codes.len() > 20, "{codes:?}");
         for code in codes {
-            assert!(of_identity(&code).is_some(), "{code}");
+            assert!(identity_page(&code).is_some(), "{code}");
         }
     }
 
@@ -94,9 +94,9 @@ mod tests {
     fn every_code_of_the_api_has_a_page() {
         for entry in catalogue::ALL {
             for code in [entry.code, entry.reason].into_iter().filter(|code| !code.is_empty()) {
-                assert!(of_api(code).is_some_and(|page| page.contains(entry.remedy)), "{code}");
+                assert!(api_page(code).is_some_and(|page| page.contains(entry.remedy)), "{code}");
             }
         }
-        assert_eq!(of_api("ERR_NONE"), None);
+        assert_eq!(api_page("ERR_NONE"), None);
     }
 }

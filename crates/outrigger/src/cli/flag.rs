@@ -1,4 +1,4 @@
-//! `outrigger flag`: feature flags, through a running runtime; before there is one, in the data folder itself.
+//! `outrigger flag`: feature flags. Goes through a running runtime, or directly to the data folder if none runs.
 
 #[cfg(test)]
 mod tests;
@@ -18,15 +18,15 @@ use outrigger_resources::spellings;
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 
-/// Switch features on and off, for all or for some.
+/// Switch features on and off, for all users or for some.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct FlagArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: FlagCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum FlagCommand {
     /// List flags.
     List {
         #[command(flatten)]
@@ -43,7 +43,7 @@ enum Verb {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Give a flag a document: variants, rules, shares, owner.
+    /// Set a flag's document: variants, rules, shares, owner.
     Set {
         /// The flag.
         name: String,
@@ -53,38 +53,39 @@ enum Verb {
         #[arg(long, value_name = "VERSION")]
         if_version: Option<u64>,
         #[command(flatten)]
-        how: FlagChangeArgs,
+        options: FlagChangeArgs,
     },
-    /// Let a flag serve what its document says; `on` to all users, if that is only `off`. Makes one that is not there, and
-    /// removes a roll-out that was stopped.
+    /// Enable a flag; if it could only serve `off`, it serves `on` to all users. Creates a missing flag, and removes a
+    /// stopped roll-out.
     On {
         /// The flag.
         name: String,
         #[command(flatten)]
-        how: FlagChangeArgs,
+        options: FlagChangeArgs,
     },
-    /// Switch a flag off for all users, at once. What its document says stays for when it is on again.
+    /// Switch a flag off for all users, at once. Its document is kept for when it is enabled again.
     Off {
         /// The flag.
         name: String,
         #[command(flatten)]
-        how: FlagChangeArgs,
+        options: FlagChangeArgs,
     },
-    /// Give a variant to more and more keys, while the others keep another; stopped by itself when it fails more than that.
+    /// Roll a variant out to a growing share of keys; stops automatically if it fails more often than the other
+    /// variant.
     Rollout {
         /// The flag.
         name: String,
-        /// How many get it, and for how long: 5%:10m,25%:1h,100%
+        /// Share of keys and duration of each step: 5%:10m,25%:1h,100%
         #[arg(required_unless_present = "stop", value_name = "STEPS")]
         steps: Option<String>,
         /// The variant.
         #[arg(long, default_value = "on")]
         variant: String,
-        /// Stop the one under way: no user has the variant by it any more.
+        /// Stop the current roll-out: no user gets the variant through it any more.
         #[arg(long, conflicts_with = "steps")]
         stop: bool,
         #[command(flatten)]
-        how: FlagChangeArgs,
+        options: FlagChangeArgs,
     },
     /// Print the variant that a user gets.
     Evaluate {
@@ -92,7 +93,7 @@ enum Verb {
         name: String,
         /// The user's targeting key.
         key: Option<String>,
-        /// What else is known of them: JSON.
+        /// Further attributes of the user, as JSON.
         #[arg(long, short = 'c', default_value = "{}")]
         context: String,
         #[command(flatten)]
@@ -114,21 +115,21 @@ enum Verb {
         /// The flag.
         name: String,
         #[command(flatten)]
-        how: FlagChangeArgs,
+        options: FlagChangeArgs,
     },
 }
 
-/// What goes for every change.
+/// Options of all commands that change a flag.
 #[derive(Clone, Debug, clap::Args)]
 struct FlagChangeArgs {
-    /// Why; kept with the history.
+    /// The reason for the change; stored in the history.
     #[arg(long, value_name = "TEXT", default_value = "")]
     note: String,
     #[command(flatten)]
     target: TargetArgs,
 }
 
-const LISTED: [Column; 6] = [
+const LIST_COLUMNS: [Column; 6] = [
     Column("NAME", "name"),
     Column("ENABLED", "enabled"),
     Column("SERVES", "serves"),
@@ -137,7 +138,7 @@ const LISTED: [Column; 6] = [
     Column("VERSION", "version"),
 ];
 
-const PAST: [Column; 5] = [
+const HISTORY_COLUMNS: [Column; 5] = [
     Column("VERSION", "version"),
     Column("AT", "at"),
     Column("AUTHOR", "author"),
@@ -145,7 +146,7 @@ const PAST: [Column; 5] = [
     Column("FLAG", "value"),
 ];
 
-const EVALUATED: [Column; 4] = [
+const EVALUATION_COLUMNS: [Column; 4] = [
     Column("FLAG", "key"),
     Column("VALUE", "value"),
     Column("VARIANT", "variant"),
@@ -154,56 +155,59 @@ const EVALUATED: [Column; 4] = [
 
 pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
     let get = async |target: TargetArgs, path: &str| -> Result<Value, Failure> {
-        let client = target.client_of_store(None, &context)?;
-        client.ask(Method::GET, &format!("{FLAGS}{path}"), "", WHAT).await
+        let client = target.store_client(None, &context)?;
+        client.request_json(Method::GET, &format!("{FLAGS}{path}"), "", WHAT).await
     };
-    let change = |how: FlagChangeArgs| -> Result<Change, Failure> {
+    let change = |options: FlagChangeArgs| -> Result<FlagEditor, Failure> {
         let author = segment(context.environment.get("USER").unwrap_or_default());
-        let signature = format!("author={author}&note={}", segment(&how.note));
-        Ok(Change { client: how.target.client_of_store(None, &context)?, signature })
+        let signature = format!("author={author}&note={}", segment(&options.note));
+        Ok(FlagEditor { client: options.target.store_client(None, &context)?, signature })
     };
-    match args.verb {
-        Verb::List { output, target } => {
+    match args.subcommand {
+        FlagCommand::List { output, target } => {
             let all = get(target, "").await?;
-            let rows: Vec<Value> = output::items(&all).iter().map(listed).collect();
-            output::rows(output.form(), &LISTED, &rows);
+            let rows: Vec<Value> = output::items(&all).iter().map(list_row).collect();
+            output::rows(output.format(), &LIST_COLUMNS, &rows);
         }
-        Verb::Get { name, output, target } => {
+        FlagCommand::Get { name, output, target } => {
             let reply = get(target, &format!("/{}", segment(&name))).await?;
-            output::detail(output.form(), "name", &reply);
+            output::detail(output.format(), "name", &reply);
         }
-        Verb::Set { name, document, if_version, how } => {
-            change(how)?.put(&name, data(&document)?, if_version).await?;
+        FlagCommand::Set { name, document, if_version, options } => {
+            change(options)?.put(&name, data(&document)?, if_version).await?;
         }
-        Verb::On { name, how } => change(how)?.edit(&name, true, switch_on).await?,
-        Verb::Off { name, how } => {
-            change(how)?.edit(&name, false, |flag| flag["enabled"] = false.into()).await?;
+        FlagCommand::On { name, options } => change(options)?.edit(&name, true, switch_on).await?,
+        FlagCommand::Off { name, options } => {
+            change(options)?.edit(&name, false, |flag| flag["enabled"] = false.into()).await?;
         }
-        Verb::Rollout { name, steps: Some(steps), variant, how, .. } => {
+        FlagCommand::Rollout { name, steps: Some(steps), variant, options, .. } => {
             let steps = read_steps(&steps)?;
-            change(how)?.edit(&name, true, |flag| roll_out(flag, &variant, steps)).await?;
+            change(options)?.edit(&name, true, |flag| roll_out(flag, &variant, steps)).await?;
         }
-        Verb::Rollout { name, how, .. } => change(how)?.edit(&name, false, end_rollout).await?,
-        Verb::Evaluate { name, key, context: about, output, target } => {
-            let about = serde_json::from_str(&about);
-            let mut about: Map<String, Value> = about.map_err(|error| {
+        FlagCommand::Rollout { name, options, .. } => {
+            change(options)?.edit(&name, false, end_rollout).await?
+        }
+        FlagCommand::Evaluate { name, key, context: attributes, output, target } => {
+            let attributes = serde_json::from_str(&attributes);
+            let mut attributes: Map<String, Value> = attributes.map_err(|error| {
                 Failure::new("OUTR-0001", Exit::Usage, "the context is no JSON object").why(error)
             })?;
-            about.extend(key.map(|key| ("targetingKey".to_owned(), key.into())));
+            attributes.extend(key.map(|key| ("targetingKey".to_owned(), key.into())));
             let path = format!("/ofrep/v1/evaluate/flags/{}", segment(&name));
-            let (body, what) = (json!({ "context": about }), format!("evaluating the flag {name}"));
-            let client = target.client_of_store(None, &context)?;
-            let reply = client.ask(Method::POST, &path, body.to_string(), &what).await?;
-            output::rows(output.form(), &EVALUATED, &[reply]);
+            let (body, what) =
+                (json!({ "context": attributes }), format!("evaluating the flag {name}"));
+            let client = target.store_client(None, &context)?;
+            let reply = client.request_json(Method::POST, &path, body.to_string(), &what).await?;
+            output::rows(output.format(), &EVALUATION_COLUMNS, &[reply]);
         }
-        Verb::History { name, output, target } => {
+        FlagCommand::History { name, output, target } => {
             let past = get(target, &format!("/{}/history", segment(&name))).await?;
-            output::rows(output.form(), &PAST, output::items(&past));
+            output::rows(output.format(), &HISTORY_COLUMNS, output::items(&past));
         }
-        Verb::Delete { name, how } => {
-            let Change { client, signature } = change(how)?;
+        FlagCommand::Delete { name, options } => {
+            let FlagEditor { client, signature } = change(options)?;
             let path = format!("{FLAGS}/{}?{signature}", segment(&name));
-            client.ask(Method::DELETE, &path, "", WHAT).await?;
+            client.request_json(Method::DELETE, &path, "", WHAT).await?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -212,50 +216,50 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
 const FLAGS: &str = "/v1.0-alpha1/flags";
 const WHAT: &str = "the feature flags";
 
-/// A signed change of flags.
-struct Change {
+/// A client for changing flags, with the author and note to record.
+struct FlagEditor {
     client: Client,
     signature: String,
 }
 
-impl Change {
+impl FlagEditor {
     async fn put(&self, name: &str, document: Bytes, version: Option<u64>) -> Result<(), Failure> {
         let mut path = format!("{FLAGS}/{}?{}", segment(name), self.signature);
         path.extend(version.map(|version| format!("&ifVersion={version}")));
-        self.client.ask(Method::PUT, &path, document, WHAT).await?;
+        self.client.request_json(Method::PUT, &path, document, WHAT).await?;
         Ok(())
     }
 
-    /// Changes a flag's document, unless it changes meanwhile; with `make` also one that is not there.
+    /// Edits a flag's document; fails if it changes concurrently. With `create`, a missing flag is created.
     async fn edit(
         &self,
         name: &str,
-        make: bool,
+        create: bool,
         change: impl FnOnce(&mut Value),
     ) -> Result<(), Failure> {
         let path = format!("{FLAGS}/{}", segment(name));
-        let answer = self.client.send(Method::GET, &path, &[], "").await?;
-        let is_new = answer.status == StatusCode::NOT_FOUND && make;
+        let response = self.client.send(Method::GET, &path, &[], "").await?;
+        let is_new = response.status == StatusCode::NOT_FOUND && create;
         let (mut flag, version) = if is_new {
             (json!({}), 0)
         } else {
-            let mut reply = answer.json(&format!("reading the flag {name}"))?;
+            let mut reply = response.json(&format!("reading the flag {name}"))?;
             let version = reply["version"].as_str().and_then(|version| version.parse().ok());
             (reply["flag"].take(), version.unwrap_or_default())
         };
         change(&mut flag);
         self.put(name, flag.to_string().into(), Some(version)).await?;
         if is_new {
-            let all = self.client.ask(Method::GET, FLAGS, "", WHAT).await?;
+            let all = self.client.request_json(Method::GET, FLAGS, "", WHAT).await?;
             let names = output::items(&all).iter().filter_map(|flag| flag["name"].as_str());
-            output::note(&made(name, names));
+            output::note(&new_flag_notice(name, names));
         }
         Ok(())
     }
 }
 
-/// A name with a slip in it makes a flag that no app asks for.
-fn made<'a>(name: &str, all: impl Iterator<Item = &'a str>) -> String {
+/// The notice for a newly created flag. Suggests a similar name, since a typo creates a flag that no app uses.
+fn new_flag_notice<'a>(name: &str, all: impl Iterator<Item = &'a str>) -> String {
     match spellings::nearest(name, all.filter(|other| *other != name)) {
         None => format!("{name} is a new flag"),
         Some(near) => format!(
@@ -268,7 +272,7 @@ fn end_rollout(flag: &mut Value) {
     flag.as_object_mut().and_then(|flag| flag.remove("rollout"));
 }
 
-/// Ends the kill switch and a roll-out that was stopped; a flag that could only ever serve `off` then serves `on`.
+/// Enables the flag and removes a stopped roll-out. A flag that could only serve `off` then serves `on`.
 fn switch_on(flag: &mut Value) {
     flag["enabled"] = true.into();
     if flag["rollout"]["stopped"].is_object() {
@@ -280,8 +284,8 @@ fn switch_on(flag: &mut Value) {
     }
 }
 
-/// Gives `variant` to the keys that `steps` reach, and to no others by default. Where the flag does not say what the others get
-/// instead, the runtime asks for it.
+/// Rolls `variant` out in `steps`, and makes another variant the default. If it is unclear which, the default stays and
+/// the runtime rejects the document.
 fn roll_out(flag: &mut Value, variant: &str, steps: Vec<Value>) {
     flag["enabled"] = true.into();
     flag["rollout"] = json!({ "variant": variant, "steps": steps });
@@ -303,7 +307,7 @@ fn roll_out(flag: &mut Value, variant: &str, steps: Vec<Value>) {
     }
 }
 
-/// `5%:10m,25%:1h,100%`
+/// Parses steps such as `5%:10m,25%:1h,100%`.
 fn read_steps(text: &str) -> Result<Vec<Value>, Failure> {
     let step = |step: &str| {
         let (percent, time) = step.split_once(':').unwrap_or((step, "0s"));
@@ -318,7 +322,7 @@ fn read_steps(text: &str) -> Result<Vec<Value>, Failure> {
 }
 
 /// A flag as a row of the list.
-fn listed(reply: &Value) -> Value {
+fn list_row(reply: &Value) -> Value {
     let flag = &reply["flag"];
     let mut serves = match &flag["default"] {
         Value::String(variant) => variant.clone(),

@@ -1,4 +1,5 @@
-//! `outrigger group`: who shares the slots of a group, who owns which, where a key belongs; and how many slots there are.
+//! `outrigger group`: shows the members of a group, the owners of its slots and the slot of a key, and resizes the
+//! group.
 
 use super::{
     Context, Outcome,
@@ -10,42 +11,42 @@ use http::Method;
 use serde_json::json;
 use std::process::ExitCode;
 
-/// Look at groups, whose members share slots.
+/// Inspect groups, whose members share slots.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct GroupArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: GroupCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
-    /// Print who owns which slot, since which epoch.
+enum GroupCommand {
+    /// Print the owner and epoch of each slot.
     Status {
         #[command(flatten)]
-        group: Named,
+        group: GroupName,
         /// Only the slot that this key belongs to.
         #[arg(long, value_name = "KEY")]
         key: Option<String>,
     },
-    /// Print who is a member, with what capacity and how many slots.
+    /// Print the members, with their capacity and number of slots.
     Members {
         #[command(flatten)]
-        group: Named,
+        group: GroupName,
     },
-    /// Change how many slots the group has, while its members work.
+    /// Change the number of slots while the members keep running.
     Resize {
         #[command(flatten)]
-        group: Named,
-        /// How many.
+        group: GroupName,
+        /// The new number of slots.
         slots: u32,
     },
 }
 
 #[derive(Clone, Debug, clap::Args)]
-struct Named {
+struct GroupName {
     /// The group.
     name: String,
-    /// The lock component it lives in.
+    /// The lock component that stores the group.
     #[arg(long, value_name = "COMPONENT", default_value = "lockstore")]
     store: String,
     #[command(flatten)]
@@ -69,23 +70,25 @@ const MEMBERS: [Column; 5] = [
 ];
 
 pub(super) async fn run(args: GroupArgs, context: Context) -> Outcome {
-    let (group, columns, field): (_, &[Column], _) = match &args.verb {
-        Verb::Status { group, .. } | Verb::Resize { group, .. } => (group, &SLOTS, "slots"),
-        Verb::Members { group } => (group, &MEMBERS, "members"),
+    let (group, columns, field): (_, &[Column], _) = match &args.subcommand {
+        GroupCommand::Status { group, .. } | GroupCommand::Resize { group, .. } => {
+            (group, &SLOTS, "slots")
+        }
+        GroupCommand::Members { group } => (group, &MEMBERS, "members"),
     };
     let mut path =
         format!("/v1.0-alpha1/groups/{}/{}", segment(&group.store), segment(&group.name));
     let client = group.runtime.client(&context)?;
     let what = format!("group {}", group.name);
-    match &args.verb {
-        Verb::Resize { slots, .. } => {
-            let asked = json!({ "slots": slots }).to_string();
-            client.ask(Method::POST, &format!("{path}/resize"), asked, &what).await?;
+    match &args.subcommand {
+        GroupCommand::Resize { slots, .. } => {
+            let body = json!({ "slots": slots }).to_string();
+            client.request_json(Method::POST, &format!("{path}/resize"), body, &what).await?;
         }
-        Verb::Status { key: Some(key), .. } => path += &format!("?key={}", segment(key)),
+        GroupCommand::Status { key: Some(key), .. } => path += &format!("?key={}", segment(key)),
         _ => {}
     }
-    let reply = client.ask(Method::GET, &path, "", &what).await?;
-    output::rows(group.output.form(), columns, output::items(&reply[field]));
+    let reply = client.request_json(Method::GET, &path, "", &what).await?;
+    output::rows(group.output.format(), columns, output::items(&reply[field]));
     Ok(ExitCode::SUCCESS)
 }

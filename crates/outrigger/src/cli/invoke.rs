@@ -1,7 +1,7 @@
 //! `outrigger invoke APP METHOD`: one call through the runtime.
 
 use super::{
-    Context, Name, Outcome, output,
+    Context, Outcome, ProgramName, output,
     target::{PortArgs, bytes, content_type},
 };
 use crate::{
@@ -66,9 +66,9 @@ pub(super) struct InvokeArgs {
 
 pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
     let app = args.app.or(args.app_word).unwrap_or_default();
-    // As in Dapr's CLI, a folder of sockets has the one beside the app that is called.
-    let beside = args.from.as_deref().or(args.port.sockets.as_ref().map(|_| &*app));
-    let client = args.port.client(beside, &context)?;
+    // As in Dapr's CLI: in a folder of sockets, use the socket of the called app.
+    let caller = args.from.as_deref().or(args.port.sockets.as_ref().map(|_| &*app));
+    let client = args.port.client(caller, &context)?;
     let method = args.method.or(args.method_word).unwrap_or_default();
     let given = args.data.or_else(|| args.data_file.map(|file| format!("@{file}")));
     let body = given.as_deref().map(bytes).transpose()?.unwrap_or_default();
@@ -89,15 +89,15 @@ pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
         Failure::new("OUTR-0001", Exit::Usage, format!("{:?} is not an HTTP verb", args.verb))
     })?;
     let path = format!("/v1.0/invoke/{}/method/{}", segment(&app), method.trim_start_matches('/'));
-    let answer = client.send(verb, &path, &headers, body).await?;
-    let answered = answer.success(&format!("{app} answered {method}"))?;
-    if context.name != Name::Dapr {
-        output::raw(&answered);
+    let response = client.send(verb, &path, &headers, body).await?;
+    let response_body = response.success(&format!("{app} answered {method}"))?;
+    if context.name != ProgramName::Dapr {
+        output::raw(&response_body);
         return Ok(ExitCode::SUCCESS);
     }
-    if !answered.is_empty() {
-        output::line(&String::from_utf8_lossy(&answered));
+    if !response_body.is_empty() {
+        output::line(&String::from_utf8_lossy(&response_body));
     }
-    dapr_output::say(Mark::Success, "App invoked successfully");
+    dapr_output::print(Mark::Success, "App invoked successfully");
     Ok(ExitCode::SUCCESS)
 }

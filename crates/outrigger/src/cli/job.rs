@@ -10,18 +10,18 @@ use http::Method;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
-/// Have an app called at set times.
+/// Schedule calls of an app.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct JobArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: JobCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum JobCommand {
     /// Print the app's jobs, and when each is due.
     List {
-        /// Only those whose names begin with this.
+        /// Only jobs whose names have this prefix.
         #[arg(default_value = "")]
         prefix: String,
         #[command(flatten)]
@@ -38,22 +38,22 @@ enum Verb {
     Add {
         /// The job.
         name: String,
-        /// When it comes again, such as "@every 5m" or "0 30 8 * * 1-5".
+        /// The recurring schedule, such as "@every 5m" or "0 30 8 * * 1-5".
         #[arg(long, value_name = "SCHEDULE", required_unless_present = "due")]
         schedule: Option<String>,
-        /// When it comes first, or how long it is until then.
+        /// The first run: a time, or a delay.
         #[arg(long, value_name = "TIME")]
         due: Option<String>,
-        /// How often at most.
+        /// Maximum number of runs.
         #[arg(long, value_name = "COUNT")]
         repeats: Option<u32>,
-        /// What the app is given: JSON, `@file` or `-`.
+        /// The data passed to the app: JSON, `@file` or `-`.
         #[arg(long, value_name = "JSON")]
         data: Option<String>,
-        /// What is made up for of the times at which the app was not there: once, all or none.
+        /// Which runs to catch up on that were missed while the app was down: once, all or none.
         #[arg(long, value_name = "WORD", default_value = "once")]
         missed: String,
-        /// Replace a job that has the name.
+        /// Replace an existing job of this name.
         #[arg(long)]
         overwrite: bool,
         #[command(flatten)]
@@ -77,22 +77,34 @@ const JOBS: [Column; 4] = [
 
 pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
     let path = |name: &str| format!("/v1.0/jobs/{}", segment(name));
-    match args.verb {
-        Verb::List { prefix, client_args } => {
-            let asked = format!("/v1.0-alpha1/jobs?prefix={}", segment(&prefix));
-            let reply =
-                client_args.runtime.client(&context)?.ask(Method::GET, &asked, "", "jobs").await?;
-            output::rows(client_args.output.form(), &JOBS, output::items(&reply["jobs"]));
+    match args.subcommand {
+        JobCommand::List { prefix, client_args } => {
+            let uri = format!("/v1.0-alpha1/jobs?prefix={}", segment(&prefix));
+            let reply = client_args
+                .runtime
+                .client(&context)?
+                .request_json(Method::GET, &uri, "", "jobs")
+                .await?;
+            output::rows(client_args.output.format(), &JOBS, output::items(&reply["jobs"]));
         }
-        Verb::Show { name, client_args } => {
+        JobCommand::Show { name, client_args } => {
             let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
-            let reply = client.ask(Method::GET, &path(&name), "", &what).await?;
-            output::detail(client_args.output.form(), "name", &reply);
+            let reply = client.request_json(Method::GET, &path(&name), "", &what).await?;
+            output::detail(client_args.output.format(), "name", &reply);
         }
-        Verb::Add { name, schedule, due, repeats, data: given, missed, overwrite, client_args } => {
+        JobCommand::Add {
+            name,
+            schedule,
+            due,
+            repeats,
+            data: given,
+            missed,
+            overwrite,
+            client_args,
+        } => {
             let mut job = json!({ "missed": missed, "overwrite": overwrite });
             let given = given.as_deref().map(data).transpose()?;
-            // What is no JSON is a text.
+            // Data that is not JSON is sent as a string.
             let text = |given: &[u8]| Value::from(String::from_utf8_lossy(given));
             let given =
                 given.map(|given| serde_json::from_slice(&given).unwrap_or_else(|_| text(&given)));
@@ -108,15 +120,15 @@ pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
                 }
             }
             let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
-            client.ask(Method::POST, &path(&name), job.to_string(), &what).await?;
+            client.request_json(Method::POST, &path(&name), job.to_string(), &what).await?;
             let message = format!("{name} was added");
-            output::done(client_args.output.form(), &message, "name", &json!({ "name": name }));
+            output::done(client_args.output.format(), &message, "name", &json!({ "name": name }));
         }
-        Verb::Delete { name, client_args } => {
+        JobCommand::Delete { name, client_args } => {
             let (client, what) = (client_args.runtime.client(&context)?, format!("job {name}"));
-            client.ask(Method::DELETE, &path(&name), "", &what).await?;
+            client.request_json(Method::DELETE, &path(&name), "", &what).await?;
             let message = format!("{name} is gone");
-            output::done(client_args.output.form(), &message, "name", &json!({ "name": name }));
+            output::done(client_args.output.format(), &message, "name", &json!({ "name": name }));
         }
     }
     Ok(ExitCode::SUCCESS)

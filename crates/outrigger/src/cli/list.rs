@@ -1,4 +1,4 @@
-//! `outrigger list`: what runs on this machine. JSON has the field names of `dapr list`.
+//! `outrigger list`: the apps that run on this machine. JSON has the field names of `dapr list`.
 
 use super::{
     Context, Outcome,
@@ -29,7 +29,7 @@ const COLUMNS: [Column; 9] = [
 
 pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
     let running = context.running();
-    let instances = registry::ask_all(&running, &context).await.instances;
+    let instances = registry::query_all(&running, &context).await.instances;
     let mut rows = Vec::new();
     for runtime in &running {
         let reported = instances.get(&i64::from(runtime.pid)).into_iter().flatten();
@@ -60,10 +60,10 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
             }));
         }
     }
-    if rows.is_empty() && args.output.form() == OutputFormat::Table {
+    if rows.is_empty() && args.output.format() == OutputFormat::Table {
         output::note("nothing is running; start something with `outrigger run`");
     } else {
-        output::rows(args.output.form(), &COLUMNS, &rows);
+        output::rows(args.output.format(), &COLUMNS, &rows);
     }
     Ok(ExitCode::SUCCESS)
 }

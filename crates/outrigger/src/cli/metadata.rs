@@ -1,4 +1,4 @@
-//! `outrigger metadata`: what a runtime says about itself.
+//! `outrigger metadata`: prints the metadata of a runtime.
 
 use super::{
     Context, Outcome,
@@ -8,7 +8,7 @@ use super::{
 use http::Method;
 use std::process::ExitCode;
 
-/// Show what a runtime says about itself.
+/// Show the metadata of a runtime.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct MetadataArgs {
     #[command(flatten)]
@@ -19,7 +19,7 @@ pub(super) struct MetadataArgs {
 
 pub(super) async fn run(args: MetadataArgs, context: Context) -> Outcome {
     let client = args.target.client(&context)?;
-    let reply = client.ask(Method::GET, "/v1.0/metadata", "", "reading metadata").await?;
-    output::detail(args.output.form(), "id", &reply);
+    let reply = client.request_json(Method::GET, "/v1.0/metadata", "", "reading metadata").await?;
+    output::detail(args.output.format(), "id", &reply);
     Ok(ExitCode::SUCCESS)
 }

@@ -1,8 +1,8 @@
 //! The command line: one file per command, its flags, help, work and errors together.
 //!
-//! The binary answers to three names: its own, `daprd` (then it is `sidecar`) and `dapr` (then its own commands, printed
-//! the way tools that drive Dapr's CLI expect). Data goes to stdout, everything else to stderr, and the exit
-//! code says what to do next ([`crate::failure::Exit`]).
+//! The binary can be started under three names: its own, `daprd` (which runs `sidecar`) and `dapr` (its own commands,
+//! with the output that tools expect of Dapr's CLI). Data goes to stdout, everything else to stderr, and the exit code
+//! gives the kind of failure ([`crate::failure::Exit`]).
 
 mod argv;
 mod backup;
@@ -44,7 +44,7 @@ use crate::{
     settings::{Environment, Layers, flags::Flags},
     supervise,
 };
-use argv::Name;
+use argv::ProgramName;
 use clap::{CommandFactory, Parser, Subcommand};
 use outrigger_kernel::TokioWorld;
 use std::{
@@ -66,22 +66,22 @@ use std::{
 )]
 struct CommandLine {
     #[command(flatten)]
-    global: Global,
+    global: GlobalArgs,
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: CliCommand,
 }
 
-/// What every command can be told.
+/// Options of every command.
 #[derive(Clone, Debug, clap::Args)]
-struct Global {
+struct GlobalArgs {
     /// Settings file [default: outrigger.yaml here, in ~/.config/outrigger or in /etc/outrigger].
     #[arg(long = "settings", global = true, value_name = "FILE", env = "OUTRIGGER_SETTINGS")]
     settings: Option<PathBuf>,
 }
 
-// What each is for stands at its arguments.
+// The help of each command is the doc comment of its arguments.
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum CliCommand {
     Run(Box<run::RunArgs>),
     #[command(alias = "daprd")]
     Sidecar(Box<sidecar::SidecarArgs>),
@@ -118,19 +118,19 @@ enum Verb {
     /// One service of the demo.
     #[command(hide = true)]
     DemoService {
-        /// Which.
+        /// The service.
         name: String,
     },
 }
 
-/// What a command gets to work with.
+/// The environment that a command runs in.
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
-    /// The name we were started under.
-    name: Name,
-    /// The variables of the process.
+    /// The program name that the binary was started under.
+    name: ProgramName,
+    /// The environment variables of the process.
     environment: Environment,
-    /// The settings file asked for.
+    /// The settings file given with `--settings`.
     settings: Option<PathBuf>,
     /// The command line as given.
     line: String,
@@ -138,17 +138,17 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// The runtimes that run here, oldest first.
+    /// The runtimes on this machine, oldest first.
     fn running(&self) -> Vec<Running> {
         running::all(&running::folder(&self.environment))
     }
 
-    /// Their apps.
+    /// The apps of all runtimes on this machine.
     fn running_apps(&self) -> impl Iterator<Item = RunningApp> {
         self.running().into_iter().flat_map(|runtime| runtime.apps)
     }
 
-    /// The settings that `flags` and what is under them come to, and the file that took part.
+    /// Merges settings file, environment and `flags`. Also returns the path of the file, if one was read.
     fn layers(&self, flags: &Flags) -> Result<(Layers, Option<PathBuf>), Failure> {
         flags.layers(self.settings.as_deref(), &self.environment)
     }
@@ -162,15 +162,15 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     if arguments.get(1).is_some_and(|first| first == supervise::SHIM) {
         return ExitCode::from(supervise::exec(arguments.get(2..).unwrap_or_default()));
     }
-    // Huge pages make an idle runtime several times as large. Where the kernel hands them out unasked, decline.
+    // Transparent huge pages make an idle runtime several times as large, so disable them.
     let _ = nix::sys::prctl::set_thp_disable(true);
-    let name = Name::of(arguments.first());
+    let name = ProgramName::of(arguments.first());
     let shown: Vec<_> = arguments.iter().skip(1).map(|word| word.to_string_lossy()).collect();
     let shown = shown.join(" ");
     let line = match CommandLine::try_parse_from(argv::normalise(name, arguments)) {
         Ok(line) => line,
         Err(error) => {
-            // Help and version are answers, not errors: clap knows which stream and code each takes.
+            // clap also reports help and version as errors, and picks the right stream and exit code for them.
             drop(error.print());
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -184,11 +184,15 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Runs a command on a runtime of its own: on two to four threads where it serves, so that an idle runtime is small and a busy
-/// one still uses a laptop, and on this one where it makes a few calls and ends.
-fn run(CommandLine { global, verb }: CommandLine, name: Name, shown: String) -> Outcome {
-    let mut builder = match verb {
-        Verb::Run(_) | Verb::Sidecar(_) | Verb::Demo(_) => {
+/// Runs a command on a new tokio runtime. Servers get two to four threads, which keeps an idle process small and still
+/// loads a laptop; short-lived commands run on the current thread.
+fn run(
+    CommandLine { global, subcommand }: CommandLine,
+    name: ProgramName,
+    shown: String,
+) -> Outcome {
+    let mut builder = match subcommand {
+        CliCommand::Run(_) | CliCommand::Sidecar(_) | CliCommand::Demo(_) => {
             let cores = std::thread::available_parallelism().map_or(2, usize::from);
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             builder.worker_threads(cores.clamp(2, 4)).thread_name("outrigger");
@@ -203,52 +207,56 @@ fn run(CommandLine { global, verb }: CommandLine, name: Name, shown: String) -> 
     let outcome = runtime.block_on(async {
         let (environment, world) = (Environment::of_process(), TokioWorld::new());
         let settings = global.settings;
-        dispatch(verb, Context { name, environment, settings, line: shown, world }).await
+        dispatch(subcommand, Context { name, environment, settings, line: shown, world }).await
     });
-    // What still runs has been asked to end; a blocking call that does not return must not keep us.
+    // Remaining tasks have been asked to stop; a stuck blocking call must not delay the exit.
     runtime.shutdown_background();
     outcome
 }
 
-fn dispatch(verb: Verb, context: Context) -> Pin<Box<dyn Future<Output = Outcome>>> {
-    match verb {
-        Verb::Run(args) => Box::pin(run::run(*args, context)),
-        Verb::Sidecar(args) => Box::pin(sidecar::run(*args, context)),
-        Verb::Demo(args) => Box::pin(async { with_code(demo::run(args, context.world).await) }),
-        Verb::DemoService { name } => Box::pin(async move {
+fn dispatch(subcommand: CliCommand, context: Context) -> Pin<Box<dyn Future<Output = Outcome>>> {
+    match subcommand {
+        CliCommand::Run(args) => Box::pin(run::run(*args, context)),
+        CliCommand::Sidecar(args) => Box::pin(sidecar::run(*args, context)),
+        CliCommand::Demo(args) => {
+            Box::pin(async { with_code(demo::run(args, context.world).await) })
+        }
+        CliCommand::DemoService { name } => Box::pin(async move {
             with_code(demo::service(&name, context.world).await.map(|()| ExitCode::SUCCESS))
         }),
-        Verb::Invoke(args) => Box::pin(invoke::run(args, context)),
-        Verb::State(args) => Box::pin(state::run(args, context)),
-        Verb::Publish(args) => Box::pin(publish::run(args, context)),
-        Verb::Topic(args) => Box::pin(topic::run(args, context)),
-        Verb::DeadLetter(args) => Box::pin(dead_letter::run(args, context)),
-        Verb::Lock(args) => Box::pin(lock::run(args, context)),
-        Verb::Elect(args) => Box::pin(lock::elect(args, context)),
-        Verb::Group(args) => Box::pin(group::run(args, context)),
-        Verb::Workflow(args) => Box::pin(workflow::run(args, context)),
-        Verb::Job(args) => Box::pin(job::run(args, context)),
-        Verb::Metadata(args) => Box::pin(metadata::run(args, context)),
-        Verb::Stop(args) => Box::pin(stop::run(args, context)),
-        Verb::Backup(args) => Box::pin(backup::backup(args, context)),
-        Verb::Restore(args) => Box::pin(backup::restore(args, context)),
-        Verb::Verify(args) => Box::pin(ready(backup::verify(&args, &context))),
-        Verb::Ca(args) => Box::pin(ca::run(args, context)),
-        Verb::Cluster(args) => Box::pin(cluster::run(args, context)),
-        Verb::List(args) => Box::pin(list::run(args, context)),
-        Verb::Doctor(args) => Box::pin(doctor::run(args, context)),
-        Verb::Config(args) => Box::pin(config::run(*args, context)),
-        Verb::Flag(args) => Box::pin(flag::run(*args, context)),
-        Verb::Policy(args) => Box::pin(policy::run(*args, context)),
-        Verb::K8s(args) => Box::pin(ready(k8s::run(&args))),
-        Verb::Explain(args) => Box::pin(ready(explain::run(&args))),
-        Verb::Completion(args) => Box::pin(ready(completion::run(&args, CommandLine::command()))),
-        Verb::Version(args) => Box::pin(ready(version::run(&args))),
-        Verb::Dapr(word) => Box::pin(ready(dapr_commands::run(&word))),
+        CliCommand::Invoke(args) => Box::pin(invoke::run(args, context)),
+        CliCommand::State(args) => Box::pin(state::run(args, context)),
+        CliCommand::Publish(args) => Box::pin(publish::run(args, context)),
+        CliCommand::Topic(args) => Box::pin(topic::run(args, context)),
+        CliCommand::DeadLetter(args) => Box::pin(dead_letter::run(args, context)),
+        CliCommand::Lock(args) => Box::pin(lock::run(args, context)),
+        CliCommand::Elect(args) => Box::pin(lock::elect(args, context)),
+        CliCommand::Group(args) => Box::pin(group::run(args, context)),
+        CliCommand::Workflow(args) => Box::pin(workflow::run(args, context)),
+        CliCommand::Job(args) => Box::pin(job::run(args, context)),
+        CliCommand::Metadata(args) => Box::pin(metadata::run(args, context)),
+        CliCommand::Stop(args) => Box::pin(stop::run(args, context)),
+        CliCommand::Backup(args) => Box::pin(backup::backup(args, context)),
+        CliCommand::Restore(args) => Box::pin(backup::restore(args, context)),
+        CliCommand::Verify(args) => Box::pin(ready(backup::verify(&args, &context))),
+        CliCommand::Ca(args) => Box::pin(ca::run(args, context)),
+        CliCommand::Cluster(args) => Box::pin(cluster::run(args, context)),
+        CliCommand::List(args) => Box::pin(list::run(args, context)),
+        CliCommand::Doctor(args) => Box::pin(doctor::run(args, context)),
+        CliCommand::Config(args) => Box::pin(config::run(*args, context)),
+        CliCommand::Flag(args) => Box::pin(flag::run(*args, context)),
+        CliCommand::Policy(args) => Box::pin(policy::run(*args, context)),
+        CliCommand::K8s(args) => Box::pin(ready(k8s::run(&args))),
+        CliCommand::Explain(args) => Box::pin(ready(explain::run(&args))),
+        CliCommand::Completion(args) => {
+            Box::pin(ready(completion::run(&args, CommandLine::command())))
+        }
+        CliCommand::Version(args) => Box::pin(ready(version::run(&args))),
+        CliCommand::Dapr(word) => Box::pin(ready(dapr_commands::run(&word))),
     }
 }
 
-/// An error without a code of its own, from code that is not ours to give codes to.
+/// Converts an error that has no code into the generic failure `OUTR-0030`.
 fn with_code(outcome: anyhow::Result<ExitCode>) -> Outcome {
     outcome.map_err(|error| {
         let failure = Failure::new("OUTR-0030", Exit::Failed, error.to_string());

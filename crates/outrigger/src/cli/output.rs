@@ -24,20 +24,20 @@ pub(super) enum OutputFormat {
     Env,
 }
 
-/// `-o`, for commands that read.
+/// `-o`, for commands that print results.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(super) struct OutputArgs {
-    /// Form of the answer.
+    /// Output format.
     #[arg(short = 'o', long = "output", value_enum, default_value_t, value_name = "FORM")]
-    form: OutputFormat,
+    format: OutputFormat,
     /// Short for `-o json`.
-    #[arg(long, conflicts_with = "form")]
+    #[arg(long, conflicts_with = "format")]
     json: bool,
 }
 
 impl OutputArgs {
-    pub(super) fn form(self) -> OutputFormat {
-        if self.json { OutputFormat::Json } else { self.form }
+    pub(super) fn format(self) -> OutputFormat {
+        if self.json { OutputFormat::Json } else { self.format }
     }
 }
 
@@ -45,10 +45,10 @@ impl OutputArgs {
 pub(super) struct Column(pub(super) &'static str, pub(super) &'static str);
 
 /// Prints `rows`, which are objects. The first column is the name.
-pub(super) fn rows(form: OutputFormat, columns: &[Column], rows: &[Value]) {
-    match form {
-        OutputFormat::Table => in_columns(columns, rows),
-        OutputFormat::Json | OutputFormat::Yaml => document(form, &Value::Array(rows.to_vec())),
+pub(super) fn rows(format: OutputFormat, columns: &[Column], rows: &[Value]) {
+    match format {
+        OutputFormat::Table => print_table(columns, rows),
+        OutputFormat::Json | OutputFormat::Yaml => document(format, &Value::Array(rows.to_vec())),
         OutputFormat::Jsonl => rows.iter().for_each(|row| line(&row.to_string())),
         OutputFormat::Name => {
             let name = columns.first().map_or("", |column| column.1);
@@ -65,30 +65,30 @@ pub(super) fn rows(form: OutputFormat, columns: &[Column], rows: &[Value]) {
     }
 }
 
-/// Prints what was done: `message` for people, the field `name` of `done` or all of them for programs.
-pub(super) fn done(form: OutputFormat, message: &str, name: &str, done: &Value) {
-    match form {
+/// Prints the result of an action: `message` as the table format, else `done`, or only its field `name`.
+pub(super) fn done(format: OutputFormat, message: &str, name: &str, done: &Value) {
+    match format {
         OutputFormat::Table => line(message),
         OutputFormat::Name => line(&cell(&done[name])),
-        OutputFormat::Env => rows(form, &[], std::slice::from_ref(done)),
-        form => document(form, done),
+        OutputFormat::Env => rows(format, &[], std::slice::from_ref(done)),
+        format => document(format, done),
     }
 }
 
-/// Prints one thing with all that is known of it, whose `name` is a field: YAML for people.
-pub(super) fn detail(form: OutputFormat, name: &str, value: &Value) {
-    match form {
+/// Prints one object in full, with YAML as the table format. `name` is the field that holds its name.
+pub(super) fn detail(format: OutputFormat, name: &str, value: &Value) {
+    match format {
         OutputFormat::Table => document(OutputFormat::Yaml, value),
-        form => done(form, "", name, value),
+        format => done(format, "", name, value),
     }
 }
 
 /// Prints one document: JSON indented for people and one line for programs, or YAML.
-pub(super) fn document(form: OutputFormat, value: &Value) {
-    let text = match form {
+pub(super) fn document(format: OutputFormat, value: &Value) {
+    let text = match format {
         OutputFormat::Yaml => serde_saphyr::to_string(value).unwrap_or_else(|_| value.to_string()),
         OutputFormat::Jsonl => value.to_string(),
-        _ if io::stdout().is_terminal() || form == OutputFormat::Table => {
+        _ if io::stdout().is_terminal() || format == OutputFormat::Table => {
             serde_json::to_string_pretty(value).unwrap_or_else(|_| value.to_string())
         }
         _ => value.to_string(),
@@ -96,10 +96,10 @@ pub(super) fn document(form: OutputFormat, value: &Value) {
     line(text.trim_end());
 }
 
-/// Prints bytes as they are, and an end of line when a person reads them.
+/// Prints bytes unchanged; on a terminal, adds a final newline if it is missing.
 pub(super) fn raw(bytes: &[u8]) {
     let mut out = io::stdout().lock();
-    // A reader that has seen enough (`| head -1`) closes the pipe: that is no failure of ours.
+    // A closed pipe (`| head -1`) is not an error.
     drop(out.write_all(bytes));
     if out.is_terminal() && !bytes.ends_with(b"\n") {
         drop(out.write_all(b"\n"));
@@ -107,29 +107,29 @@ pub(super) fn raw(bytes: &[u8]) {
     drop(out.flush());
 }
 
-/// Prints one line.
+/// Prints one line to stdout.
 pub(super) fn line(text: &str) {
     drop(writeln!(io::stdout().lock(), "{text}"));
 }
 
-/// Prints one line that is not data.
+/// Prints one line to stderr.
 pub(super) fn note(text: &str) {
     drop(writeln!(io::stderr().lock(), "{text}"));
 }
 
-fn in_columns(columns: &[Column], rows: &[Value]) {
+fn print_table(columns: &[Column], rows: &[Value]) {
     let titles = columns.iter().map(|column| column.0.to_owned()).collect();
     let body = rows.iter().map(|row| columns.iter().map(|column| cell(&row[column.1])).collect());
     let cells: Vec<Vec<String>> = std::iter::once(titles).chain(body).collect();
-    table::lines(&cells, table::room()).iter().for_each(|text| line(text));
+    table::lines(&cells, table::max_width()).iter().for_each(|text| line(text));
 }
 
-/// The items of a list; none where it is no list.
+/// The items of a JSON array; empty for any other value.
 pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A value as people read it.
+/// Formats a value for a table cell.
 pub(super) fn cell(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -138,13 +138,13 @@ pub(super) fn cell(value: &Value) -> String {
     }
 }
 
-/// A time in milliseconds since 1970 as people read it.
+/// Formats Unix milliseconds as an RFC 3339 timestamp.
 pub(super) fn time(millis: u64) -> String {
     let signed = i64::try_from(millis).unwrap_or(i64::MAX);
     Timestamp::from_millisecond(signed).map_or_else(|_| millis.to_string(), |at| at.to_string())
 }
 
-/// `httpPort` and `http.port` are `HTTP_PORT`.
+/// The shell variable for a field: `httpPort` and `http.port` become `HTTP_PORT`.
 fn shell_name(field: &str) -> String {
     let mut name = String::with_capacity(field.len() + 4);
     for c in field.chars() {

@@ -11,7 +11,7 @@ use crate::{
     failure::{Exit, Failure},
     node::{
         Notice, ineffective,
-        policies::{Explained, Policies},
+        policies::{Policies, PolicyPart},
         resource_paths, resources,
     },
     running::RunningApp,
@@ -26,28 +26,28 @@ use outrigger_resources::{
 use serde_json::{Value, json};
 use std::{path::Path, process::ExitCode};
 
-/// See what stands between calls and their targets.
+/// Inspect and override resiliency policies.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PolicyArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: PolicyCommand,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-enum Verb {
+enum PolicyCommand {
     /// Print the policy of a target, outermost part first, and where each part comes from.
     Explain(PolicyExplainArgs),
-    /// Print how the policy of a target stands in a running runtime: breakers, faults, cache.
+    /// Print the state of a target's policy in a running runtime: breakers, faults, cache.
     Status(LiveArgs),
-    /// Hold the circuit breakers of a target open: nothing is called any more.
+    /// Force the circuit breakers of a target open: all calls are rejected.
     Open(LiveArgs),
-    /// Hold them closed: everything is called, whatever fails.
+    /// Force the circuit breakers closed: all calls pass, whatever fails.
     Close(LiveArgs),
-    /// Let them stand for themselves again.
+    /// Return the circuit breakers to automatic operation.
     Auto(LiveArgs),
-    /// End the faults on purpose before their time.
+    /// Stop fault injection early.
     StopFaults(LiveArgs),
-    /// Empty the cache that the target's answers are kept in.
+    /// Clear the target's response cache.
     ClearCache(LiveArgs),
     /// Print the settings that policies can have in resources of kind Resiliency.
     Settings(SettingsArgs),
@@ -57,7 +57,7 @@ enum Verb {
 
 #[derive(Clone, Debug, clap::Args)]
 struct SettingsArgs {
-    /// Where such policies stand under `policies`, for instance `timeouts`; all of them without it.
+    /// The key under `policies`, for instance `timeouts` [default: all].
     group: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
@@ -83,32 +83,33 @@ struct PolicyExplainArgs {
     flags: Flags,
 }
 
-/// The caller, where none is named.
+/// The default app id of the caller.
 const CALLER: &str = "app";
 
 pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
-    let (verb, live) = match &args.verb {
-        Verb::Explain(args) => return explain(args, &context),
-        Verb::Settings(args) => return settings(args),
-        Verb::Schema => {
+    let (action, live) = match &args.subcommand {
+        PolicyCommand::Explain(args) => return explain(args, &context),
+        PolicyCommand::Settings(args) => return settings(args),
+        PolicyCommand::Schema => {
             output::document(OutputFormat::Table, &resiliency_schema());
             return Ok(ExitCode::SUCCESS);
         }
-        Verb::Status(live) => (None, live),
-        Verb::Open(live) => (Some("open"), live),
-        Verb::Close(live) => (Some("close"), live),
-        Verb::Auto(live) => (Some("auto"), live),
-        Verb::StopFaults(live) => (Some("stop-faults"), live),
-        Verb::ClearCache(live) => (Some("clear-cache"), live),
+        PolicyCommand::Status(live) => (None, live),
+        PolicyCommand::Open(live) => (Some("open"), live),
+        PolicyCommand::Close(live) => (Some("close"), live),
+        PolicyCommand::Auto(live) => (Some("auto"), live),
+        PolicyCommand::StopFaults(live) => (Some("stop-faults"), live),
+        PolicyCommand::ClearCache(live) => (Some("clear-cache"), live),
     };
     let path = format!("/v1.0-alpha1/policies/{}", segment(&live.target));
-    let (method, path) = match verb {
+    let (method, path) = match action {
         None => (Method::GET, path),
-        Some(verb) => (Method::POST, format!("{path}/{verb}")),
+        Some(action) => (Method::POST, format!("{path}/{action}")),
     };
     let client = live.runtime.client(&context)?;
-    let reply = client.ask(method, &path, "", &format!("the policy of {}", live.target)).await?;
-    output::rows(live.output.form(), &STATUS_COLUMNS, &status_rows(&reply));
+    let reply =
+        client.request_json(method, &path, "", &format!("the policy of {}", live.target)).await?;
+    output::rows(live.output.format(), &STATUS_COLUMNS, &status_rows(&reply));
     Ok(ExitCode::SUCCESS)
 }
 
@@ -135,7 +136,7 @@ fn settings(args: &SettingsArgs) -> Outcome {
         Column("DEFAULT", "default"),
         Column("MEANS", "means"),
     ];
-    output::rows(args.output.form(), &columns, &rows);
+    output::rows(args.output.format(), &columns, &rows);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -146,12 +147,12 @@ const STATUS_COLUMNS: [Column; 4] = [
     Column("DETAIL", "detail"),
 ];
 
-/// How a policy stands, a row for each part.
+/// The state of a policy, one row for each part.
 fn status_rows(reply: &Value) -> Vec<Value> {
     let mut rows = Vec::new();
-    let mut add = |part: &str, operation: &str, stands: &str, detail: String| {
+    let mut add = |part: &str, operation: &str, state: &str, detail: String| {
         let row =
-            json!({ "part": part, "operation": operation, "stands": stands, "detail": detail });
+            json!({ "part": part, "operation": operation, "stands": state, "detail": detail });
         rows.push(row);
     };
     let breakers = &reply["breakers"];
@@ -190,7 +191,7 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
     let (layers, _) = context.layers(&args.flags)?;
     let mut app = AppSettings::read(&layers, CALLER, false)?;
     if app.resources.is_empty() {
-        // What is in force, if it runs; else what `run` would read here.
+        // The resources of the running app, else the ones that `run` would read here.
         match running_app(&app.id, &layers, context) {
             Some(running) => (app.id, app.resources) = (running.app_id, running.resources),
             None => app.resources = resource_paths(&[], Path::new("")),
@@ -217,7 +218,7 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
         _ => None,
     });
     let rows = match component {
-        Some(component) => of_component(&policies, &args.target, component.block())?,
+        Some(component) => component_rows(&policies, &args.target, component.block())?,
         None => {
             let named = |body: &&Body| match body {
                 Body::HttpEndpoint(endpoint) => endpoint.head.name == args.target,
@@ -225,17 +226,17 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
             };
             let is_external = args.target.contains("://") || bodies.iter().any(named);
             let end = end(&layers, &app);
-            of_calls(&policies, &args.target, end, is_external)?
+            call_rows(&policies, &args.target, end, is_external)?
         }
     };
-    print(args.output.form(), &rows);
-    if args.output.form() == OutputFormat::Table && rows.is_empty() {
+    print(args.output.format(), &rows);
+    if args.output.format() == OutputFormat::Table && rows.is_empty() {
         output::note("no policy applies: there is one attempt, and it ends when its caller says");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// The policies that are for other callers than the one they are explained for.
+/// A warning for each resiliency resource whose scopes exclude `app`.
 fn out_of_scope(resources: &[Resource], app: &AppSettings) -> Vec<String> {
     let namespace = Some(app.namespace.as_str());
     let policies = resources.iter().filter(|one| matches!(one.body, Body::Resiliency(_)));
@@ -253,7 +254,7 @@ fn out_of_scope(resources: &[Resource], app: &AppSettings) -> Vec<String> {
     warnings.collect()
 }
 
-/// The running app that is meant: the one named, by id or port, else the first.
+/// The running app selected by id or port, else the first one.
 fn running_app(id: &str, layers: &Layers, context: &Context) -> Option<RunningApp> {
     let port = layers.entry("http.port").filter(|_| layers.is_set("http.port"));
     let port = port.and_then(|port| port.values.first()?.parse::<u16>().ok());
@@ -264,29 +265,29 @@ fn running_app(id: &str, layers: &Layers, context: &Context) -> Option<RunningAp
     })
 }
 
-fn explained(way: &str, part: &Explained) -> Value {
-    json!({ "way": way, "part": part.part, "does": part.says, "from": part.from })
+fn explained(direction_name: &str, part: &PolicyPart) -> Value {
+    json!({ "way": direction_name, "part": part.part, "does": part.description, "from": part.from })
 }
 
-/// What ends every call.
-fn end(layers: &Layers, app: &AppSettings) -> Explained {
+/// Describes the timeout that applies to every call.
+fn end(layers: &Layers, app: &AppSettings) -> PolicyPart {
     let is_set = layers.is_set("calls.timeout");
     let idle_timeout = app.api.call_timeout;
-    let (says, from) = match layers.origin("calls.timeout") {
+    let (description, from) = match layers.origin("calls.timeout") {
         origin if is_set => (
             format!("when its caller says, else after {idle_timeout:?} in which nothing moves"),
             format!("calls.timeout: {origin}"),
         ),
         _ => ("when its caller says, or leaves".to_owned(), "built-in default".to_owned()),
     };
-    Explained { part: "end", says, from }
+    PolicyPart { part: "end", description, from }
 }
 
-/// What stands between calls and an app, or a service outside: that one is not waited for, and has no runtime beside it.
-fn of_calls(
+/// The policy rows for calls to an app or external service. An external service has no reconnect or inbound policy.
+fn call_rows(
     policies: &Policies<'_>,
     target: &str,
-    end: Explained,
+    end: PolicyPart,
     is_external: bool,
 ) -> Result<Vec<Value>, Failure> {
     let effective = policies.app(Some(target))?;
@@ -294,7 +295,7 @@ fn of_calls(
     parts.extend(effective.explained());
     for breaker in parts.iter_mut().filter(|part| part.part == "breaker") {
         breaker
-            .says
+            .description
             .push_str("; one for each path, and one for all when no instance can be reached");
     }
     if effective.policy.retry.is_none() && !is_external {
@@ -307,7 +308,11 @@ fn of_calls(
     Ok(rows)
 }
 
-fn of_component(policies: &Policies<'_>, target: &str, block: &str) -> Result<Vec<Value>, Failure> {
+fn component_rows(
+    policies: &Policies<'_>,
+    target: &str,
+    block: &str,
+) -> Result<Vec<Value>, Failure> {
     let block = match block {
         "state" => ComponentBlock::Statestore,
         "pubsub" => ComponentBlock::Pubsub,
@@ -318,31 +323,33 @@ fn of_component(policies: &Policies<'_>, target: &str, block: &str) -> Result<Ve
         }
     };
     let mut rows = Vec::new();
-    for (way, direction) in [("outbound", Direction::Outbound), ("inbound", Direction::Inbound)] {
+    for (direction_name, direction) in
+        [("outbound", Direction::Outbound), ("inbound", Direction::Inbound)]
+    {
         let effective = policies.of_component(target, block, direction)?;
-        rows.extend(effective.explained().iter().map(|part| explained(way, part)));
+        rows.extend(effective.explained().iter().map(|part| explained(direction_name, part)));
     }
     Ok(rows)
 }
 
-fn print(form: OutputFormat, rows: &[Value]) {
+fn print(format: OutputFormat, rows: &[Value]) {
     let columns = [
         Column("PART", "part"),
         Column("WAY", "way"),
         Column("DOES", "does"),
         Column("FROM", "from"),
     ];
-    output::rows(form, &columns, rows);
+    output::rows(format, &columns, rows);
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Explained, Policies, of_calls, out_of_scope};
+    use super::{Policies, PolicyPart, call_rows, out_of_scope};
     use crate::settings::{Layers, app::AppSettings};
     use std::path::Path;
 
     #[test]
-    fn policies_of_other_callers_are_named() {
+    fn policies_scoped_to_other_callers_are_reported() {
         let text = "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nmetadata: {name: shop}\nspec: {}\nscopes: [cart]\n";
         let (resources, _) = outrigger_resources::parse(Path::new("r.yaml"), text.as_bytes());
         let warnings = |id| {
@@ -354,10 +361,10 @@ mod tests {
     }
 
     #[test]
-    fn a_service_outside_is_not_waited_for() {
+    fn an_external_service_has_no_reconnect_policy() {
         let parts = |is_external| {
-            let end = Explained { part: "end", says: String::new(), from: String::new() };
-            let rows = of_calls(&Policies::new(Vec::new()), "shop", end, is_external).unwrap();
+            let end = PolicyPart { part: "end", description: String::new(), from: String::new() };
+            let rows = call_rows(&Policies::new(Vec::new()), "shop", end, is_external).unwrap();
             rows.iter().map(|row| row["part"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(parts(false), ["end", "reconnect"]);

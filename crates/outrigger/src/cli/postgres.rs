@@ -1,4 +1,4 @@
-//! What `restore` and `doctor` do with a store in PostgreSQL.
+//! Access to a store in PostgreSQL, for `restore` and `doctor`.
 
 use super::Context;
 use crate::failure::{Exit, Failure};
@@ -9,7 +9,7 @@ use outrigger_kernel::{Deadline, within};
 use std::{path::Path, sync::Arc, time::Duration};
 
 /// How long `doctor` waits for the server.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Database {
     /// Address and name, without the password.
@@ -37,7 +37,7 @@ impl Database {
 
     pub(super) async fn replication(&self, context: &Context) -> Result<Replication, Failure> {
         let world = &*context.world;
-        let asked = Replication::read(&self.connect, world);
+        let query = Replication::read(&self.connect, world);
         let failed = || {
             Failure::new(
                 "OUTR-0036",
@@ -45,13 +45,13 @@ impl Database {
                 format!("{} cannot be used", self.destination),
             )
         };
-        match within(world, Deadline::after(world, ANSWER_WITHIN), asked).await {
-            Ok(answer) => answer.map_err(|error| failed().why(error)),
+        match within(world, Deadline::after(world, RESPONSE_TIMEOUT), query).await {
+            Ok(result) => result.map_err(|error| failed().why(error)),
             Err(_) => Err(failed().why("it does not answer")),
         }
     }
 
-    /// Has `unpack` restore a backup into a temporary data folder, and copies that into the database.
+    /// Restores a backup into a temporary data folder with `unpack`, and imports that folder into the database.
     pub(super) async fn restore(
         &self,
         unpack: impl FnOnce(&Path) -> Result<Restored, Failure>,

@@ -1,7 +1,7 @@
 //! `outrigger publish PUBSUB TOPIC DATA`: one event.
 
 use super::{
-    Context, Name, Outcome,
+    Context, Outcome, ProgramName,
     output::cell,
     target::{TargetArgs, bytes, content_type, data},
 };
@@ -41,7 +41,7 @@ pub(super) struct PublishArgs {
     /// Metadata of the request: `name=value`, or a JSON object of texts; repeatable.
     #[arg(short = 'm', long = "metadata", value_name = "NAME=VALUE")]
     metadata: Vec<String>,
-    /// The content type [default: that of a CloudEvent, of JSON or of text, by what it is].
+    /// The content type [default: detected as CloudEvent, JSON or text].
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
     /// Publish as this app, as Dapr's CLI names it.
@@ -54,11 +54,11 @@ pub(super) struct PublishArgs {
 pub(super) async fn run(args: PublishArgs, context: Context) -> Outcome {
     let app_id = args.publish_app.or(args.target.app_id);
     let client = args.target.port.client(app_id.as_deref(), &context)?;
-    // `dapr publish --pubsub p --topic t` leaves no words for the first two places.
+    // With `--pubsub p --topic t`, the first positional argument is the data.
     let first = args.pubsub_word.clone().filter(|_| args.pubsub.is_some() && args.topic.is_some());
     let file = args.data_file.map(|file| format!("@{file}"));
     let event = file.or(args.data).or(args.data_word).or(first);
-    // What has a type may be anything; what has none is text.
+    // With a content type the data may be binary; without one it must be text.
     let read = if args.content_type.is_some() { bytes } else { data };
     let body = event.as_deref().map(read).transpose()?.unwrap_or_default();
     let pubsub = args.pubsub.or(args.pubsub_word).unwrap_or_default();
@@ -72,15 +72,16 @@ pub(super) async fn run(args: PublishArgs, context: Context) -> Outcome {
         path += &format!("metadata.{}={}", segment(&name), segment(&value));
     }
     let kind = args.content_type.as_deref().unwrap_or_else(|| event_type(&body));
-    let answer = client.send(Method::POST, &path, &[("content-type", kind)], body.clone()).await?;
-    answer.success(&format!("publishing to {topic} of {pubsub}"))?;
-    if context.name == Name::Dapr {
-        dapr_output::say(Mark::Success, "Event published successfully");
+    let response =
+        client.send(Method::POST, &path, &[("content-type", kind)], body.clone()).await?;
+    response.success(&format!("publishing to {topic} of {pubsub}"))?;
+    if context.name == ProgramName::Dapr {
+        dapr_output::print(Mark::Success, "Event published successfully");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// What to call `event` in a `content-type`: one with all attributes that a CloudEvent needs is published as it is.
+/// Detects the content type of `event`. An event with all required CloudEvents attributes is published unwrapped.
 fn event_type(event: &[u8]) -> &'static str {
     let attributes: Map<String, Value> = serde_json::from_slice(event).unwrap_or_default();
     let needed = ["specversion", "id", "source", "type"];
@@ -91,7 +92,7 @@ fn event_type(event: &[u8]) -> &'static str {
     }
 }
 
-/// `name=value`, or as Dapr's CLI takes it: `{"name": "value"}`.
+/// Parses `name=value`, or the form of Dapr's CLI: `{"name": "value"}`.
 fn metadata(given: &str) -> Result<Vec<(String, String)>, Failure> {
     if !given.trim_start().starts_with('{') {
         let (name, value) = given.split_once('=').unwrap_or((given, ""));

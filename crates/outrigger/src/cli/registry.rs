@@ -10,39 +10,42 @@ use std::{
     time::Duration,
 };
 
-/// How long one that does not answer keeps a command waiting.
+/// Timeout for each runtime's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What runtimes know.
+/// The merged registry views of all runtimes.
 pub(super) struct RegistryReport {
-    /// The instances of a process, by its id: what it says itself, or else what others say of it.
+    /// App instances by process id: as the process reports them, or else as other processes do.
     pub(super) instances: HashMap<i64, Vec<Value>>,
     /// The other hosts whose apps are called, by address.
     pub(super) hosts: BTreeMap<String, Value>,
 }
 
-pub(super) async fn ask_all(running: &[Running], context: &Context) -> RegistryReport {
+pub(super) async fn query_all(running: &[Running], context: &Context) -> RegistryReport {
     let ports = running.iter().filter_map(|runtime| Some(runtime.apps.first()?.http_port));
-    let answers = join_all(ports.map(|port| ask(port, "registry", TIMEOUT, context))).await;
+    let responses = join_all(ports.map(|port| query(port, "registry", TIMEOUT, context))).await;
     let mut instances: HashMap<i64, Vec<Value>> = HashMap::new();
     for own in [false, true] {
-        for answer in &answers {
+        for response in &responses {
             let mut reported: HashMap<i64, Vec<Value>> = HashMap::new();
-            for instance in items(&answer["instances"]).iter().filter(|one| one["own"] == own) {
+            for instance in items(&response["instances"]).iter().filter(|one| one["own"] == own) {
                 let pid = instance["pid"].as_i64().unwrap_or_default();
                 reported.entry(pid).or_default().push(instance.clone());
             }
             instances.extend(reported);
         }
     }
-    let hosts = answers.iter().flat_map(|answer| items(&answer["hosts"]));
-    let placed = |host: &Value| Some((host["host"].as_str()?.to_owned(), host.clone()));
-    RegistryReport { instances, hosts: hosts.filter_map(placed).collect() }
+    let hosts = responses.iter().flat_map(|response| items(&response["hosts"]));
+    let by_address = |host: &Value| Some((host["host"].as_str()?.to_owned(), host.clone()));
+    RegistryReport { instances, hosts: hosts.filter_map(by_address).collect() }
 }
 
-/// One that is stopped, of another release, or wants a token that was not given says nothing.
-pub(super) async fn ask(port: u16, what: &str, timeout: Duration, context: &Context) -> Value {
+/// Queries one runtime. Returns null if it is stopped, of another release, or requires a token that was not given.
+pub(super) async fn query(port: u16, what: &str, timeout: Duration, context: &Context) -> Value {
     let target = PortArgs { http_port: Some(port), timeout, sockets: None };
     let Ok(client) = target.client(None, context) else { return Value::Null };
-    client.ask(Method::GET, &format!("/v1.0-alpha1/{what}"), "", "").await.unwrap_or_default()
+    client
+        .request_json(Method::GET, &format!("/v1.0-alpha1/{what}"), "", "")
+        .await
+        .unwrap_or_default()
 }

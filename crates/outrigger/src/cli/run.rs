@@ -1,14 +1,14 @@
 //! `outrigger run`: an app, or all apps of a run file, with the runtime beside them in this one process.
 
 use super::{
-    Context, Name, Outcome, output,
+    Context, Outcome, ProgramName, output,
     sidecar::{log_settings, serve},
 };
 use crate::{
     dapr_output::{self, Mark},
     failure::{Exit, Failure},
     launch,
-    lifecycle::Options,
+    lifecycle::RunOptions,
     logging::{LineFormat, Sink},
     node::Notice,
     ports::WhenTaken,
@@ -33,7 +33,7 @@ pub(super) struct RunArgs {
 }
 
 pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
-    // Everything from the first stray word on is the app's; a flag there is a misspelt one of ours.
+    // Everything from the first unknown word on is the app's command, so a leading flag is a misspelt flag of `run`.
     if let Some(flag) = args.command.first().filter(|word| word.starts_with('-')) {
         return Err(Failure::new("OUTR-0001", Exit::Usage, format!("there is no flag {flag}"))
             .help(
@@ -41,11 +41,11 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
             ));
     }
     let (mut layers, _) = context.layers(&args.flags)?;
-    let as_dapr = context.name == Name::Dapr;
+    let as_dapr = context.name == ProgramName::Dapr;
     let launch = match &args.run_file {
         Some(path) => {
-            let ignored = layers.drop_flags(&launch::OF_ONE_APP);
-            let mut launch = launch::all_of_file(&layers, &context.environment, path)?;
+            let ignored = layers.drop_flags(&launch::PER_APP_KEYS);
+            let mut launch = launch::from_run_file(&layers, &context.environment, path)?;
             if !ignored.is_empty() {
                 launch.notices.push(ignored_flags(&ignored, as_dapr));
             }
@@ -60,14 +60,14 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
     };
     let mut log =
         log_settings(&layers, &context, &launch, ("text", LineFormat::Short, Sink::Stderr));
-    if !layers.is_set("log.level") && log.shape == LineFormat::Short {
-        // The screen belongs to the apps; what the person must see is printed as notices.
+    if !layers.is_set("log.level") && log.line_format == LineFormat::Short {
+        // Leave the terminal to the apps' output; important messages are printed as notices.
         "warn".clone_into(&mut log.level);
         if launch.apps.iter().any(|app| app.settings.api.log_requests) {
             log.level.push_str(",outrigger::api=info");
         }
     }
-    let options = Options {
+    let options = RunOptions {
         line: context.line,
         environment: context.environment,
         banner: true,
@@ -78,11 +78,11 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
     serve(launch, options, &log, &layers, context.world).await
 }
 
-/// Flags of one app say nothing about those of a run file.
+/// The warning that per-app flags have no effect together with a run file.
 fn ignored_flags(flags: &[String], as_dapr: bool) -> Notice {
     if as_dapr {
         let message = "The following flags are ignored when using --run-file and should be configured in the run file instead";
-        dapr_output::say(Mark::Warning, &format!("{message}: {}", flags.join(", ")));
+        dapr_output::print(Mark::Warning, &format!("{message}: {}", flags.join(", ")));
     }
     let flags = flags.join(", --");
     let text = format!("--{flags}: no effect here, since a run file says it for each app");

@@ -1,9 +1,9 @@
 //! `outrigger sidecar`: the runtime alone. Its flags, log lines and behaviour are those of `daprd`.
 
-use super::{Context, Name, Outcome, output};
+use super::{Context, Outcome, ProgramName, output};
 use crate::{
     launch::{self, Launch},
-    lifecycle::{self, Options},
+    lifecycle::{self, RunOptions},
     logging::{self, LineFormat, LogSettings, Sink},
     ports::WhenTaken,
     settings::{Layers, flags::Flags},
@@ -34,7 +34,7 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     let (mut layers, _) = context.layers(&args.flags)?;
-    if context.name == Name::Daprd {
+    if context.name == ProgramName::Daprd {
         layers.as_daprd();
     }
     if args.wait {
@@ -42,11 +42,11 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
         return lifecycle::wait_until_ready(port, context.world).await;
     }
     let mut launch = launch::sidecar(&layers, &context.environment)?;
-    // As Dapr: what the files say and no more.
-    launch.node.default_components = context.name != Name::Daprd;
-    let format = if context.name == Name::Daprd { "text" } else { "auto" };
+    // Like Dapr, `daprd` has no default components.
+    launch.node.default_components = context.name != ProgramName::Daprd;
+    let format = if context.name == ProgramName::Daprd { "text" } else { "auto" };
     let log = log_settings(&layers, &context, &launch, (format, LineFormat::Logfmt, Sink::Stdout));
-    let options = Options {
+    let options = RunOptions {
         line: context.line,
         environment: context.environment,
         banner: false,
@@ -57,10 +57,10 @@ pub(super) async fn run(args: SidecarArgs, context: Context) -> Outcome {
     serve(launch, options, &log, &layers, context.world).await
 }
 
-/// Serves with log lines as `log` says.
+/// Installs the logger and runs `launch` until shutdown.
 pub(super) async fn serve(
     launch: Launch,
-    options: Options,
+    options: RunOptions,
     log: &LogSettings,
     layers: &Layers,
     world: Arc<TokioWorld>,
@@ -72,7 +72,7 @@ pub(super) async fn serve(
     lifecycle::run(launch, options, world).await
 }
 
-/// What the log settings in `layers` amount to; format, shape and sink are the command's own defaults.
+/// Reads the log settings from `layers`. The tuple holds the command's defaults: format, text line format and sink.
 pub(super) fn log_settings(
     layers: &Layers,
     context: &Context,
@@ -90,7 +90,7 @@ pub(super) fn log_settings(
         file: layers.text("log.file").map(|path| (path.into(), level.clone())),
         level,
         filter: context.environment.get("OUTRIGGER_LOG").map(ToOwned::to_owned),
-        shape: logging::shape(format, layers.switch("log.as-json"), text, sink),
+        line_format: logging::line_format(format, layers.switch("log.as-json"), text, sink),
         sink,
         app_id,
         instance: instance.unwrap_or_else(|| "localhost".to_owned()),

@@ -19,18 +19,18 @@ use std::{process::ExitCode, time::Duration};
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct StateArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: StateCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum StateCommand {
     #[command(flatten)]
-    KeyVerb(KeyVerb),
+    KeyCommand(KeyCommand),
     Copy(Box<copy::CopyArgs>),
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum KeyVerb {
+enum KeyCommand {
     /// Print the value of a key.
     Get {
         #[command(flatten)]
@@ -47,7 +47,7 @@ enum KeyVerb {
         /// Set it only while its etag is this.
         #[arg(long, value_name = "ETAG")]
         etag: Option<String>,
-        /// Forget it after this time.
+        /// Expire the key after this time.
         #[arg(long, value_name = "TIME", value_parser = seconds)]
         ttl: Option<Duration>,
     },
@@ -72,34 +72,35 @@ struct KeyArgs {
 }
 
 pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
-    let verb = match args.verb {
-        Verb::Copy(args) => return copy::run(*args, context).await,
-        Verb::KeyVerb(verb) => verb,
+    let subcommand = match args.subcommand {
+        StateCommand::Copy(args) => return copy::run(*args, context).await,
+        StateCommand::KeyCommand(subcommand) => subcommand,
     };
-    let (KeyVerb::Get { at, .. } | KeyVerb::Set { at, .. } | KeyVerb::Delete { at, .. }) = &verb;
+    let (KeyCommand::Get { at, .. } | KeyCommand::Set { at, .. } | KeyCommand::Delete { at, .. }) =
+        &subcommand;
     let KeyArgs { store, key, target } = at;
     let client = target.client(&context)?;
     let path = format!("/v1.0/state/{}", segment(store));
-    let of_key = format!("{path}/{}", segment(key));
-    match &verb {
-        KeyVerb::Get { output, .. } => {
-            let answer = client.send(Method::GET, &of_key, &[], "").await?;
-            if answer.status == StatusCode::NO_CONTENT {
+    let key_path = format!("{path}/{}", segment(key));
+    match &subcommand {
+        KeyCommand::Get { output, .. } => {
+            let response = client.send(Method::GET, &key_path, &[], "").await?;
+            if response.status == StatusCode::NO_CONTENT {
                 let what = format!("{store} has no key {key:?}");
                 return Err(Failure::new("OUTR-0022", Exit::NotFound, what));
             }
-            let etag = answer.etag.clone();
-            let stored = answer.success(&format!("reading {key:?} of {store}"))?;
-            if output.form() == OutputFormat::Table {
+            let etag = response.etag.clone();
+            let stored = response.success(&format!("reading {key:?} of {store}"))?;
+            if output.format() == OutputFormat::Table {
                 output::raw(&stored);
             } else {
                 let text = || Value::String(String::from_utf8_lossy(&stored).into_owned());
                 let value = serde_json::from_slice(&stored).unwrap_or_else(|_| text());
                 let reply = json!({ "key": key, "value": value, "etag": etag });
-                output::detail(output.form(), "key", &reply);
+                output::detail(output.format(), "key", &reply);
             }
         }
-        KeyVerb::Set { value, etag, ttl, .. } => {
+        KeyCommand::Set { value, etag, ttl, .. } => {
             let given = data(value)?;
             let value = serde_json::from_slice(&given)
                 .unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&given).into_owned()));
@@ -109,19 +110,19 @@ pub(super) async fn run(args: StateArgs, context: Context) -> Outcome {
                 item["options"] = json!({ "concurrency": "first-write" });
             }
             if let Some(ttl) = ttl {
-                // Whole seconds, and never 0, which would be no end.
+                // Round up to whole seconds, and never to 0, which means no expiry.
                 let seconds = ttl.as_secs_f64().ceil().max(1.0);
                 item["metadata"] = json!({ "ttlInSeconds": seconds.to_string() });
             }
             let headers = [("content-type", "application/json")];
-            let answer =
+            let response =
                 client.send(Method::POST, &path, &headers, json!([item]).to_string()).await?;
-            answer.success(&format!("setting {key:?} of {store}"))?;
+            response.success(&format!("setting {key:?} of {store}"))?;
         }
-        KeyVerb::Delete { etag, .. } => {
+        KeyCommand::Delete { etag, .. } => {
             let headers: Vec<_> = etag.iter().map(|etag| ("if-match", etag.as_str())).collect();
-            let answer = client.send(Method::DELETE, &of_key, &headers, "").await?;
-            answer.success(&format!("deleting {key:?} of {store}"))?;
+            let response = client.send(Method::DELETE, &key_path, &headers, "").await?;
+            response.success(&format!("deleting {key:?} of {store}"))?;
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -2,21 +2,21 @@
 
 use std::io::{IsTerminal, stdout};
 
-/// What stands between two columns.
+/// The separator between columns.
 const GAP: &str = "  ";
 /// No column is made narrower than this.
 const WIDTH_MIN: usize = 12;
 
-/// How many characters a line may have: those of the terminal, or what `COLUMNS` says. Programs get whole lines.
-pub(super) fn room() -> Option<usize> {
+/// The maximum line width: the terminal's, else `COLUMNS`. `None` means that lines are not wrapped.
+pub(super) fn max_width() -> Option<usize> {
     let terminal = || terminal_size::terminal_size().map(|(width, _)| usize::from(width.0));
-    let said = || std::env::var("COLUMNS").ok()?.parse().ok();
-    stdout().is_terminal().then(terminal).flatten().or_else(said)
+    let from_variable = || std::env::var("COLUMNS").ok()?.parse().ok();
+    stdout().is_terminal().then(terminal).flatten().or_else(from_variable)
 }
 
-/// The lines of a table of `rows`, which all have as many cells.
-pub(super) fn lines(rows: &[Vec<String>], room: Option<usize>) -> Vec<String> {
-    let widths = widths(rows, room.unwrap_or(usize::MAX));
+/// Lays out `rows`, which all have the same number of cells, as lines.
+pub(super) fn lines(rows: &[Vec<String>], max_width: Option<usize>) -> Vec<String> {
+    let widths = widths(rows, max_width.unwrap_or(usize::MAX));
     let mut lines = Vec::new();
     for row in rows {
         let wrapped: Vec<Vec<&str>> =
@@ -32,13 +32,13 @@ pub(super) fn lines(rows: &[Vec<String>], room: Option<usize>) -> Vec<String> {
     lines
 }
 
-/// As wide as the longest cell; where that is too much, the widest columns give way.
-fn widths(rows: &[Vec<String>], room: usize) -> Vec<usize> {
+/// Each column is as wide as its longest cell; if the table does not fit, the widest columns shrink.
+fn widths(rows: &[Vec<String>], max_width: usize) -> Vec<usize> {
     let columns = rows.first().map_or(0, Vec::len);
     let length = |at: usize| rows.iter().map(|row| row[at].chars().count()).max();
     let mut widths: Vec<usize> = (0..columns).map(|at| length(at).unwrap_or_default()).collect();
-    let room = room.saturating_sub(GAP.len() * columns.saturating_sub(1));
-    while widths.iter().sum::<usize>() > room {
+    let max_width = max_width.saturating_sub(GAP.len() * columns.saturating_sub(1));
+    while widths.iter().sum::<usize>() > max_width {
         match widths.iter_mut().max() {
             Some(widest) if *widest > WIDTH_MIN => *widest -= 1,
             _ => break,
@@ -52,7 +52,7 @@ fn wrap(text: &str, width: usize) -> Vec<&str> {
     let mut lines = Vec::new();
     let mut rest = text;
     while let Some((end, _)) = rest.char_indices().nth(width.max(1)) {
-        // A blank right after the column is as good as one within.
+        // A blank right after the column's last character is a valid break too.
         let within =
             if rest[end..].starts_with(' ') { end } else { rest[..end].rfind(' ').unwrap_or(0) };
         let end = if within == 0 { end } else { within };

@@ -36,7 +36,7 @@ pub(super) struct TargetArgs {
     pub(super) port: PortArgs,
 }
 
-/// Where it is, and for how long to try.
+/// The address of the runtime, and the timeout.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct PortArgs {
     /// Talk to the runtime at this port.
@@ -51,20 +51,20 @@ pub(super) struct PortArgs {
 }
 
 impl TargetArgs {
-    /// The runtime meant.
+    /// A client for the selected runtime.
     ///
     /// # Errors
-    /// When none runs beside the app named.
+    /// When the named app is not running.
     pub(super) fn client(&self, context: &Context) -> Result<Client, Failure> {
         self.port.client(self.app_id.as_deref(), context)
     }
 
-    /// The same for the configuration store called `name`, or for the one that has the flags. Where no runtime runs yet and
-    /// none is meant, the store is used in the data folder itself.
+    /// A client for the configuration store `name`, or without a name for the store of the feature flags. If no runtime
+    /// is running and none was selected, the client works directly on the data folder.
     ///
     /// # Errors
-    /// As [`TargetArgs::client`], and when the settings or resources that say where it is cannot be read.
-    pub(super) fn client_of_store(
+    /// As [`TargetArgs::client`], and when the settings or resources that locate the store cannot be read.
+    pub(super) fn store_client(
         &self,
         name: Option<&str>,
         context: &Context,
@@ -85,11 +85,11 @@ impl TargetArgs {
     }
 }
 
-/// The store that has the flags of an app that is started here: its first for configuration.
+/// The store that holds the feature flags of an app started here: its first configuration store by name.
 fn store_of_flags(layers: &Layers) -> Result<Option<String>, Failure> {
-    let asked: Vec<PathBuf> =
+    let configured: Vec<PathBuf> =
         layers.list("resources.paths").into_iter().map(PathBuf::from).collect();
-    let loaded = resources::read(&resource_paths(&asked, Path::new("")));
+    let loaded = resources::read(&resource_paths(&configured, Path::new("")));
     loaded.check()?;
     let stores = loaded.resources.iter().filter_map(|resource| match &resource.body {
         Body::Component(component) if component.block() == "configuration" => {
@@ -101,7 +101,7 @@ fn store_of_flags(layers: &Layers) -> Result<Option<String>, Failure> {
 }
 
 impl PortArgs {
-    /// The runtime beside `app_id`, else the one at the port, else the first one that runs.
+    /// A client for the runtime of `app_id`, else for the one at the given port, else for the first running one.
     pub(super) fn client(
         &self,
         app_id: Option<&str>,
@@ -122,7 +122,7 @@ impl PortArgs {
     }
 }
 
-/// The socket in `folder` of the runtime beside `app_id`, or of the only one there.
+/// The socket in `folder` of the runtime of `app_id`, or without an id the only HTTP socket there.
 fn socket(folder: &Path, app_id: Option<&str>) -> Result<PathBuf, Failure> {
     if let Some(id) = app_id {
         return Ok(folder.join(socket_name(id, "http")));
@@ -143,7 +143,7 @@ fn socket(folder: &Path, app_id: Option<&str>) -> Result<PathBuf, Failure> {
     }
 }
 
-/// A time on the command line: `5s`, `1m30s`, or a number of seconds.
+/// Parses a duration: `5s`, `1m30s`, or a number of seconds.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
     if let Ok(count) = text.trim().parse::<f64>() {
         return Duration::try_from_secs_f64(count).map_err(|error| error.to_string());
@@ -176,24 +176,24 @@ pub(super) fn bytes(given: &str) -> Result<Bytes, Failure> {
         None if given == "-" => return bytes("@-"),
         None => return Ok(Bytes::copy_from_slice(given.as_bytes())),
     };
-    read.map(Bytes::from).map_err(|error| unread(given, &error))
+    read.map(Bytes::from).map_err(|error| read_failure(given, &error))
 }
 
-/// The same as text in UTF-8, whatever a Windows editor or shell made of it.
+/// Like `bytes`, but decoded to UTF-8 text, since Windows editors and shells write other encodings.
 ///
 /// # Errors
-/// Also when it is in an encoding that cannot be detected: kept, it would be garbled.
+/// Also when the encoding cannot be detected, since the stored text would be garbled.
 pub(super) fn data(given: &str) -> Result<Bytes, Failure> {
     let given_bytes = bytes(given)?;
-    let text = spellings::text(&given_bytes).map_err(|error| unread(given, &error))?;
+    let text = spellings::text(&given_bytes).map_err(|error| read_failure(given, &error))?;
     Ok(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-fn unread(given: &str, why: &dyn std::error::Error) -> Failure {
+fn read_failure(given: &str, why: &dyn std::error::Error) -> Failure {
     Failure::new("OUTR-0001", Exit::Usage, "the data cannot be read").at(given).why(why)
 }
 
-/// What to call `data` in a `content-type`, unless the user says it.
+/// The default content type of `data`: JSON or plain text.
 pub(super) fn content_type(data: &[u8]) -> &'static str {
     let json = serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok();
     if json { "application/json" } else { "text/plain" }

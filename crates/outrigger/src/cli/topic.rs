@@ -19,15 +19,15 @@ use serde_json::{Value, json};
 use std::{io, process::ExitCode};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-/// Look into topics.
+/// Inspect topics and control their consumer groups.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct TopicArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: TopicCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum TopicCommand {
     /// Print the topics of a broker.
     List {
         /// The broker.
@@ -48,7 +48,7 @@ enum Verb {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Have a group go on from another place, while its consumers run.
+    /// Move a group to another position, while its consumers run.
     Replay {
         /// The broker.
         pubsub: String,
@@ -57,15 +57,15 @@ enum Verb {
         /// The group.
         group: String,
         #[command(flatten)]
-        place: Position,
+        position: Position,
         #[command(flatten)]
         target: TargetArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Have the consumers of a group get nothing new, until it is resumed.
+    /// Pause deliveries to a group until it is resumed.
     Pause(ConsumerGroupArgs),
-    /// Have a paused group go on.
+    /// Resume a paused group.
     Resume(ConsumerGroupArgs),
     /// Print events, one per line: stored ones and new ones. Consumes none.
     Tail {
@@ -73,7 +73,7 @@ enum Verb {
         pubsub: String,
         /// The topic.
         topic: String,
-        /// End after so many events.
+        /// Exit after this many events.
         #[arg(short = 'n', long, value_name = "COUNT")]
         count: Option<u64>,
         #[command(flatten)]
@@ -105,7 +105,7 @@ struct Position {
     /// At the earliest event that is stored.
     #[arg(long)]
     start: bool,
-    /// After the last event: what waits is skipped.
+    /// After the last event: the backlog is skipped.
     #[arg(long)]
     end: bool,
     /// At the event with this number, counted from 0.
@@ -133,31 +133,34 @@ fn path(pubsub: &str, topic: &str) -> String {
 }
 
 pub(super) async fn run(args: TopicArgs, context: Context) -> Outcome {
-    match args.verb {
-        Verb::List { pubsub, target, output } => {
-            let asked = format!("/v1.0-alpha1/topics/{}", segment(&pubsub));
-            let reply = target.client(&context)?.ask(Method::GET, &asked, "", "topics").await?;
-            output::rows(output.form(), &TOPICS, output::items(&reply["topics"]));
+    match args.subcommand {
+        TopicCommand::List { pubsub, target, output } => {
+            let request = format!("/v1.0-alpha1/topics/{}", segment(&pubsub));
+            let reply =
+                target.client(&context)?.request_json(Method::GET, &request, "", "topics").await?;
+            output::rows(output.format(), &TOPICS, output::items(&reply["topics"]));
         }
-        Verb::Show { pubsub, topic, target, output } => {
+        TopicCommand::Show { pubsub, topic, target, output } => {
             let (client, what) = (target.client(&context)?, format!("topic {topic}"));
-            let reply = client.ask(Method::GET, &path(&pubsub, &topic), "", &what).await?;
-            output::detail(output.form(), "topic", &reply);
+            let reply = client.request_json(Method::GET, &path(&pubsub, &topic), "", &what).await?;
+            output::detail(output.format(), "topic", &reply);
         }
-        Verb::Replay { pubsub, topic, group, place, target, output } => {
-            let Position { start, end, offset, from, event } = place;
+        TopicCommand::Replay { pubsub, topic, group, position, target, output } => {
+            let Position { start, end, offset, from, event } = position;
             let word = if start { Some("start") } else { end.then_some("end") };
-            let asked = json!({ "group": group, "place": word, "offset": offset, "time": from, "event": event });
-            let (client, asked) = (target.client(&context)?, asked.to_string());
+            let request = json!({ "group": group, "place": word, "offset": offset, "time": from, "event": event });
+            let (client, request) = (target.client(&context)?, request.to_string());
             let path = format!("{}/replay", path(&pubsub, &topic));
-            let reply = client.ask(Method::POST, &path, asked, &format!("group {group}")).await?;
+            let reply = client
+                .request_json(Method::POST, &path, request, &format!("group {group}"))
+                .await?;
             let (offset, events) = (&reply["offset"], &reply["events"]);
             let text = format!("{group} goes on at offset {offset}, with {events} events to come");
-            output::done(output.form(), &text, "group", &reply);
+            output::done(output.format(), &text, "group", &reply);
         }
-        Verb::Pause(args) => pause(args, "pause", "is paused", &context).await?,
-        Verb::Resume(args) => pause(args, "resume", "goes on", &context).await?,
-        Verb::Tail { pubsub, topic, count, target, output } => {
+        TopicCommand::Pause(args) => pause(args, "pause", "is paused", &context).await?,
+        TopicCommand::Resume(args) => pause(args, "resume", "goes on", &context).await?,
+        TopicCommand::Tail { pubsub, topic, count, target, output } => {
             return tail((pubsub, topic), count, target, output, context).await;
         }
     }
@@ -166,15 +169,16 @@ pub(super) async fn run(args: TopicArgs, context: Context) -> Outcome {
 
 async fn pause(
     args: ConsumerGroupArgs,
-    verb: &str,
+    action: &str,
     done: &str,
     context: &Context,
 ) -> Result<(), Failure> {
     let ConsumerGroupArgs { pubsub, topic, group, target, output } = args;
-    let (client, asked) = (target.client(context)?, json!({ "group": group }).to_string());
-    let path = format!("{}/{verb}", path(&pubsub, &topic));
-    let reply = client.ask(Method::POST, &path, asked, &format!("group {group}")).await?;
-    output::done(output.form(), &format!("{group} {done}"), "group", &reply);
+    let (client, request) = (target.client(context)?, json!({ "group": group }).to_string());
+    let path = format!("{}/{action}", path(&pubsub, &topic));
+    let reply =
+        client.request_json(Method::POST, &path, request, &format!("group {group}")).await?;
+    output::done(output.format(), &format!("{group} {done}"), "group", &reply);
     Ok(())
 }
 
@@ -226,34 +230,34 @@ async fn tail(
             .help("follow the topic with the program that it was started with, or start it again with this one")
     })?;
     let (read, mut write) = tokio::io::split(stream);
-    let question = TailRequest { app: app_id, pubsub, topic };
-    let mut question = serde_json::to_string(&question).map_err(|e| lost(&e))?;
-    question.push('\n');
-    write.write_all(question.as_bytes()).await.map_err(|e| lost(&e))?;
+    let tail_request = TailRequest { app: app_id, pubsub, topic };
+    let mut tail_request = serde_json::to_string(&tail_request).map_err(|e| lost(&e))?;
+    tail_request.push('\n');
+    write.write_all(tail_request.as_bytes()).await.map_err(|e| lost(&e))?;
     let mut lines = BufReader::new(read).lines();
     let mut seen = 0;
     while count.is_none_or(|count| seen < count) {
         let Some(line) = lines.next_line().await.map_err(|e| lost(&e))? else {
             return Err(lost(&"the runtime has ended"));
         };
-        let answer: Value = serde_json::from_str(&line).map_err(|e| lost(&e))?;
-        if let Some(error) = answer.get("error").and_then(Value::as_str) {
+        let response: Value = serde_json::from_str(&line).map_err(|e| lost(&e))?;
+        if let Some(error) = response.get("error").and_then(Value::as_str) {
             return Err(Failure::new("OUTR-0021", Exit::NotFound, error));
         }
-        show(output.form(), &answer);
+        show(output.format(), &response);
         seen += 1;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(form: OutputFormat, answer: &Value) {
-    match form {
-        OutputFormat::Yaml => output::document(form, answer),
-        // What people want to see is the event; one line each, so that `jq` can follow.
-        OutputFormat::Table => output::line(&answer["message"].to_string()),
-        OutputFormat::Name => output::line(&output::cell(&answer["id"])),
+fn show(format: OutputFormat, response: &Value) {
+    match format {
+        OutputFormat::Yaml => output::document(format, response),
+        // Only the event, one per line, so that it can be piped into `jq`.
+        OutputFormat::Table => output::line(&response["message"].to_string()),
+        OutputFormat::Name => output::line(&output::cell(&response["id"])),
         OutputFormat::Json | OutputFormat::Jsonl | OutputFormat::Env => {
-            output::line(&answer.to_string())
+            output::line(&response.to_string())
         }
     }
 }

@@ -16,11 +16,11 @@ pub(super) struct VersionArgs {
 
 pub(super) fn run(args: &VersionArgs) -> Outcome {
     let version = env!("CARGO_PKG_VERSION");
-    match args.output.form() {
+    match args.output.format() {
         OutputFormat::Env => output::line(&format!("OUTRIGGER_VERSION={version}")),
-        form => {
+        format => {
             let message = format!("outrigger {version}");
-            output::done(form, &message, "version", &json!({ "version": version }));
+            output::done(format, &message, "version", &json!({ "version": version }));
         }
     }
     Ok(ExitCode::SUCCESS)

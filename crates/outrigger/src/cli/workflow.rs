@@ -13,40 +13,40 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
-/// Start, see and steer workflows.
+/// Start, inspect and control workflows.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct WorkflowArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: WorkflowCommand,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 struct Search {
-    /// Only those in this state, such as running or failed.
+    /// Only instances in this state, such as running or failed.
     #[arg(long, value_name = "STATE")]
     status: Option<String>,
-    /// Only those of this workflow.
+    /// Only instances of this workflow.
     #[arg(long, value_name = "WORKFLOW")]
     name: Option<String>,
-    /// Only those started with this tag.
+    /// Only instances started with this tag.
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = tag)]
     tags: Vec<String>,
-    /// Only those created since then: a time, or how long ago, such as 2h.
+    /// Only instances created since this time: a timestamp, or how long ago, such as 2h.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only those created before then.
+    /// Only instances created before this time.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 }
 
-/// `NAME=VALUE` as a part of a query.
+/// Converts `NAME=VALUE` into a query parameter.
 fn tag(text: &str) -> Result<String, &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok(format!("&tag.{}={}", segment(name), segment(value)))
 }
 
 impl Search {
-    /// Up to `limit` matches after the id `after`, which is `None` after the last page.
+    /// Up to `limit` matches after the id `after`. Advances `after`, to `None` after the last page.
     async fn page(
         &self,
         client: &Client,
@@ -54,7 +54,7 @@ impl Search {
         limit: usize,
     ) -> Result<Vec<Value>, Failure> {
         let Self { status, name, tags, since, until } = self;
-        let mut asked = format!("/v1.0-alpha1/workflows?limit={limit}{}", tags.concat());
+        let mut uri = format!("/v1.0-alpha1/workflows?limit={limit}{}", tags.concat());
         for (field, value) in [
             ("status", status),
             ("name", name),
@@ -62,21 +62,21 @@ impl Search {
             ("until", until),
             ("after", after),
         ] {
-            asked.extend(value.as_ref().map(|value| format!("&{field}={}", segment(value))));
+            uri.extend(value.as_ref().map(|value| format!("&{field}={}", segment(value))));
         }
-        let page = client.ask(Method::GET, &asked, "", "workflows").await?;
+        let page = client.request_json(Method::GET, &uri, "", "workflows").await?;
         *after = page["next"].as_str().map(str::to_owned);
         Ok(output::items(&page["workflows"]).to_vec())
     }
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum WorkflowCommand {
     /// Print the app's instances.
     List {
         #[command(flatten)]
         search: Search,
-        /// At most so many.
+        /// Maximum number of instances.
         #[arg(long, value_name = "COUNT", default_value = "100")]
         limit: u32,
         #[command(flatten)]
@@ -107,10 +107,10 @@ enum Verb {
     Start {
         /// The workflow.
         name: String,
-        /// What it is given: JSON, `@file` or `-`.
+        /// The input: JSON, `@file` or `-`.
         #[arg(long, value_name = "JSON")]
         input: Option<String>,
-        /// The id of the instance [default: one that is made up].
+        /// The id of the instance [default: generated].
         #[arg(long, value_name = "ID")]
         id: Option<String>,
         /// A tag by which `list` finds it.
@@ -123,55 +123,55 @@ enum Verb {
     Raise {
         /// The instance.
         id: String,
-        /// The name that its code waits for.
+        /// The event name that the workflow waits for.
         event: String,
-        /// What the event carries: JSON, `@file` or `-`.
+        /// The event's data: JSON, `@file` or `-`.
         #[arg(long, value_name = "JSON")]
         data: Option<String>,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Let an instance pause.
+    /// Suspend an instance.
     Suspend {
         /// The instance.
         id: String,
-        /// The workflows that it started, too.
+        /// Also its child workflows.
         #[arg(long)]
         recursive: bool,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Let it go on.
+    /// Resume a suspended instance.
     Resume {
         /// The instance.
         id: String,
-        /// The workflows that it started, too.
+        /// Also its child workflows.
         #[arg(long)]
         recursive: bool,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// End an instance, and those that it started.
+    /// Terminate an instance and its child workflows.
     Terminate {
         /// The instance.
         id: String,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Start a copy of an ended instance that goes on from one of its activities, timers or workflows.
+    /// Start a copy of a finished instance that continues from one of its activities, timers or child workflows.
     Rerun {
         /// The instance.
         id: String,
         /// The number of the activity, timer or workflow, as `history` prints it.
         #[arg(long, value_name = "NUMBER")]
         from: u32,
-        /// What that is given instead: JSON, `@file` or `-`.
+        /// Replacement input for that step: JSON, `@file` or `-`.
         #[arg(long, value_name = "JSON")]
         input: Option<String>,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Remove what is kept of an ended instance, and of those that it started.
+    /// Delete the data of a finished instance and of its child workflows.
     Purge {
         /// The instance.
         id: String,
@@ -197,44 +197,47 @@ const EVENTS: [Column; 7] = [
     Column("ERROR", "error"),
 ];
 
-fn path(id: &str, verb: &str) -> String {
-    format!("/v1.0/workflows/dapr/{}{verb}", segment(id))
+fn path(id: &str, action: &str) -> String {
+    format!("/v1.0/workflows/dapr/{}{action}", segment(id))
 }
 
 pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
-    match args.verb {
-        Verb::List { search, limit, client_args } => {
+    match args.subcommand {
+        WorkflowCommand::List { search, limit, client_args } => {
             let (client, limit) = (client_args.runtime.client(&context)?, limit as usize);
             let (mut found, mut after) = (Vec::new(), Some(String::new()));
             while after.is_some() && found.len() < limit {
                 found.extend(search.page(&client, &mut after, limit - found.len()).await?);
             }
-            output::rows(client_args.output.form(), &INSTANCES, &found);
+            output::rows(client_args.output.format(), &INSTANCES, &found);
         }
-        Verb::Export { search, runtime } => export(&runtime.client(&context)?, &search).await?,
-        Verb::Show { id, client_args } => {
+        WorkflowCommand::Export { search, runtime } => {
+            export(&runtime.client(&context)?, &search).await?
+        }
+        WorkflowCommand::Show { id, client_args } => {
+            let client = client_args.runtime.client(&context)?;
+            let reply = client
+                .request_json(Method::GET, &path(&id, ""), "", &format!("workflow {id}"))
+                .await?;
+            output::detail(client_args.output.format(), "instanceID", &reply);
+        }
+        WorkflowCommand::History { id, client_args } => {
+            let uri = path(&id, "/history").replacen("/v1.0/", "/v1.0-alpha1/", 1);
             let client = client_args.runtime.client(&context)?;
             let reply =
-                client.ask(Method::GET, &path(&id, ""), "", &format!("workflow {id}")).await?;
-            output::detail(client_args.output.form(), "instanceID", &reply);
+                client.request_json(Method::GET, &uri, "", &format!("workflow {id}")).await?;
+            output::rows(client_args.output.format(), &EVENTS, output::items(&reply["events"]));
         }
-        Verb::History { id, client_args } => {
-            let asked = path(&id, "/history").replacen("/v1.0/", "/v1.0-alpha1/", 1);
-            let client = client_args.runtime.client(&context)?;
-            let reply = client.ask(Method::GET, &asked, "", &format!("workflow {id}")).await?;
-            output::rows(client_args.output.form(), &EVENTS, output::items(&reply["events"]));
-        }
-        Verb::Start { name, input, id, tags, client_args } => {
+        WorkflowCommand::Start { name, input, id, tags, client_args } => {
             let id = id.unwrap_or_default();
             let given = input.as_deref().map(data).transpose()?.unwrap_or_default();
             let client = client_args.runtime.client(&context)?;
-            let asked =
-                path(&name, &format!("/start?instanceID={}{}", segment(&id), tags.concat()));
+            let uri = path(&name, &format!("/start?instanceID={}{}", segment(&id), tags.concat()));
             let reply =
-                client.ask(Method::POST, &asked, given, &format!("workflow {name}")).await?;
-            begun(client_args.output.form(), &reply);
+                client.request_json(Method::POST, &uri, given, &format!("workflow {name}")).await?;
+            print_started(client_args.output.format(), &reply);
         }
-        Verb::Rerun { id, from, input, client_args } => {
+        WorkflowCommand::Rerun { id, from, input, client_args } => {
             let input = input.as_deref().map(data).transpose()?;
             let input =
                 input.map(|input| serde_json::from_slice::<Value>(&input).unwrap_or_default());
@@ -242,31 +245,37 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
             if let Some(input) = input {
                 body["input"] = input;
             }
-            let asked = path(&id, "/rerun").replacen("/v1.0/", "/v1.0-alpha1/", 1);
+            let uri = path(&id, "/rerun").replacen("/v1.0/", "/v1.0-alpha1/", 1);
             let (client, what) = (client_args.runtime.client(&context)?, format!("workflow {id}"));
-            let reply = client.ask(Method::POST, &asked, body.to_string(), &what).await?;
-            begun(client_args.output.form(), &reply);
+            let reply = client.request_json(Method::POST, &uri, body.to_string(), &what).await?;
+            print_started(client_args.output.format(), &reply);
         }
-        Verb::Raise { id, event, data: given, client_args } => {
+        WorkflowCommand::Raise { id, event, data: given, client_args } => {
             let given = given.as_deref().map(data).transpose()?.unwrap_or_default();
             let client = client_args.runtime.client(&context)?;
-            let asked = path(&id, &format!("/raiseEvent/{}", segment(&event)));
-            client.ask(Method::POST, &asked, given, &format!("workflow {id}")).await?;
-            done(client_args.output.form(), &id, &format!("{event} was sent to {id}"));
+            let uri = path(&id, &format!("/raiseEvent/{}", segment(&event)));
+            client.request_json(Method::POST, &uri, given, &format!("workflow {id}")).await?;
+            done(client_args.output.format(), &id, &format!("{event} was sent to {id}"));
         }
-        Verb::Suspend { id, recursive, client_args } => {
-            steer(&client_args, &context, &id, &format!("pause?recursive={recursive}"), "pauses")
+        WorkflowCommand::Suspend { id, recursive, client_args } => {
+            control(&client_args, &context, &id, &format!("pause?recursive={recursive}"), "pauses")
                 .await?
         }
-        Verb::Resume { id, recursive, client_args } => {
-            steer(&client_args, &context, &id, &format!("resume?recursive={recursive}"), "goes on")
-                .await?
+        WorkflowCommand::Resume { id, recursive, client_args } => {
+            control(
+                &client_args,
+                &context,
+                &id,
+                &format!("resume?recursive={recursive}"),
+                "goes on",
+            )
+            .await?
         }
-        Verb::Terminate { id, client_args } => {
-            steer(&client_args, &context, &id, "terminate", "has ended").await?;
+        WorkflowCommand::Terminate { id, client_args } => {
+            control(&client_args, &context, &id, "terminate", "has ended").await?;
         }
-        Verb::Purge { id, client_args } => {
-            steer(&client_args, &context, &id, "purge", "is removed").await?
+        WorkflowCommand::Purge { id, client_args } => {
+            control(&client_args, &context, &id, "purge", "is removed").await?
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -296,25 +305,25 @@ async fn export(client: &Client, search: &Search) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn steer(
+async fn control(
     client_args: &ClientArgs,
     context: &Context,
     id: &str,
-    verb: &str,
+    action: &str,
     message: &str,
 ) -> Result<(), Failure> {
     let client: Client = client_args.runtime.client(context)?;
-    let asked = path(id, &format!("/{verb}"));
-    client.ask(Method::POST, &asked, "", &format!("workflow {id}")).await?;
-    done(client_args.output.form(), id, &format!("{id} {message}"));
+    let uri = path(id, &format!("/{action}"));
+    client.request_json(Method::POST, &uri, "", &format!("workflow {id}")).await?;
+    done(client_args.output.format(), id, &format!("{id} {message}"));
     Ok(())
 }
 
-fn begun(form: OutputFormat, reply: &Value) {
+fn print_started(format: OutputFormat, reply: &Value) {
     let line = output::cell(&reply["instanceID"]);
-    output::done(form, &line, "instanceID", reply);
+    output::done(format, &line, "instanceID", reply);
 }
 
-fn done(form: OutputFormat, id: &str, message: &str) {
-    output::done(form, message, "instanceID", &json!({ "instanceID": id }));
+fn done(format: OutputFormat, id: &str, message: &str) {
+    output::done(format, message, "instanceID", &json!({ "instanceID": id }));
 }

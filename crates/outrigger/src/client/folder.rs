@@ -17,7 +17,7 @@ use outrigger_keyspace::{KeySpace, Space};
 use outrigger_resources::Configuration;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
-/// How long other processes that have joined meanwhile may take to finish what they are at.
+/// How long other processes that have joined meanwhile get to finish their requests.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// A configuration store in a data folder.
@@ -25,25 +25,25 @@ const GRACE: Duration = Duration::from_secs(5);
 pub(crate) struct StoreInFolder {
     /// The folder.
     pub(crate) folder: PathBuf,
-    /// The store's name; `None` where there is no such store.
+    /// The store's name; `None` if no configuration store is defined.
     pub(crate) name: Option<String>,
 }
 
 impl StoreInFolder {
-    /// Answers one request. The folder is open for no longer than that.
+    /// Handles one request. The folder is open only for its duration.
     ///
     /// # Errors
     /// When the folder cannot be opened.
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         &self,
         request: Request<Full<Bytes>>,
         world: &Arc<dyn World>,
     ) -> Result<Response<Body>, Failure> {
         let shared = node::share(&self.folder, Arc::clone(world)).await?;
         let host = self.host(&shared, world);
-        let answer = Box::pin(handle(host, Surface::Full, request.map(streamed))).await;
+        let response = Box::pin(handle(host, Surface::Full, request.map(streamed))).await;
         shared.close(GRACE).await;
-        Ok(answer)
+        Ok(response)
     }
 
     fn host(&self, shared: &Arc<Shared>, world: &Arc<dyn World>) -> Arc<Host> {

@@ -19,13 +19,13 @@ const BULK: usize = 500;
 
 /// What the audit found.
 #[derive(Debug, Default)]
-pub(super) struct Verdict {
+pub(super) struct AuditReport {
     sent: usize,
     accepted: usize,
     lost: Vec<String>,
     unfinished: Vec<String>,
     cancelled: usize,
-    /// Cancelled orders of which something is left.
+    /// Cancelled orders that are still charged or still hold stock.
     not_undone: usize,
     charges: i64,
     ledger_lines: i64,
@@ -36,8 +36,8 @@ pub(super) struct Verdict {
     stock_taken: i64,
 }
 
-impl Verdict {
-    /// Whether every promise was kept.
+impl AuditReport {
+    /// Whether all guarantees held.
     pub(super) fn clean(&self) -> bool {
         self.lost.is_empty()
             && self.unfinished.is_empty()
@@ -83,50 +83,50 @@ impl Verdict {
     }
 }
 
-/// Reads everything and compares.
-pub(super) async fn run(load: &Load, dapr: &Dapr) -> Result<Verdict> {
+/// Reads the orders, charges, ledger and stock from the store, and compares them with what was sent.
+pub(super) async fn run(load: &Load, dapr: &Dapr) -> Result<AuditReport> {
     let orders = load.orders();
-    let mut verdict = Verdict { sent: orders.len(), ..Verdict::default() };
-    verdict.accepted = orders.values().filter(|order| order.accepted).count();
+    let mut report = AuditReport { sent: orders.len(), ..AuditReport::default() };
+    report.accepted = orders.values().filter(|order| order.accepted).count();
     let keys = |kind: &str| orders.keys().map(|id| format!("{kind}-{id}")).collect::<Vec<_>>();
     let placed = read(dapr, &keys("order")).await?;
     let charges = read(dapr, &keys("charge")).await?;
     let reservations = read(dapr, &keys("reservation")).await?;
     for (id, order) in &orders {
-        check_order(&mut verdict, id, order, placed.get(&format!("order-{id}")));
+        check_order(&mut report, id, order, placed.get(&format!("order-{id}")));
         let charge = charges.get(&format!("charge-{id}"));
         if let Some(charge) = charge {
             let amount = charge["amount_cents"].as_i64().unwrap_or(0);
-            verdict.charges += 1;
-            verdict.charged_cents += amount;
-            verdict.wrong_amounts += usize::from(amount != order.amount_cents);
+            report.charges += 1;
+            report.charged_cents += amount;
+            report.wrong_amounts += usize::from(amount != order.amount_cents);
         }
         let reservation = reservations.get(&format!("reservation-{id}"));
         let held = reservation.and_then(|held| held["quantity"].as_i64()).unwrap_or(0);
-        verdict.reserved += held;
+        report.reserved += held;
         if !order.payable {
-            verdict.not_undone += usize::from(charge.is_some() || held != 0);
+            report.not_undone += usize::from(charge.is_some() || held != 0);
         }
     }
     let accounts: Vec<String> = (0..ACCOUNTS).map(|n| format!("ledger-{n}")).collect();
     for account in read(dapr, &accounts).await?.values() {
-        verdict.ledger_lines += account["count"].as_i64().unwrap_or(0);
-        verdict.ledger_cents += account["total_cents"].as_i64().unwrap_or(0);
+        report.ledger_lines += account["count"].as_i64().unwrap_or(0);
+        report.ledger_cents += account["total_cents"].as_i64().unwrap_or(0);
     }
     let stocks: Vec<String> = ITEMS.iter().map(|item| format!("stock-{item}")).collect();
     for stock in read(dapr, &stocks).await?.values() {
-        verdict.stock_taken += STOCK_AT_START - stock.as_i64().unwrap_or(0);
+        report.stock_taken += STOCK_AT_START - stock.as_i64().unwrap_or(0);
     }
-    Ok(verdict)
+    Ok(report)
 }
 
-fn check_order(verdict: &mut Verdict, id: &str, order: &Order, stored: Option<&Value>) {
+fn check_order(report: &mut AuditReport, id: &str, order: &Order, stored: Option<&Value>) {
     match stored {
-        None if order.accepted => verdict.lost.push(id.to_owned()),
+        None if order.accepted => report.lost.push(id.to_owned()),
         Some(stored) if order.accepted && stored["status"] != order.outcome() => {
-            verdict.unfinished.push(format!("{id} ({} x {})", order.quantity, order.item));
+            report.unfinished.push(format!("{id} ({} x {})", order.quantity, order.item));
         }
-        Some(_) if order.accepted && !order.payable => verdict.cancelled += 1,
+        Some(_) if order.accepted && !order.payable => report.cancelled += 1,
         _ => {}
     }
 }
@@ -144,7 +144,7 @@ async fn read(dapr: &Dapr, keys: &[String]) -> Result<BTreeMap<String, Value>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Verdict, check_order};
+    use super::{AuditReport, check_order};
     use crate::demo::load::Order;
     use serde_json::json;
 
@@ -153,40 +153,40 @@ mod tests {
     }
 
     #[test]
-    fn an_accepted_order_must_be_there_and_have_ended_as_it_should() {
+    fn an_accepted_order_must_be_stored_with_its_expected_status() {
         let (shipped, cancelled) =
             (json!({ "status": "shipped" }), json!({ "status": "cancelled" }));
-        let mut verdict = Verdict::default();
-        check_order(&mut verdict, "1", &order(true, true), Some(&shipped));
-        check_order(&mut verdict, "2", &order(false, true), None);
-        check_order(&mut verdict, "3", &order(true, false), Some(&cancelled));
-        assert!(verdict.clean());
-        assert_eq!(verdict.cancelled, 1);
-        check_order(&mut verdict, "4", &order(true, true), None);
-        check_order(&mut verdict, "5", &order(true, true), Some(&cancelled));
-        check_order(&mut verdict, "6", &order(true, false), Some(&shipped));
-        check_order(&mut verdict, "7", &order(true, true), Some(&json!({ "status": "placed" })));
-        assert_eq!(verdict.lost, ["4"]);
-        assert_eq!(verdict.unfinished.len(), 3);
-        assert!(!verdict.clean());
+        let mut report = AuditReport::default();
+        check_order(&mut report, "1", &order(true, true), Some(&shipped));
+        check_order(&mut report, "2", &order(false, true), None);
+        check_order(&mut report, "3", &order(true, false), Some(&cancelled));
+        assert!(report.clean());
+        assert_eq!(report.cancelled, 1);
+        check_order(&mut report, "4", &order(true, true), None);
+        check_order(&mut report, "5", &order(true, true), Some(&cancelled));
+        check_order(&mut report, "6", &order(true, false), Some(&shipped));
+        check_order(&mut report, "7", &order(true, true), Some(&json!({ "status": "placed" })));
+        assert_eq!(report.lost, ["4"]);
+        assert_eq!(report.unfinished.len(), 3);
+        assert!(!report.clean());
     }
 
     #[test]
     fn a_second_ledger_line_for_one_charge_is_found() {
-        let fair = Verdict { charges: 3, ledger_lines: 3, ..Verdict::default() };
+        let fair = AuditReport { charges: 3, ledger_lines: 3, ..AuditReport::default() };
         assert!(fair.clean());
-        assert!(!Verdict { ledger_lines: 4, ..fair }.clean());
+        assert!(!AuditReport { ledger_lines: 4, ..fair }.clean());
     }
 
     #[test]
     fn money_and_stock_must_agree() {
-        let money = Verdict { charged_cents: 10, ledger_cents: 20, ..Verdict::default() };
+        let money = AuditReport { charged_cents: 10, ledger_cents: 20, ..AuditReport::default() };
         assert!(!money.clean());
-        let not_undone = Verdict { not_undone: 1, ..Verdict::default() };
+        let not_undone = AuditReport { not_undone: 1, ..AuditReport::default() };
         assert!(!not_undone.clean());
-        let stock = Verdict { reserved: 5, stock_taken: 6, ..Verdict::default() };
+        let stock = AuditReport { reserved: 5, stock_taken: 6, ..AuditReport::default() };
         assert!(!stock.clean());
-        let amount = Verdict { wrong_amounts: 1, ..Verdict::default() };
+        let amount = AuditReport { wrong_amounts: 1, ..AuditReport::default() };
         assert!(!amount.clean());
     }
 }

@@ -1,8 +1,8 @@
 //! The demo's load generator: sends orders at a constant rate, retries each until it is accepted, and tracks it until it is
 //! shipped or cancelled.
 //!
-//! The rate is open-loop: an order is sent when its time has come, whether or not earlier ones were answered. At most
-//! [`UNDER_WAY_MAX`] are under way at once; what would go beyond is counted as skipped, never queued.
+//! The load is open-loop: an order is sent on schedule, whether or not earlier ones got a response. At most
+//! [`IN_FLIGHT_MAX`] are in flight; further orders are counted as skipped, never queued.
 
 use super::{ITEMS, web::Dapr};
 use outrigger_kernel::{Deadline, World};
@@ -16,10 +16,10 @@ use std::{
     time::Duration,
 };
 
-/// Most orders sent and not answered at once.
-const UNDER_WAY_MAX: usize = 512;
-/// How long an order is repeated before its sender gives up. Longer than any outage of the demo.
-const REPEATED_FOR: Duration = Duration::from_secs(45);
+/// Maximum number of orders in flight.
+const IN_FLIGHT_MAX: usize = 512;
+/// How long an order is retried. Longer than any outage of the demo.
+const RETRY_FOR: Duration = Duration::from_secs(45);
 /// How many unfinished orders are looked up at once.
 const LOOK_UP_MAX: usize = 200;
 
@@ -29,7 +29,7 @@ pub(super) struct Order {
     pub(super) item: &'static str,
     pub(super) quantity: i64,
     pub(super) amount_cents: i64,
-    /// Whether the answer was "accepted". Only such an order was promised.
+    /// Whether the order was accepted. The guarantees cover only accepted orders.
     pub(super) accepted: bool,
     /// Whether it can be paid. If not, it is to be cancelled.
     pub(super) payable: bool,
@@ -38,7 +38,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// The status that it must come to.
+    /// The expected final status.
     pub(super) fn outcome(&self) -> &'static str {
         if self.payable { "shipped" } else { "cancelled" }
     }
@@ -55,9 +55,9 @@ impl Order {
     }
 }
 
-/// What the screen shows.
+/// The statistics on the screen.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Figures {
+pub(super) struct Stats {
     pub(super) sent: usize,
     pub(super) accepted: usize,
     pub(super) shipped: usize,
@@ -73,7 +73,7 @@ pub(super) struct Figures {
 #[derive(Default)]
 struct OrderBook {
     orders: BTreeMap<String, Order>,
-    figures: Figures,
+    stats: Stats,
 }
 
 /// The generator and its book of orders. Clones share both.
@@ -99,24 +99,24 @@ impl Load {
         load
     }
 
-    /// Sends no further orders; those under way go on.
+    /// Stops sending new orders; orders in flight continue.
     pub(super) fn stop(&self) {
         self.stopped.store(true, Ordering::SeqCst);
     }
 
-    /// The book, for the audit.
+    /// All orders that were sent, for the audit.
     pub(super) fn orders(&self) -> BTreeMap<String, Order> {
         self.book().orders.clone()
     }
 
-    /// Whether every order was answered (or given up) and every accepted one has come to its end.
+    /// Whether every order was accepted or given up, and every accepted one has reached its final status.
     pub(super) fn settled(&self) -> bool {
         self.book().orders.values().all(|o| if o.accepted { o.ended } else { o.given_up })
     }
 
-    /// The figures now.
-    pub(super) fn figures(&self) -> Figures {
-        self.book().figures.clone()
+    /// The current statistics.
+    pub(super) fn stats(&self) -> Stats {
+        self.book().stats.clone()
     }
 
     fn book(&self) -> MutexGuard<'_, OrderBook> {
@@ -131,10 +131,10 @@ impl Load {
             self.world.sleep(due.since(self.world.mono())).await;
             due = due.plus(gap);
             number += 1;
-            let under_way =
+            let in_flight =
                 self.book().orders.values().filter(|o| !o.accepted && !o.given_up).count();
-            if under_way >= UNDER_WAY_MAX {
-                self.book().figures.skipped += 1;
+            if in_flight >= IN_FLIGHT_MAX {
+                self.book().stats.skipped += 1;
                 continue;
             }
             let id = format!("{number:06}-{:08x}", self.world.random() >> 32);
@@ -161,24 +161,24 @@ impl Load {
         {
             let mut book = self.book();
             book.orders.insert(id.clone(), order);
-            book.figures.sent += 1;
+            book.stats.sent += 1;
         }
         let started = self.world.mono();
-        let deadline = Deadline::after(&*self.world, REPEATED_FOR);
+        let deadline = Deadline::after(&*self.world, RETRY_FOR);
         while !deadline.expired(self.world.mono()) {
-            let answer = self.dapr.invoke("gateway", "order", &body).await;
-            if answer.is_ok_and(|(status, _)| status.is_success()) {
+            let response = self.dapr.invoke("gateway", "order", &body).await;
+            if response.is_ok_and(|(status, _)| status.is_success()) {
                 let took = self.world.mono().since(started);
                 let mut book = self.book();
-                book.figures.accepted += 1;
-                remember(&mut book.figures.accept_ms, took);
+                book.stats.accepted += 1;
+                remember(&mut book.stats.accept_ms, took);
                 if let Some(order) = book.orders.get_mut(&id) {
                     order.accepted = true;
                 }
                 return;
             }
-            self.book().figures.repeated += 1;
-            // Equal jitter around 150 ms: a fleet that was refused together does not come back together.
+            self.book().stats.repeated += 1;
+            // Jitter around 150 ms, so that orders that failed together are not retried together.
             let pause = 75 + self.world.random() % 150;
             self.world.sleep(Duration::from_millis(pause)).await;
         }
@@ -187,7 +187,7 @@ impl Load {
         }
     }
 
-    /// Looks up orders that are not known to have ended, oldest first, for as long as the process lives.
+    /// Polls the status of unfinished orders, oldest first, until the process exits.
     async fn follow_all(self) {
         loop {
             self.world.sleep(Duration::from_millis(300)).await;
@@ -208,14 +208,14 @@ impl Load {
                 if data["status"] == order.outcome() && !order.ended {
                     order.ended = true;
                     if !order.payable {
-                        book.figures.cancelled += 1;
+                        book.stats.cancelled += 1;
                         continue;
                     }
-                    book.figures.shipped += 1;
+                    book.stats.shipped += 1;
                     let placed = data["placed_at_ms"].as_u64().unwrap_or(0);
                     let shipped = data["ended_at_ms"].as_u64().unwrap_or(0);
                     let took = Duration::from_millis(shipped.saturating_sub(placed));
-                    remember(&mut book.figures.ship_ms, took);
+                    remember(&mut book.stats.ship_ms, took);
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! An order as a workflow of the `orders` service, with the official SDK for Rust: reserve, charge, hand over to shipping.
 //! When the payment is refused, the reservation is undone and the order is cancelled.
 //!
-//! Each step is a call of the service that does it, repeated until it is answered: a service that was killed is back soon.
+//! Each step calls a service and is retried until it succeeds, since a killed service restarts soon.
 
 use super::web::Dapr;
 use anyhow::{Context, Result};
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The name of the workflow.
 pub(super) const WORKFLOW: &str = "order";
-/// The steps: an activity, and the service and its method that do it.
+/// The steps: activity name, service and method.
 const STEPS: [(&str, &str, &str); 5] = [
     ("reserve stock", "inventory", "reserve"),
     ("charge the card", "payments", "charge"),
@@ -57,9 +57,9 @@ pub(super) async fn work(grpc_port: u16, dapr: Dapr) -> Result<()> {
             let dapr = dapr.clone();
             async move {
                 let order = serde_json::from_str(input.as_deref().unwrap_or_default())?;
-                let answer = dapr.invoke(service, method, &order).await;
-                match answer.map_err(|error| DurableTaskError::Other(error.to_string()))? {
-                    (status, answer) if status.is_success() => Ok(Some(answer.to_string())),
+                let response = dapr.invoke(service, method, &order).await;
+                match response.map_err(|error| DurableTaskError::Other(error.to_string()))? {
+                    (status, response) if status.is_success() => Ok(Some(response.to_string())),
                     (_, error) => Err(DurableTaskError::Other(error.to_string())),
                 }
             }

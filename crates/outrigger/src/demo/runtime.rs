@@ -21,7 +21,7 @@ use tokio::{
 /// How long the runtime and its services may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(20);
 
-/// The child process and where it lives.
+/// The runtime as a child process, with its folder and ports.
 pub(super) struct ChildRuntime {
     child: Child,
     folder: PathBuf,
@@ -55,12 +55,12 @@ impl ChildRuntime {
         &self.folder
     }
 
-    /// The HTTP API beside the gateway: the demo's way in.
+    /// The HTTP port of the gateway's sidecar, to which the demo sends its requests.
     pub(super) fn gateway_port(&self) -> u16 {
         self.ports[0].http
     }
 
-    /// Kills one service with SIGKILL and says which.
+    /// Kills a random service with SIGKILL; returns a line for the screen.
     pub(super) fn kill_a_service(&self, world: &dyn World) -> String {
         let index = usize::try_from(world.random() % 5).unwrap_or(0);
         let name = services::NAMES[index];
@@ -119,9 +119,9 @@ impl ChildRuntime {
         }
     }
 
-    /// Ends the runtime, and its services with it, at once.
+    /// Kills the runtime, and with it its services.
     pub(super) async fn kill(&mut self) {
-        // One that is gone already needs no end.
+        // The error of a process that has already exited is ignored.
         drop(self.child.kill().await);
     }
 
@@ -161,7 +161,7 @@ impl ChildRuntime {
 }
 
 impl AppPorts {
-    /// For so many apps.
+    /// Finds free ports for `apps` apps.
     fn free(apps: usize) -> Result<Vec<Self>> {
         // All are held until all are known, so that no two are the same.
         let held = (0..apps)
@@ -183,8 +183,8 @@ fn bind_any() -> Result<TcpListener> {
 fn spawn(folder: &Path) -> Result<Child> {
     let log = File::options().create(true).append(true).open(folder.join("runtime.log"))?;
     let program = std::env::current_exe().context("the demo cannot find its own program")?;
-    // Under the shim, which sees to it that nothing outlives the demo; and in a group of its own, so that Ctrl-C is the
-    // demo's to hear, which has an audit to finish before anything may end.
+    // The shim ensures that the runtime does not outlive the demo. Its own process group keeps Ctrl-C from reaching it,
+    // since the demo has to finish the audit first.
     Command::new(&program)
         .arg(SHIM)
         .arg(std::process::id().to_string())
@@ -259,7 +259,7 @@ mod tests {
     use crate::demo::services;
 
     #[test]
-    fn the_files_it_writes_are_ones_the_runtime_reads() {
+    fn the_generated_files_are_valid() {
         let ports = AppPorts::free(services::NAMES.len()).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();

@@ -1,6 +1,6 @@
 //! The demo's display: a few lines redrawn in place on a terminal, one line a second anywhere else.
 
-use super::{DemoArgs, load::Figures};
+use super::{DemoArgs, load::Stats};
 use outrigger_kernel::World;
 use std::{
     collections::VecDeque,
@@ -15,7 +15,7 @@ const NOTES_MAX: usize = 6;
 /// Lines of the frame without the notes.
 const FRAME_LINES: usize = 7;
 
-/// What was asked for at the keyboard.
+/// A keyboard command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
     /// `k`: kill one service.
@@ -38,7 +38,7 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// Takes the terminal, if there is one.
+    /// Sets up the terminal, if there is one.
     pub(super) fn new(args: &DemoArgs, folder: &Path) -> Self {
         let terminal = std::io::stderr().is_terminal();
         let title = format!(
@@ -77,11 +77,11 @@ impl Screen {
     }
 
     /// Shows the figures; `left` is how long orders will still be sent.
-    pub(super) fn show(&mut self, figures: &Figures, left: Duration) {
+    pub(super) fn show(&mut self, stats: &Stats, left: Duration) {
         if !self.terminal {
-            // Called four or five times a second; a log wants one line.
+            // Called four or five times a second; print about one line a second.
             if self.plain_ticks.is_multiple_of(4) {
-                eprintln!("{}", plain_line(figures));
+                eprintln!("{}", plain_line(stats));
             }
             self.plain_ticks += 1;
             return;
@@ -90,30 +90,30 @@ impl Screen {
         if self.drawn_lines > 0 {
             frame.push_str(&format!("\x1b[{}A\x1b[J", self.drawn_lines));
         }
-        frame.push_str(&self.frame(figures, left));
+        frame.push_str(&self.frame(stats, left));
         self.drawn_lines = FRAME_LINES + self.notes.len();
         let mut out = std::io::stderr().lock();
         // A terminal that went away is no reason to end the audit early.
         drop(out.write_all(frame.as_bytes()).and_then(|()| out.flush()));
     }
 
-    fn frame(&self, figures: &Figures, left: Duration) -> String {
-        let share = (figures.shipped + figures.cancelled) * 30 / figures.sent.max(1);
+    fn frame(&self, stats: &Stats, left: Duration) -> String {
+        let share = (stats.shipped + stats.cancelled) * 30 / stats.sent.max(1);
         let bar = format!("{}{}", "#".repeat(share), ".".repeat(30 - share));
-        let (accept_50, accept_99) = percentiles(&figures.accept_ms);
-        let (ship_50, ship_99) = percentiles(&figures.ship_ms);
+        let (accept_50, accept_99) = percentiles(&stats.accept_ms);
+        let (ship_50, ship_99) = percentiles(&stats.ship_ms);
         let mut text = format!(
             "{}\n\n  sent {:>6}   accepted {:>6}   shipped {:>6}   cancelled {:>4}   [{bar}]\n  \
              accepted within   p50 {accept_50:>5} ms   p99 {accept_99:>5} ms   repeated {}\n  \
              shipped within    p50 {ship_50:>5} ms   p99 {ship_99:>5} ms   skipped {}\n  \
              {} s left   k kills a service, r kills the runtime, q ends\n\n",
             self.title,
-            figures.sent,
-            figures.accepted,
-            figures.shipped,
-            figures.cancelled,
-            figures.repeated,
-            figures.skipped,
+            stats.sent,
+            stats.accepted,
+            stats.shipped,
+            stats.cancelled,
+            stats.repeated,
+            stats.skipped,
             left.as_secs(),
         );
         for note in &self.notes {
@@ -122,7 +122,7 @@ impl Screen {
         text
     }
 
-    /// Waits `pause`, or until a key that means something is pressed.
+    /// Waits for a command key, for at most `pause`.
     pub(super) async fn key_within(&mut self, world: &dyn World, pause: Duration) -> Option<Key> {
         let Some(input) = self.input.as_mut() else {
             world.sleep(pause).await;
@@ -145,7 +145,7 @@ impl Screen {
         }
     }
 
-    /// Gives the terminal back.
+    /// Restores the terminal's settings.
     pub(super) fn end(&mut self) {
         if let Some(saved) = self.saved.take() {
             let when = nix::sys::termios::SetArg::TCSANOW;
@@ -160,7 +160,7 @@ impl Drop for Screen {
     }
 }
 
-/// Lets single keys through without Enter and without echo; `None` when the terminal cannot.
+/// Turns off line buffering and echo. Returns the previous settings, or `None` if the terminal does not support it.
 fn unbuffered_keys() -> Option<nix::sys::termios::Termios> {
     use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
     let saved = tcgetattr(std::io::stdin()).ok()?;
@@ -170,13 +170,13 @@ fn unbuffered_keys() -> Option<nix::sys::termios::Termios> {
     Some(saved)
 }
 
-fn plain_line(figures: &Figures) -> String {
-    let (accept_50, accept_99) = percentiles(&figures.accept_ms);
-    let (ship_50, ship_99) = percentiles(&figures.ship_ms);
+fn plain_line(stats: &Stats) -> String {
+    let (accept_50, accept_99) = percentiles(&stats.accept_ms);
+    let (ship_50, ship_99) = percentiles(&stats.ship_ms);
     format!(
         "sent {} accepted {} shipped {} cancelled {} repeated {} | accept p50 {accept_50} p99 {accept_99} ms | \
          ship p50 {ship_50} p99 {ship_99} ms",
-        figures.sent, figures.accepted, figures.shipped, figures.cancelled, figures.repeated
+        stats.sent, stats.accepted, stats.shipped, stats.cancelled, stats.repeated
     )
 }
 

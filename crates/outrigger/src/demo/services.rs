@@ -1,4 +1,4 @@
-//! The five services of the order system. Each step is idempotent, because it may be asked for again.
+//! The five services of the order system. Each step is idempotent, because it may be retried.
 //!
 //! ```text
 //!   load -call-> gateway -call-> orders -starts-> the order's workflow -calls-> inventory, payments
@@ -52,18 +52,18 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Answers one request.
+    /// Handles one request.
     pub(super) async fn handle(&self, path: &str, body: &Value) -> (StatusCode, Value) {
         let topic = match self.name {
             "orders" => "order-shipped",
             "shipping" => "order-paid",
             _ => "",
         };
-        let answer = match (self.name, path) {
-            // Holds nothing: a killed gateway loses nothing.
+        let response = match (self.name, path) {
+            // The gateway is stateless, so killing it loses nothing.
             ("gateway", "/order") => self.dapr.invoke("orders", "place", body).await,
             ("orders", "/place") => self.place(body).await,
-            ("orders", "/ship") => self.dapr.publish("order-paid", body).await.map(|()| yes()),
+            ("orders", "/ship") => self.dapr.publish("order-paid", body).await.map(|()| success()),
             ("orders", "/cancel") => self.end(body, "cancelled").await,
             ("inventory", "/reserve") => self.reserve(body).await,
             ("inventory", "/release") => self.release(body).await,
@@ -76,46 +76,47 @@ impl Service {
             ("shipping", "/event") => self.ship(&body["data"]).await,
             _ => Ok((StatusCode::NOT_FOUND, json!({ "error": "no such method" }))),
         };
-        // An event whose answer is no success is delivered again, and a workflow repeats its step.
+        // After an error response, an event is redelivered and a workflow step is retried.
         let failed =
             |error: anyhow::Error| (StatusCode::BAD_GATEWAY, json!({ "error": error.to_string() }));
-        answer.unwrap_or_else(failed)
+        response.unwrap_or_else(failed)
     }
 
-    /// Saves the order unless it is saved already, then starts its workflow. The caller may repeat this until it hears "yes".
+    /// Saves the order unless it is saved already, then starts its workflow. The caller may retry until it succeeds.
     async fn place(&self, order: &Value) -> Result<Reply> {
         let key = format!("order-{}", id(order)?);
         if self.dapr.state(&key).await?.is_none() {
             let mut value = order.clone();
             value["status"] = json!("placed");
             value["placed_at_ms"] = json!(self.world.wall().0);
-            // Refused can mean that a twin of this request was first, which is as good: the next try will see.
+            // A conflict can mean that a duplicate of this request won; the retry then finds the order.
             self.write(&[StateWrite::new(&key, value)]).await?;
         }
         // Started even when it was saved before: the earlier attempt may have been killed in between.
         self.dapr.start_workflow(order::WORKFLOW, id(order)?, order).await?;
-        Ok(yes())
+        Ok(success())
     }
 
     /// The reservation and the lowered stock are one transaction, so stock is never taken twice.
     async fn reserve(&self, order: &Value) -> Result<Reply> {
         let done = format!("reservation-{}", id(order)?);
         if self.dapr.state(&done).await?.is_some() {
-            return Ok(yes());
+            return Ok(success());
         }
         let quantity = order["quantity"].as_i64().unwrap_or(0);
         let reservation = StateWrite::new(&done, json!({ "quantity": quantity }));
         self.take(order, quantity, reservation).await
     }
 
-    /// Undoes a reservation: its record stays, with nothing in it, so that a late twin of the reservation finds it done.
+    /// Undoes a reservation. Its record stays, with quantity 0, so that a late duplicate of the reservation does
+    /// nothing.
     async fn release(&self, order: &Value) -> Result<Reply> {
         let done = format!("reservation-{}", id(order)?);
         let reservation = self.dapr.state(&done).await?;
         let held = reservation.as_ref().and_then(|(held, _)| held["quantity"].as_i64());
         let held = held.unwrap_or(0);
         if held == 0 {
-            return Ok(yes());
+            return Ok(success());
         }
         let empty = StateWrite::new(&done, json!({ "quantity": 0 })).over(reservation);
         self.take(order, -held, empty).await
@@ -137,7 +138,7 @@ impl Service {
             return Ok((StatusCode::OK, json!({ "refused": "the card has expired" })));
         }
         if self.dapr.state(&done).await?.is_some() {
-            return Ok(yes());
+            return Ok(success());
         }
         let account = ledger_key(id);
         let ledger = self.dapr.state(&account).await?;
@@ -147,7 +148,7 @@ impl Service {
         self.write(&[charge, StateWrite::new(&account, line).over(ledger)]).await
     }
 
-    /// Writes the shipment down unless that was done, and announces it.
+    /// Records the shipment unless it is recorded already, and publishes it.
     async fn ship(&self, order: &Value) -> Result<Reply> {
         let done = format!("shipment-{}", id(order)?);
         if self.dapr.state(&done).await?.is_none() {
@@ -155,15 +156,15 @@ impl Service {
             self.write(&[StateWrite::new(&done, shipment)]).await?;
         }
         self.dapr.publish("order-shipped", order).await?;
-        Ok(yes())
+        Ok(success())
     }
 
-    /// The order has come to its end.
+    /// Sets the final status of the order.
     async fn end(&self, order: &Value, status: &str) -> Result<Reply> {
         let key = format!("order-{}", id(order)?);
         let (mut order, etag) = self.dapr.state(&key).await?.context("no such order")?;
         if order["status"] == status {
-            return Ok(yes());
+            return Ok(success());
         }
         order["status"] = json!(status);
         order["ended_at_ms"] = json!(self.world.wall().0);
@@ -174,13 +175,13 @@ impl Service {
         if !self.dapr.write_together(writes).await? {
             bail!("another writer was first");
         }
-        Ok(yes())
+        Ok(success())
     }
 }
 
 type Reply = (StatusCode, Value);
 
-fn yes() -> Reply {
+fn success() -> Reply {
     (StatusCode::OK, json!({}))
 }
 

@@ -17,44 +17,44 @@ use tokio::net::TcpListener;
 
 /// No body in the demo is larger.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// What one call towards the runtime may take.
-const CALL_BUDGET: Duration = Duration::from_secs(5);
+/// Timeout of a call to the runtime.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The runtime beside a service, spoken to over its HTTP API.
+/// A client of the HTTP API of a service's sidecar.
 #[derive(Clone)]
 pub(super) struct Dapr(Client);
 
 impl Dapr {
-    /// The runtime that serves its HTTP API on loopback `port`.
+    /// A client of the HTTP API on the loopback `port`.
     pub(super) fn new(port: u16, world: Arc<dyn World>) -> Self {
         let token = std::env::var("DAPR_API_TOKEN").ok();
-        Self(Client::new(port, token, CALL_BUDGET, world))
+        Self(Client::new(port, token, CALL_TIMEOUT, world))
     }
 
-    /// One call, answered with its status and its JSON (null when empty).
+    /// Posts `body`; returns the status and the JSON of the response (null when empty).
     async fn post(&self, path: &str, body: &Value) -> Result<(StatusCode, Value)> {
         let headers = [("content-type", "application/json")];
-        let client = self.0.within(CALL_BUDGET);
-        let answer = client.send(Method::POST, path, &headers, body.to_string()).await;
-        let answer = answer.with_context(|| format!("calling {path}"))?;
-        Ok((answer.status, serde_json::from_slice(&answer.body).unwrap_or_default()))
+        let client = self.0.within(CALL_TIMEOUT);
+        let response = client.send(Method::POST, path, &headers, body.to_string()).await;
+        let response = response.with_context(|| format!("calling {path}"))?;
+        Ok((response.status, serde_json::from_slice(&response.body).unwrap_or_default()))
     }
 
     /// Reads one state key: its value and etag.
     pub(super) async fn state(&self, key: &str) -> Result<Option<(Value, String)>> {
         let path = format!("/v1.0/state/store/{key}");
-        let answer = self.0.within(CALL_BUDGET).send(Method::GET, &path, &[], "").await?;
-        match answer.status {
+        let response = self.0.within(CALL_TIMEOUT).send(Method::GET, &path, &[], "").await?;
+        match response.status {
             StatusCode::OK => {
-                let value = serde_json::from_slice(&answer.body).unwrap_or_default();
-                Ok(Some((value, answer.etag.unwrap_or_default())))
+                let value = serde_json::from_slice(&response.body).unwrap_or_default();
+                Ok(Some((value, response.etag.unwrap_or_default())))
             }
             StatusCode::NO_CONTENT => Ok(None),
             status => bail!("reading {key} answered {status}"),
         }
     }
 
-    /// Reads several state keys: those that have a value, as `key` and `data`.
+    /// Reads several state keys; returns the ones that have a value, as objects with `key` and `data`.
     pub(super) async fn states(&self, keys: &[String]) -> Result<Vec<Value>> {
         let path = "/v1.0/state/store/bulk";
         match self.post(path, &json!({ "keys": keys })).await? {
@@ -65,7 +65,7 @@ impl Dapr {
         }
     }
 
-    /// Writes several keys together or not at all; `false` when another writer was first.
+    /// Writes several keys atomically; `false` on a conflict with another writer.
     pub(super) async fn write_together(&self, writes: &[StateWrite]) -> Result<bool> {
         let operations =
             writes.iter().map(|write| json!({ "operation": "upsert", "request": write.0 }));
@@ -109,7 +109,7 @@ impl Dapr {
     }
 }
 
-/// One write of a state transaction: of a key that must not exist yet, or must have the value that was read.
+/// One write of a state transaction. The key must not exist yet, or must be unchanged since it was read.
 pub(super) struct StateWrite(Value);
 
 impl StateWrite {
@@ -118,7 +118,7 @@ impl StateWrite {
         Self(json!({ "key": key, "value": value, "options": options }))
     }
 
-    /// Over what was read before.
+    /// Makes the write conditional on the etag of `before`, the result of an earlier read.
     pub(super) fn over(mut self, before: Option<(Value, String)>) -> Self {
         if let Some((_, etag)) = before {
             self.0["etag"] = etag.into();
@@ -136,24 +136,24 @@ pub(super) async fn serve(port: u16, service: Arc<Service>, world: Arc<dyn World
         let service = service.clone();
         let connection = hyper::server::conn::http1::Builder::new().serve_connection(
             TokioIo::new(stream),
-            service_fn(move |request| answer(service.clone(), request)),
+            service_fn(move |request| respond(service.clone(), request)),
         );
-        // A peer that goes away in mid-request is what this demo is about.
+        // Connection errors are expected, since the demo kills peers in mid-request.
         drop(world.spawn("demo connection", Box::pin(async move { drop(connection.await) })));
     }
 }
 
-async fn answer(
+async fn respond(
     service: Arc<Service>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>> {
     let path = request.uri().path().to_owned();
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
     let body = body.map_err(|error| anyhow!(error))?.to_bytes();
-    let (status, answer) =
+    let (status, reply) =
         service.handle(&path, &serde_json::from_slice(&body).unwrap_or_default()).await;
     Ok(Response::builder()
         .status(status)
         .header("content-type", "application/json")
-        .body(Full::new(answer.to_string().into()))?)
+        .body(Full::new(reply.to_string().into()))?)
 }

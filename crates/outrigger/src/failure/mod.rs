@@ -7,28 +7,28 @@ pub(crate) mod pages;
 
 use std::{fmt, process::ExitCode};
 
-/// Exit codes by the caller's next move; scripts rely on them.
+/// Exit codes, one for each way in which a caller may react; scripts rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     /// The operation failed.
     Failed,
     /// The command line or the settings are wrong.
     Usage,
-    /// The thing named does not exist.
+    /// The named resource does not exist.
     NotFound,
     /// A condition did not hold: etag, exists already, held by another.
     Conflict,
     /// Not allowed.
     Forbidden,
-    /// Nothing answers there.
+    /// The runtime or store is unreachable.
     Unavailable,
-    /// Out of time.
+    /// A timeout expired.
     Timeout,
     /// `doctor` found problems.
     Problems,
-    /// A bug of ours.
+    /// A bug in this program.
     Internal,
-    /// The store has stopped while it ran: a disk that failed or is full.
+    /// The store failed at run time: a broken or full disk.
     StoreFailed,
     /// Ended by SIGINT.
     Interrupted,
@@ -80,7 +80,7 @@ struct Report {
 }
 
 impl Failure {
-    /// What happened, with its stable code.
+    /// A failure with its stable code, its exit code and a one-sentence message.
     pub(crate) fn new(code: &'static str, exit: Exit, what: impl Into<String>) -> Self {
         Self(Box::new(Report {
             code,
@@ -97,19 +97,19 @@ impl Failure {
         Self::new("OUTR-0070", Exit::Internal, what)
     }
 
-    /// Where: a file with line, a flag, a variable.
+    /// Sets the location: a file and line, a flag, or a variable.
     pub(crate) fn at(mut self, location: impl fmt::Display) -> Self {
         self.0.location = Some(location.to_string());
         self
     }
 
-    /// One more reason, outermost first.
+    /// Adds a cause, outermost first.
     pub(crate) fn why(mut self, reason: impl fmt::Display) -> Self {
         self.0.why.push(reason.to_string());
         self
     }
 
-    /// One more thing to do about it.
+    /// Adds a remedy.
     pub(crate) fn help(mut self, advice: impl Into<String>) -> Self {
         self.0.help.push(advice.into());
         self
@@ -120,12 +120,12 @@ impl Failure {
         self.0.code
     }
 
-    /// What the process should end with.
+    /// The exit code for the process.
     pub(crate) fn exit(&self) -> Exit {
         self.0.exit
     }
 
-    /// What happened, in one sentence.
+    /// The one-sentence message.
     pub(crate) fn what(&self) -> &str {
         &self.0.what
     }
@@ -156,7 +156,7 @@ mod tests {
     use super::{Exit, Failure};
 
     #[test]
-    fn a_report_reads_from_what_to_more() {
+    fn a_report_has_message_location_cause_and_help_in_order() {
         let failure = Failure::new("OUTR-0004", Exit::Failed, "port 3500 is in use")
             .at("--dapr-http-port")
             .why("process 17 (python3) listens there")

@@ -1,6 +1,6 @@
 //! The environment variables that an app is started with, and where its output goes.
 
-use super::Options;
+use super::RunOptions;
 use crate::{
     failure::{Exit, Failure},
     launch::{AppLaunch, Launch},
@@ -12,11 +12,11 @@ use outrigger_kernel::World;
 use outrigger_resources::run_file::LogDestination;
 use std::{fs::File, sync::Arc};
 
-/// Colours of app names, as terminals number them.
+/// ANSI colour codes for app names.
 const COLOURS: [u8; 6] = [36, 33, 32, 35, 34, 31];
 
-/// What stands before the lines of the app at `index`, when the longest name is `width` wide.
-pub(super) fn prefix(index: usize, width: usize, launch: &Launch, options: &Options) -> Prefix {
+/// The prefix for output lines of the app at `index`. `width` is the length of the longest app name.
+pub(super) fn prefix(index: usize, width: usize, launch: &Launch, options: &RunOptions) -> Prefix {
     match (options.as_dapr, &launch.run_file) {
         (true, None) => Prefix::Banner,
         (true, Some(_)) => Prefix::NamedBanner,
@@ -27,7 +27,7 @@ pub(super) fn prefix(index: usize, width: usize, launch: &Launch, options: &Opti
     }
 }
 
-/// Where the app's output goes.
+/// Creates the forwarder of the app's output, and its log file if it has one.
 pub(super) fn log(
     app: &AppLaunch,
     prefix: Prefix,
@@ -48,7 +48,7 @@ pub(super) fn log(
     Ok(LogForwarder::new(&app.settings.id, prefix, console, file.transpose()?))
 }
 
-/// What apps expect to find in their environment.
+/// Adds the environment variables that apps expect to `command`.
 pub(super) fn with_environment(command: &Command, app: &AppLaunch, sidecar: &Sidecar) -> Command {
     let settings = &app.settings;
     let ports = sidecar.ports();
@@ -56,7 +56,7 @@ pub(super) fn with_environment(command: &Command, app: &AppLaunch, sidecar: &Sid
         ("APP_ID", settings.id.clone()),
         ("DAPR_HTTP_PORT", ports.http.to_string()),
         ("DAPR_GRPC_PORT", ports.grpc.to_string()),
-        // Some languages buffer output that is piped; a person is waiting for it.
+        // Python buffers piped output, which would delay it on the terminal.
         ("PYTHONUNBUFFERED", "1".to_owned()),
     ];
     if let Some(port) = ports.metrics {
@@ -74,7 +74,7 @@ pub(super) fn with_environment(command: &Command, app: &AppLaunch, sidecar: &Sid
     }
     let mut command = command.clone();
     for (name, value) in ours {
-        // The user's own word is the last one, but ports are facts.
+        // The user's variables win, except for the sidecar's actual ports.
         if name.ends_with("_PORT") && name.starts_with("DAPR_") {
             command.env.insert(name.to_owned(), value);
         } else {

@@ -1,29 +1,29 @@
 //! The startup banner of `run`: where things are and what to do next.
 
-use super::Options;
+use super::RunOptions;
 use crate::{
-    dapr_output::{Mark, say},
+    dapr_output::{Mark, print},
     launch::Launch,
     node::{FolderRole, Node, Ports, Sidecar, cluster::ClusterFile},
-    settings::{data_dir, node::DataPlace},
+    settings::{data_dir, node::DataLocation},
 };
 use std::{fmt::Write, io::Write as _, sync::Arc, time::Duration};
 
-/// The lines before the first line of an app.
+/// The banner that is printed before any app output.
 pub(super) fn head(
     launch: &Launch,
     sidecars: &[Arc<Sidecar>],
     node: &Node,
-    options: &Options,
+    options: &RunOptions,
 ) -> String {
     let data = match &launch.node.data {
-        DataPlace::Memory => {
+        DataLocation::Memory => {
             "in memory (gone afterwards; leave out `--ephemeral` to keep it)".to_owned()
         }
-        DataPlace::Host(host) => format!("at {host} (kept there)"),
-        DataPlace::Database(_) => "in PostgreSQL (kept there)".to_owned(),
-        DataPlace::Folder(folder) => {
-            let shared = match node.hold() {
+        DataLocation::Host(host) => format!("at {host} (kept there)"),
+        DataLocation::Database(_) => "in PostgreSQL (kept there)".to_owned(),
+        DataLocation::Folder(folder) => {
+            let shared = match node.folder_role() {
                 Some(FolderRole::Shares(Some(pid))) => {
                     format!("shared with process {pid}, which holds it; ")
                 }
@@ -89,29 +89,29 @@ fn line(out: &mut String, title: &str, text: &str) {
     let _ = writeln!(out, "  {title:<15} {text}");
 }
 
-/// The line that ends the wait.
+/// The line that reports readiness.
 pub(super) fn ready(took: Duration) -> String {
     format!("  ready in {:.2} s   Ctrl-C stops\n\n", took.as_secs_f64())
 }
 
-/// Dapr's first lines.
+/// Prints the startup lines of Dapr's CLI.
 pub(super) fn as_dapr(launch: &Launch, sidecars: &[Arc<Sidecar>]) {
     for (app, sidecar) in launch.apps.iter().zip(sidecars) {
         let (id, Ports { http, grpc, .. }) = (sidecar.app_id(), sidecar.ports());
         let ports = format!("HTTP Port: {http}. gRPC Port: {grpc}");
         if launch.run_file.is_none() {
-            say(Mark::Info, &format!("Starting Dapr with id {id}. {ports}"));
+            print(Mark::Info, &format!("Starting Dapr with id {id}. {ports}"));
             continue;
         }
-        say(Mark::Info, &format!("Validating config and starting app {id:?}"));
-        say(Mark::Info, &format!("Started Dapr with app id {id:?}. {ports}"));
+        print(Mark::Info, &format!("Validating config and starting app {id:?}"));
+        print(Mark::Info, &format!("Started Dapr with app id {id:?}. {ports}"));
         let folder = app.logs_dir.display();
-        say(Mark::Info, &format!("Writing log files to directory : {folder}"));
+        print(Mark::Info, &format!("Writing log files to directory : {folder}"));
     }
 }
 
-/// And the one that says that the app is there; with a run file it has none.
-pub(super) fn up_as_dapr(launch: &Launch) -> Option<&'static str> {
+/// The line with which Dapr's CLI reports that the app is up; there is none with a run file.
+pub(super) fn dapr_ready_line(launch: &Launch) -> Option<&'static str> {
     let has_command = launch.apps.iter().any(|app| app.command.is_some());
     match (&launch.run_file, has_command) {
         (Some(_), _) => None,
@@ -122,7 +122,7 @@ pub(super) fn up_as_dapr(launch: &Launch) -> Option<&'static str> {
     }
 }
 
-/// Shows text that is not data.
+/// Prints `text` to stderr.
 pub(super) fn show(text: &str) {
     drop(std::io::stderr().lock().write_all(text.as_bytes()));
 }

@@ -1,5 +1,5 @@
 //! Startup and graceful shutdown of a runtime: the order in which everything starts ([`start`]) and stops
-//! ([`Runtime::stop`]).
+//! ([`StartedRuntime::stop`]).
 //!
 //! ```text
 //!   store open -> ports serve -> identities -> registry -> apps started -> app ports found -> ready
@@ -9,8 +9,8 @@
 //!   second signal, at any point: stop at once
 //! ```
 //!
-//! The order of the end is the point: an app keeps its runtime until it has ended itself, so that it can still save what it was
-//! doing. What each step does stands in [`crate::node`].
+//! The shutdown order matters: an app keeps its runtime until the app has exited, so that it can still save its work.
+//! The steps are implemented in [`crate::node`].
 
 mod app_environment;
 mod banner;
@@ -27,26 +27,26 @@ use crate::{
     ports::WhenTaken,
     procfs,
     running::{self, Announcement, Running, RunningApp},
-    settings::{Environment, node::DataPlace},
+    settings::{Environment, node::DataLocation},
     supervise, topic_tail,
 };
 use outrigger_api::Shutdown;
 use outrigger_kernel::{Deadline, Mono, TokioWorld, World, within};
-use processes::{Event, Processes};
+use processes::{ProcessEvent, Processes};
 use signals::{SignalRequest, Signals};
 use std::{future::pending, process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-/// How a runtime behaves towards its user: what differs between `run` and `sidecar`.
+/// The behaviour that differs between `run` and `sidecar`.
 #[derive(Clone, Debug)]
-pub(crate) struct Options {
+pub(crate) struct RunOptions {
     /// The command line, for `list`.
     pub(crate) line: String,
-    /// The variables of the process.
+    /// The environment variables of the process.
     pub(crate) environment: Environment,
-    /// Whether there is a person to show a screen to.
+    /// Whether to print the banner for an interactive user.
     pub(crate) banner: bool,
-    /// Whether tools of Dapr's CLI read the output.
+    /// Whether to print the output of Dapr's CLI.
     pub(crate) as_dapr: bool,
     /// Whether apps that end unexpectedly are started again.
     pub(crate) restart: bool,
@@ -54,24 +54,24 @@ pub(crate) struct Options {
     pub(crate) when_taken: WhenTaken,
 }
 
-/// Runs `launch` to its end.
+/// Runs `launch` until shutdown.
 ///
 /// # Errors
 /// When it cannot start.
 pub(crate) async fn run(
     launch: Launch,
-    options: Options,
+    options: RunOptions,
     world: Arc<TokioWorld>,
 ) -> Result<ExitCode, Failure> {
     let mut signals = Signals::install()?;
     if std::process::id() == 1 {
         let own = Arc::clone(&world);
-        let orphans = async move { supervise::wait_for_orphans(&*own).await };
+        let orphans = async move { supervise::reap_orphans(&*own).await };
         drop(world.spawn("orphans", Box::pin(orphans)));
     }
     let mut runtime = tokio::select! {
         started = start(&launch, options, &world) => started?,
-        asked = signals.end() => return Ok(asked.exit().into()),
+        signal = signals.end() => return Ok(signal.exit().into()),
     };
     let reason = runtime.until_shutdown(Some(&mut signals)).await;
     tokio::select! {
@@ -84,28 +84,28 @@ pub(crate) async fn run(
 }
 
 /// A running runtime.
-pub(crate) struct Runtime {
+pub(crate) struct StartedRuntime {
     node: Arc<Node>,
     sidecars: Vec<Arc<Sidecar>>,
     processes: Processes,
-    options: Options,
+    options: RunOptions,
     world: Arc<TokioWorld>,
-    /// Which app asked for the end, and how.
+    /// Shutdown requests: the index of the app, and the kind of shutdown.
     shutdowns: mpsc::Receiver<(usize, Shutdown)>,
-    /// The files by which commands find it; removed when dropped.
+    /// The files by which commands find this runtime; removed when dropped.
     announcement: Option<(Announcement, Option<topic_tail::Socket>)>,
 }
 
-/// Why a runtime ends.
+/// Why a runtime shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum ShutdownReason {
     /// A signal.
     Signal(SignalRequest),
     /// The shutdown API.
     Request(Shutdown),
-    /// The apps have ended, with this code.
+    /// The apps have exited, with this code.
     Apps(u8),
-    /// The store cannot write any more, which was reported.
+    /// The store cannot write any more. The error has been logged.
     StoreFailed,
 }
 
@@ -115,16 +115,16 @@ pub(crate) enum Reason {
 /// When it cannot start.
 pub(crate) async fn start(
     launch: &Launch,
-    options: Options,
+    options: RunOptions,
     world: &Arc<TokioWorld>,
-) -> Result<Runtime, Failure> {
+) -> Result<StartedRuntime, Failure> {
     let began = world.mono();
-    // Each app may be asked to end at once.
-    let (ask, shutdowns) = mpsc::channel(launch.apps.len() + 4);
+    // Room for a simultaneous shutdown request from every app.
+    let (shutdown_sender, shutdowns) = mpsc::channel(launch.apps.len() + 4);
     let on_shutdown = Arc::new(move |app, how| {
         tracing::info!(scope = "dapr.runtime", "Shutdown requested via API");
         // A second request while the first is under way changes nothing.
-        let _ = ask.try_send((app, how));
+        let _ = shutdown_sender.try_send((app, how));
     });
     let environment = options.environment.clone();
     let node = Node::open(launch.node.clone(), environment, Arc::clone(world) as _, on_shutdown);
@@ -148,10 +148,10 @@ pub(crate) async fn start(
         banner::as_dapr(launch, &sidecars);
     }
     let processes = Processes::start(launch, &sidecars, &options, world)?;
-    let mut up = banner::up_as_dapr(launch).filter(|_| options.as_dapr);
+    let mut up = banner::dapr_ready_line(launch).filter(|_| options.as_dapr);
     if sidecars.iter().all(|sidecar| sidecar.finds_port()) {
-        // Before the app's first line; one that named its port has to listen first.
-        up.take().into_iter().for_each(|line| dapr_output::say(Mark::Success, line));
+        // Print it before the app's first line. If an app has a configured port, the line waits until it listens.
+        up.take().into_iter().for_each(|line| dapr_output::print(Mark::Success, line));
     }
     let announcement = announce(launch, &sidecars, &options, &node, world);
     node.watch_resources();
@@ -159,10 +159,10 @@ pub(crate) async fn start(
     let ready = report_when_ready(sidecars.clone(), options.banner, up, Arc::clone(world), began);
     drop(world.spawn("readiness", Box::pin(ready)));
     let world = Arc::clone(world);
-    Ok(Runtime { node, sidecars, processes, options, world, shutdowns, announcement })
+    Ok(StartedRuntime { node, sidecars, processes, options, world, shutdowns, announcement })
 }
 
-/// Apps that never listen do not keep the others waiting: only ports that were named are waited for.
+/// Reports readiness. Waits only for apps with a configured port, since the others may never listen.
 async fn report_when_ready(
     sidecars: Vec<Arc<Sidecar>>,
     banner: bool,
@@ -179,20 +179,23 @@ async fn report_when_ready(
             world.mono().since(began).as_millis()
         );
     }
-    up.into_iter().for_each(|line| dapr_output::say(Mark::Success, line));
+    up.into_iter().for_each(|line| dapr_output::print(Mark::Success, line));
     if banner {
         banner::show(&banner::ready(world.mono().since(began)));
     }
 }
 
-impl Runtime {
+impl StartedRuntime {
     /// The ports of the first app.
     pub(crate) fn ports(&self) -> &Ports {
         self.sidecars[0].ports()
     }
 
-    /// Serves until there is a reason to end; without `signals` none of these is one.
-    pub(crate) async fn until_shutdown(&mut self, mut signals: Option<&mut Signals>) -> Reason {
+    /// Serves until there is a reason to shut down. Without `signals`, signals are not handled.
+    pub(crate) async fn until_shutdown(
+        &mut self,
+        mut signals: Option<&mut Signals>,
+    ) -> ShutdownReason {
         loop {
             let signal = async {
                 match &mut signals {
@@ -201,22 +204,22 @@ impl Runtime {
                 }
             };
             tokio::select! {
-                asked = signal => match asked {
+                received = signal => match received {
                     SignalRequest::Reload => self.node.reload_now(),
-                    SignalRequest::Interrupt | SignalRequest::Terminate => return Reason::Signal(asked),
+                    SignalRequest::Interrupt | SignalRequest::Terminate => return ShutdownReason::Signal(received),
                 },
                 reason = self.node.until_store_fails() => {
                     tracing::error!(target: NOTICE, "{}", store_failed(&self.node, &reason));
-                    return Reason::StoreFailed;
+                    return ShutdownReason::StoreFailed;
                 }
                 Some((app, how)) = self.shutdowns.recv() => {
                     if how == Shutdown::Force || !self.processes.end_one(app, &self.node, &self.world) {
-                        return Reason::Request(how);
+                        return ShutdownReason::Request(how);
                     }
                 }
                 event = self.processes.next() => match event {
-                    Event::AllEnded(code) => return Reason::Apps(code),
-                    Event::Changed => {
+                    ProcessEvent::AllEnded(code) => return ShutdownReason::Apps(code),
+                    ProcessEvent::Changed => {
                         if let Some((announcement, _)) = &self.announcement {
                             announcement.update(|running| self.processes.describe(&mut running.apps));
                         }
@@ -226,24 +229,26 @@ impl Runtime {
         }
     }
 
-    /// Ends in order; answers the exit code of the process.
-    pub(crate) async fn stop(mut self, reason: Reason) -> ExitCode {
-        if reason == Reason::Request(Shutdown::Force) {
+    /// Shuts down gracefully; returns the exit code of the process.
+    pub(crate) async fn stop(mut self, reason: ShutdownReason) -> ExitCode {
+        if reason == ShutdownReason::Request(Shutdown::Force) {
             self.world.sleep(Duration::from_millis(100)).await;
             return Exit::Failed.into();
         }
-        if self.options.banner && matches!(reason, Reason::Signal(_)) {
+        if self.options.banner && matches!(reason, ShutdownReason::Signal(_)) {
             banner::show("\n  stopping in order; once more stops at once\n");
         }
         let code = match reason {
-            Reason::Apps(code) => Exit::App(code),
-            Reason::StoreFailed => Exit::StoreFailed,
-            // An app that had failed by itself before is not made good by a clean stop.
-            Reason::Signal(_) | Reason::Request(_) => Exit::App(self.processes.failed()),
+            ShutdownReason::Apps(code) => Exit::App(code),
+            ShutdownReason::StoreFailed => Exit::StoreFailed,
+            // A clean stop keeps the exit code of an app that failed earlier.
+            ShutdownReason::Signal(_) | ShutdownReason::Request(_) => {
+                Exit::App(self.processes.failed())
+            }
         };
         let settings = self.node.settings().clone();
         self.node.leave();
-        if let (Some(block), Reason::Signal(_)) = (settings.block, reason) {
+        if let (Some(block), ShutdownReason::Signal(_)) = (settings.block, reason) {
             tracing::info!(
                 scope = "dapr.runtime",
                 "Blocking graceful shutdown for {block:?} or until app reports unhealthy..."
@@ -254,16 +259,16 @@ impl Runtime {
                 "Block shutdown expired or app unhealthy, entering shutdown..."
             );
         }
-        // Others that share a store that failed go on at once; what is under way here is theirs to answer.
-        let failed = reason == Reason::StoreFailed;
+        // After a store failure, exit quickly: the other processes that share the store take over the work.
+        let failed = reason == ShutdownReason::StoreFailed;
         let grace = if failed { Duration::from_secs(1) } else { settings.grace };
         let world = Arc::clone(&self.world);
         let deadline = Deadline::after(&*world, grace);
         let left = |least| deadline.remaining(world.mono()).max(Duration::from_millis(least));
         if !failed {
             self.node.stop_intake(deadline).await;
-            // An app that ends as soon as it is asked to would take with it what it has not answered yet. One that never
-            // finishes a call is not waited for until it is too late to end in order.
+            // Calls finish first, since an app that exits at once on SIGTERM would drop them. They get only half of the
+            // remaining time, so that a stuck call does not prevent a graceful shutdown.
             self.node.finish_calls(Deadline::after(&*world, left(0) / 2)).await;
         }
         self.processes.stop(left(500)).await;
@@ -275,7 +280,7 @@ impl Runtime {
             return code.into();
         }
         if self.options.as_dapr {
-            self.processes.say_exited();
+            self.processes.print_exited();
         }
         let unfinished = world.end(Duration::from_secs(2)).await;
         if !unfinished.is_empty() {
@@ -286,15 +291,15 @@ impl Runtime {
     }
 }
 
-/// What to tell when the store has stopped for good.
+/// The error to report when the store has failed permanently.
 fn store_failed(node: &Node, reason: &str) -> Failure {
     let what = "the store has failed: nothing can be acknowledged any more, so this runtime ends";
     let failure = Failure::new("OUTR-0029", Exit::StoreFailed, what);
     let failure = match &node.settings().data {
-        DataPlace::Folder(folder) => failure.at(format!("--data-dir {}", folder.display())),
-        DataPlace::Host(host) => failure.at(format!("--store {host}")),
-        DataPlace::Database(_) => failure.at("--store postgres://..."),
-        DataPlace::Memory => failure,
+        DataLocation::Folder(folder) => failure.at(format!("--data-dir {}", folder.display())),
+        DataLocation::Host(host) => failure.at(format!("--store {host}")),
+        DataLocation::Database(_) => failure.at("--store postgres://..."),
+        DataLocation::Memory => failure,
     };
     failure
         .why(reason)
@@ -302,11 +307,11 @@ fn store_failed(node: &Node, reason: &str) -> Failure {
         .help("check the disk and its room, then start again")
 }
 
-/// Lets commands find this runtime. Where that cannot be, it runs all the same.
+/// Makes this runtime discoverable by commands. If that fails, the runtime runs anyway.
 fn announce(
     launch: &Launch,
     sidecars: &[Arc<Sidecar>],
-    options: &Options,
+    options: &RunOptions,
     node: &Arc<Node>,
     world: &Arc<TokioWorld>,
 ) -> Option<(Announcement, Option<topic_tail::Socket>)> {
@@ -336,8 +341,8 @@ fn announce(
         command: options.line.clone(),
         run_file: launch.run_file.clone(),
         data_dir: match &launch.node.data {
-            DataPlace::Folder(folder) => Some(folder.clone()),
-            DataPlace::Memory | DataPlace::Host(_) | DataPlace::Database(_) => None,
+            DataLocation::Folder(folder) => Some(folder.clone()),
+            DataLocation::Memory | DataLocation::Host(_) | DataLocation::Database(_) => None,
         },
         apps: apps.collect(),
     };
@@ -350,7 +355,7 @@ fn announce(
     Some((announcement, socket.ok()))
 }
 
-/// Waits until the runtime at `port` is ready; what `daprd --wait` does.
+/// Waits until the runtime at `port` is ready, for `daprd --wait`.
 ///
 /// # Errors
 /// When it is not ready within a minute.
@@ -360,12 +365,12 @@ pub(crate) async fn wait_until_ready(
 ) -> Result<ExitCode, Failure> {
     let minute = Duration::from_secs(60);
     let client = Client::new(port, None, minute, Arc::clone(&world) as _);
-    let asked = async {
+    let ready = async {
         while !client.is_ready().await {
             world.sleep(Duration::from_millis(50)).await;
         }
     };
-    match within(&*world, Deadline::after(&*world, minute), asked).await {
+    match within(&*world, Deadline::after(&*world, minute), ready).await {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(_) => {
             let what = format!("the runtime at port {port} is not ready");

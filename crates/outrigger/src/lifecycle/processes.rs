@@ -1,7 +1,7 @@
 //! The processes of the apps: one supervisor task each.
 
 use super::{
-    Options,
+    RunOptions,
     app_environment::{log, prefix, with_environment},
 };
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     logging::NOTICE,
     node::{Node, Sidecar},
     running::RunningApp,
-    supervise::{AppPort, Command, Ending, LogForwarder, Process, wait_for_port},
+    supervise::{AppPort, Command, ExitInfo, LogForwarder, Process, wait_for_port},
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{TokioWorld, World};
@@ -25,28 +25,28 @@ use std::{
 };
 use tokio::sync::{mpsc, watch};
 
-/// Pauses before an app is started again.
+/// Minimum and maximum backoff before an app is restarted.
 const RESTART_MIN: Duration = Duration::from_millis(100);
 const RESTART_MAX: Duration = Duration::from_secs(5);
-/// An app that ran this long has recovered: its next restart is quick again.
+/// After an app has run this long, its restart backoff is reset.
 const RECOVERED: Duration = Duration::from_secs(10);
 
-/// An app that has not begun to listen after this time is waited for aloud.
+/// If an app is not listening after this time, a notice is printed.
 const LATE: Duration = Duration::from_secs(2);
 
-/// What happened to the apps.
+/// A change of the app processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Event {
-    /// A process id or a port is another one.
+pub(super) enum ProcessEvent {
+    /// A process id or a port has changed.
     Changed,
-    /// Every app that we started has ended; the code of the first that failed, or 0.
+    /// All child processes have exited; holds the code of the first that failed, or 0.
     AllEnded(u8),
 }
 
 enum SupervisorEvent {
     Changed,
-    /// An app has ended; `None` for one that was asked to.
-    Ended(Option<Ending>),
+    /// An app has exited; `None` if it was stopped on request.
+    Ended(Option<ExitInfo>),
 }
 
 /// The processes of all apps.
@@ -60,48 +60,48 @@ pub(super) struct Processes {
     as_dapr: bool,
 }
 
-/// One app: the runtime beside it, and its process where that is ours.
+/// One app: its sidecar, and its process if this runtime started it.
 #[derive(Clone)]
 struct AppSlot {
     sidecar: Arc<Sidecar>,
     has_process: bool,
     pid: Arc<AtomicI32>,
-    /// The end of a process that is not started again.
-    end: Arc<watch::Sender<Option<End>>>,
-    /// How long it may take to end, once it is to.
+    /// The final exit of the process, set when it will not be restarted.
+    end: Arc<watch::Sender<Option<FinalExit>>>,
+    /// The grace period, set when the app is to stop.
     stop: Arc<watch::Sender<Option<Duration>>>,
-    /// Whether the runtime beside it has ended, too.
+    /// Whether the app's sidecar has stopped too.
     gone: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy)]
-struct End {
+struct FinalExit {
     code: u8,
-    asked: bool,
+    requested: bool,
 }
 
 impl AppSlot {
-    /// Asks its process to end, and waits until it has; after `grace` it is ended.
+    /// Asks the process to stop and waits until it has; kills it after `grace`.
     async fn stop(&self, grace: Duration) {
         self.stop.send_replace(Some(grace));
         if self.has_process {
-            // The sender is ours, so waiting ends only with the value.
+            // `self` holds the sender, so the wait cannot fail.
             drop(self.end.subscribe().wait_for(Option::is_some).await.map(drop));
         }
     }
 
-    fn say_exited(&self) {
-        let asked = self.end.borrow().is_some_and(|end| end.asked);
-        dapr_output::exited(!asked);
+    fn print_exited(&self) {
+        let requested = self.end.borrow().is_some_and(|end| end.requested);
+        dapr_output::exited(!requested);
     }
 }
 
 impl Processes {
-    /// Starts every app that has a command, and looks for those that have none.
+    /// Starts every app that has a command, and waits in the background for the ports of the others.
     pub(super) fn start(
         launch: &Launch,
         sidecars: &[Arc<Sidecar>],
-        options: &Options,
+        options: &RunOptions,
         world: &Arc<TokioWorld>,
     ) -> Result<Self, Failure> {
         let (sender, receiver) = mpsc::channel(64);
@@ -146,39 +146,39 @@ impl Processes {
         Ok(Self { slots, sender, receiver, started, ended: 0, code: 0, as_dapr })
     }
 
-    /// The next event. Cancel-safe. Never ends when no app is ours.
-    pub(super) async fn next(&mut self) -> Event {
+    /// The next event. Cancel-safe. Never returns if there is no child process.
+    pub(super) async fn next(&mut self) -> ProcessEvent {
         loop {
             match self.receiver.recv().await {
-                Some(SupervisorEvent::Changed) => return Event::Changed,
+                Some(SupervisorEvent::Changed) => return ProcessEvent::Changed,
                 Some(SupervisorEvent::Ended(ending)) => {
                     self.ended += 1;
                     if self.code == 0 {
-                        self.code = ending.map_or(0, Ending::exit_code);
+                        self.code = ending.map_or(0, ExitInfo::exit_code);
                     }
-                    // One that was stopped leaves those to go on that are started elsewhere.
+                    // After a requested stop, keep serving the apps that are started elsewhere.
                     let all_ours = self.slots.iter().all(|slot| slot.has_process);
                     if self.ended == self.started && (ending.is_some() || all_ours) {
-                        return Event::AllEnded(self.code);
+                        return ProcessEvent::AllEnded(self.code);
                     }
-                    return Event::Changed;
+                    return ProcessEvent::Changed;
                 }
                 None => std::future::pending().await,
             }
         }
     }
 
-    /// The code of the first app that failed by itself; 0 for none.
+    /// The exit code of the first app that failed by itself; 0 if none did.
     pub(super) fn failed(&self) -> u8 {
         self.code
     }
 
-    /// Asks all apps to end and waits until they have; after `grace` they are ended.
+    /// Asks all apps to stop and waits until they have; kills them after `grace`.
     pub(super) async fn stop(&self, grace: Duration) {
         join_all(self.slots.iter().map(|slot| slot.stop(grace))).await;
     }
 
-    /// Ends the app at `index` and the runtime beside it, while the others go on. `false` when it is the last one.
+    /// Stops the app at `index` and its sidecar, while the others keep running. Returns `false` for the last app.
     pub(super) fn end_one(&self, index: usize, node: &Arc<Node>, world: &Arc<TokioWorld>) -> bool {
         let others = self.slots.iter().enumerate().filter(|(other, _)| *other != index);
         if others.clone().all(|(_, slot)| slot.stop.borrow().is_some()) {
@@ -190,7 +190,7 @@ impl Processes {
             node.end_app(&slot.sidecar, |grace| slot.stop(grace)).await;
             slot.gone.store(true, Ordering::Release);
             if as_dapr {
-                slot.say_exited();
+                slot.print_exited();
             }
             // The runtime may be stopping already.
             drop(sender.send(SupervisorEvent::Changed).await);
@@ -199,13 +199,13 @@ impl Processes {
         true
     }
 
-    /// Says of every app that it has ended, as Dapr does.
-    pub(super) fn say_exited(&self) {
+    /// Prints the exit lines of Dapr's CLI for every remaining app.
+    pub(super) fn print_exited(&self) {
         let left = self.slots.iter().filter(|slot| !slot.gone.load(Ordering::Acquire));
-        left.for_each(AppSlot::say_exited);
+        left.for_each(AppSlot::print_exited);
     }
 
-    /// Writes process ids and ports into what others see.
+    /// Copies process ids, exit codes and ports into `apps`, which commands read.
     pub(super) fn describe(&self, apps: &mut [RunningApp]) {
         for (app, slot) in apps.iter_mut().zip(&self.slots) {
             app.app_pid = slot.pid.load(Ordering::Acquire);
@@ -247,7 +247,7 @@ impl Supervisor {
             if self.world.mono().since(began) > RECOVERED {
                 pause = RESTART_MIN;
             }
-            process = match self.start_again(ending, &mut pause).await {
+            process = match self.restart_process(ending, &mut pause).await {
                 Some(process) => process,
                 None => return self.end(ending, true).await,
             };
@@ -255,28 +255,28 @@ impl Supervisor {
         }
     }
 
-    /// From start to end: finds the port meanwhile.
+    /// Waits until the process exits or is stopped, and meanwhile detects its port.
     async fn run_once(&mut self, process: &mut Process) -> RunEnd {
         self.changed().await;
         let port = self.slot.sidecar.wanted_port(process.pid());
         let mut found = pin!(wait_for_port(&port, &*self.world));
-        let mut looking = true;
+        let mut detecting = true;
         let mut late = self.world.sleep(LATE);
         let mut reported = false;
         loop {
             tokio::select! {
                 biased;
                 ending = process.wait() => return RunEnd::Ended(ending),
-                grace = stop_asked(&mut self.stop) => return RunEnd::Stopped(process.stop(grace).await),
-                () = &mut late, if looking && !reported => {
+                grace = stop_requested(&mut self.stop) => return RunEnd::Stopped(process.stop(grace).await),
+                () = &mut late, if detecting && !reported => {
                     reported = true;
                     if let AppPort::Known { host, port } = &port {
                         let name = self.slot.sidecar.app_id();
                         tracing::info!(target: NOTICE, "waiting for {name} to listen on {host}:{port}");
                     }
                 }
-                port = &mut found, if looking => {
-                    looking = false;
+                port = &mut found, if detecting => {
+                    detecting = false;
                     self.slot.sidecar.attach(port);
                     self.changed().await;
                 }
@@ -284,13 +284,13 @@ impl Supervisor {
         }
     }
 
-    async fn start_again(&mut self, ending: Ending, pause: &mut Duration) -> Option<Process> {
+    async fn restart_process(&mut self, ending: ExitInfo, pause: &mut Duration) -> Option<Process> {
         loop {
             let name = self.slot.sidecar.app_id();
             tracing::warn!(target: NOTICE, "{name} ended with {ending}; starting it again in {pause:?}");
             tokio::select! {
                 () = self.world.sleep(*pause) => {}
-                _ = stop_asked(&mut self.stop) => return None,
+                _ = stop_requested(&mut self.stop) => return None,
             }
             *pause = (*pause * 2).min(RESTART_MAX);
             let (log, world) = (Arc::clone(&self.log), Arc::clone(&self.world) as _);
@@ -301,15 +301,15 @@ impl Supervisor {
         }
     }
 
-    fn report_exit(&self, ending: Ending) {
+    fn report_exit(&self, ending: ExitInfo) {
         let app_id = self.slot.sidecar.app_id();
         match (ending.is_success(), self.as_dapr) {
-            (true, true) => dapr_output::say(Mark::Success, "Exited App successfully"),
+            (true, true) => dapr_output::print(Mark::Success, "Exited App successfully"),
             (true, false) => {}
             (false, true) => {
                 let message =
                     format!("The App process exited with error code: {}", ending.exit_code());
-                dapr_output::say(Mark::Failure, &message);
+                dapr_output::print(Mark::Failure, &message);
             }
             (false, false) => tracing::warn!(target: NOTICE, "{app_id} ended with {ending}"),
         }
@@ -320,32 +320,32 @@ impl Supervisor {
         drop(self.sender.send(SupervisorEvent::Changed).await);
     }
 
-    async fn end(self, ending: Ending, asked: bool) {
+    async fn end(self, ending: ExitInfo, requested: bool) {
         self.slot.pid.store(0, Ordering::Release);
-        self.slot.end.send_replace(Some(End { code: ending.exit_code(), asked }));
-        drop(self.sender.send(SupervisorEvent::Ended((!asked).then_some(ending))).await);
+        self.slot.end.send_replace(Some(FinalExit { code: ending.exit_code(), requested }));
+        drop(self.sender.send(SupervisorEvent::Ended((!requested).then_some(ending))).await);
     }
 }
 
 enum RunEnd {
-    Ended(Ending),
-    Stopped(Ending),
+    Ended(ExitInfo),
+    Stopped(ExitInfo),
 }
 
-/// The grace given, once the apps are to stop. Cancel-safe.
-async fn stop_asked(stop: &mut watch::Receiver<Option<Duration>>) -> Duration {
+/// Waits for a stop request, and returns its grace period. Cancel-safe.
+async fn stop_requested(stop: &mut watch::Receiver<Option<Duration>>) -> Duration {
     loop {
         if let Some(grace) = *stop.borrow_and_update() {
             return grace;
         }
         if stop.changed().await.is_err() {
-            // The runtime is gone without a word: a crash of ours.
+            // The sender was dropped without a stop request: the runtime has crashed.
             return Duration::ZERO;
         }
     }
 }
 
-/// What tools of Dapr's CLI look for in the metadata.
+/// Adds the metadata that tools of Dapr's CLI look for.
 fn describe(sidecar: &Sidecar, line: &[String], pid: i32) {
     let metadata = &sidecar.host().metadata;
     metadata.add("appCommand", line.join(" "));

@@ -6,11 +6,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// What a signal asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SignalRequest {
-    /// SIGINT: end.
+    /// SIGINT: shut down.
     Interrupt,
-    /// SIGTERM: end.
+    /// SIGTERM: shut down.
     Terminate,
-    /// SIGHUP: read everything again.
+    /// SIGHUP: reload the resources.
     Reload,
 }
 
@@ -26,8 +26,8 @@ pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
-    /// Never asked. With a handler, going over a limit on file sizes is an error of the write, which the
-    /// store knows how to end with, instead of the sudden end of the process.
+    /// Never polled. With a SIGXFSZ handler, exceeding the file size limit is a write error, which the store handles,
+    /// instead of killing the process.
     _too_large: Signal,
 }
 
@@ -53,12 +53,12 @@ impl Signals {
         }
     }
 
-    /// The next request to end; requests to reload are passed over. Cancel-safe.
+    /// The next shutdown signal; reload signals are ignored. Cancel-safe.
     pub(crate) async fn end(&mut self) -> SignalRequest {
         loop {
-            let asked = self.next().await;
-            if asked != SignalRequest::Reload {
-                return asked;
+            let request = self.next().await;
+            if request != SignalRequest::Reload {
+                return request;
             }
         }
     }

@@ -12,9 +12,9 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-/// Writes events in the shape the settings ask for.
+/// Writes events in the configured line format.
 pub(super) struct Formatter {
-    shape: LineFormat,
+    line_format: LineFormat,
     coloured: bool,
     app_id: String,
     instance: String,
@@ -24,7 +24,7 @@ pub(super) struct Formatter {
 impl Formatter {
     pub(super) fn new(settings: &LogSettings, coloured: bool, world: Arc<dyn World>) -> Self {
         Self {
-            shape: settings.shape,
+            line_format: settings.line_format,
             coloured,
             app_id: settings.app_id.clone(),
             instance: settings.instance.clone(),
@@ -44,7 +44,7 @@ impl Formatter {
         let app_id = rest.take("app_id").unwrap_or_else(|| self.app_id.clone().into());
         let time = rfc3339(self.world.wall());
         let level_name = level_name(level);
-        match self.shape {
+        match self.line_format {
             LineFormat::Short => return self.short(level, &message, &app_id, rest, out),
             LineFormat::Json => {
                 let mut line = serde_json::Map::new();
@@ -198,7 +198,7 @@ fn pair(out: &mut impl fmt::Write, name: &str, value: &serde_json::Value) -> fmt
     }
 }
 
-/// Quotes what a logfmt reader could not read bare.
+/// Quotes `text` if logfmt requires it.
 fn quoted(text: &str) -> String {
     let bare = |b: u8| b.is_ascii_alphanumeric() || b"-._/@^+".contains(&b);
     if !text.is_empty() && text.bytes().all(bare) { text.to_owned() } else { format!("{text:?}") }
@@ -217,12 +217,12 @@ mod tests {
     use tracing::Level;
 
     fn line(
-        shape: LineFormat,
+        line_format: LineFormat,
         message: &str,
         rest: Vec<(&'static str, serde_json::Value)>,
     ) -> String {
         let formatter = Formatter {
-            shape,
+            line_format,
             coloured: false,
             app_id: "orders".into(),
             instance: "host".into(),
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_event_in_three_shapes() {
+    async fn one_event_in_three_formats() {
         let fields = || vec![("trace_id", "0af7".into()), ("count", 3.into())];
         assert_eq!(
             line(LineFormat::Json, "say \"hi\"", fields()),

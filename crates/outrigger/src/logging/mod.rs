@@ -14,10 +14,10 @@ use outrigger_kernel::World;
 use std::{fs::File, io::IsTerminal, path::PathBuf, sync::Arc};
 use tracing_subscriber::{EnvFilter, Layer, layer::SubscriberExt, util::SubscriberInitExt};
 
-/// Events of this target are for the person at the terminal: `run` shows them whatever the level.
+/// Events of this target are for the user at the terminal: `run` shows them whatever the level.
 pub(crate) const NOTICE: &str = "outrigger::notice";
 
-/// The shape of a log line.
+/// The format of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LineFormat {
     /// One JSON object per line.
@@ -31,9 +31,9 @@ pub(crate) enum LineFormat {
 /// Where log lines go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sink {
-    /// Standard output: what a sidecar started by a tool writes to.
+    /// Standard output, used by `sidecar`.
     Stdout,
-    /// Standard error: what everything else writes to.
+    /// Standard error, used by all other commands.
     Stderr,
 }
 
@@ -44,11 +44,11 @@ pub(crate) struct LogSettings {
     pub level: String,
     /// A filter from `OUTRIGGER_LOG`, which wins over `level`.
     pub filter: Option<String>,
-    /// The shape of a line.
-    pub shape: LineFormat,
+    /// The format of a line.
+    pub line_format: LineFormat,
     /// Where lines go.
     pub sink: Sink,
-    /// A file that they go to as well, and the level there.
+    /// An additional log file, and its level.
     pub file: Option<(PathBuf, String)>,
     /// The app id for events that name none; empty when the process serves several.
     pub app_id: String,
@@ -56,8 +56,8 @@ pub(crate) struct LogSettings {
     pub instance: String,
 }
 
-/// Chooses the shape from the settings `log.format` and `log.as-json`.
-pub(crate) fn shape(format: &str, as_json: bool, text: LineFormat, sink: Sink) -> LineFormat {
+/// Chooses the line format from the settings `log.format` and `log.as-json`.
+pub(crate) fn line_format(format: &str, as_json: bool, text: LineFormat, sink: Sink) -> LineFormat {
     let json =
         format == "json" || (format == "auto" && text != LineFormat::Short && !is_terminal(sink));
     if as_json || json { LineFormat::Json } else { text }
@@ -70,7 +70,7 @@ fn is_terminal(sink: Sink) -> bool {
     }
 }
 
-/// Whether to colour what goes to `sink`: only a terminal, and never against the reader's wish.
+/// Whether to colour output to `sink`: on a terminal or with `CLICOLOR_FORCE`, unless `NO_COLOR` or `TERM` forbids it.
 pub(crate) fn coloured(sink: Sink) -> bool {
     let set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
@@ -95,9 +95,13 @@ pub(crate) fn install(settings: &LogSettings, world: Arc<dyn World>) -> Result<(
                 .at(format!("--log-file {}", path.display()))
                 .why(error)
         })?;
-        let shape =
-            if settings.shape == LineFormat::Json { LineFormat::Json } else { LineFormat::Logfmt };
-        let formatter = Formatter::new(&LogSettings { shape, ..settings.clone() }, false, world);
+        let line_format = if settings.line_format == LineFormat::Json {
+            LineFormat::Json
+        } else {
+            LineFormat::Logfmt
+        };
+        let formatter =
+            Formatter::new(&LogSettings { line_format, ..settings.clone() }, false, world);
         let layer = tracing_subscriber::fmt::layer().event_format(formatter);
         let layer = layer.with_writer(Arc::new(opened)).with_ansi(false);
         layers.push(layer.with_filter(filter(settings, level)?).boxed());
@@ -142,14 +146,14 @@ pub(crate) fn directives(level: &str) -> String {
         "outrigger_state",
         "dapr",
     ];
-    // The client of Kafka and openraft warn of every attempt to connect; our own crates tell once.
+    // The Kafka client and openraft warn on every connection attempt; our own crates report a failure once.
     let others = format!("{libraries},krafka=error,openraft=off,{NOTICE}=info");
     ours.iter().fold(others, |all, name| format!("{all},{name}={level}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LineFormat, Sink, directives, shape};
+    use super::{LineFormat, Sink, directives, line_format};
     use tracing_subscriber::EnvFilter;
 
     #[test]
@@ -163,9 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn the_old_flag_wins() {
-        assert_eq!(shape("text", true, LineFormat::Logfmt, Sink::Stdout), LineFormat::Json);
-        assert_eq!(shape("text", false, LineFormat::Logfmt, Sink::Stdout), LineFormat::Logfmt);
-        assert_eq!(shape("auto", false, LineFormat::Short, Sink::Stderr), LineFormat::Short);
+    fn log_as_json_overrides_the_format() {
+        assert_eq!(line_format("text", true, LineFormat::Logfmt, Sink::Stdout), LineFormat::Json);
+        assert_eq!(
+            line_format("text", false, LineFormat::Logfmt, Sink::Stdout),
+            LineFormat::Logfmt
+        );
+        assert_eq!(line_format("auto", false, LineFormat::Short, Sink::Stderr), LineFormat::Short);
     }
 }

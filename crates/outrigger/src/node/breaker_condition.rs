@@ -1,18 +1,18 @@
-//! The condition under which a circuit breaker opens: CEL over what was counted.
+//! The condition under which a circuit breaker opens: a CEL expression over its counters.
 
 use cel::{Context, Program, Value};
 use outrigger_resilience::{Counts, Trip};
 use std::{sync::Arc, thread};
 
-/// Longest condition. The names are long, the conditions are not.
+/// Maximum length of a condition.
 const BYTES_MAX: usize = 512;
-/// Compiling and evaluating recurse; a condition this long cannot exhaust this much (virtual) memory.
+/// Stack size for the compiler, which recurses. No condition within the length limit can exhaust it.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 /// Evaluation runs on the stack of the task that records a failure, so nesting is bounded further.
 const BRACKETS_MAX: usize = 8;
 
-/// Compiles `condition` on a thread of its own; tried once on nothing counted, so that a misspelt name is an error at
-/// start.
+/// Compiles `condition` on its own thread, and evaluates it once with zero counts, so that a misspelt name fails at
+/// startup.
 pub(super) fn compile(condition: &str) -> Result<Trip, String> {
     if condition.len() > BYTES_MAX {
         return Err(format!("it is longer than {BYTES_MAX} bytes"));
@@ -23,7 +23,7 @@ pub(super) fn compile(condition: &str) -> Result<Trip, String> {
     let work = || {
         let program = Program::compile(condition).map_err(|error| error.to_string())?;
         match evaluate(&program, &Counts::default()) {
-            // 0 / 0 before anything was counted is the condition's normal state, not a mistake in it.
+            // Division by zero is expected while all counts are zero.
             Err(error) if !error.contains("zero") => Err(error),
             _ => Ok(program),
         }
@@ -32,7 +32,7 @@ pub(super) fn compile(condition: &str) -> Result<Trip, String> {
         let thread =
             thread::Builder::new().name("condition compiler".to_owned()).stack_size(STACK_BYTES);
         let started = thread.spawn_scoped(scope, work).map_err(|error| error.to_string())?;
-        // A panic in foreign code fed with foreign text is the text's fault and not the process's end.
+        // A panic in the CEL library is reported as an invalid condition, and must not end the process.
         started.join().unwrap_or_else(|_| Err("the compiler gave up on it".to_owned()))
     })?;
     let says = Arc::new(move |counts: &Counts| evaluate(&program, counts).unwrap_or_default());

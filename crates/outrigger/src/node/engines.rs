@@ -1,8 +1,8 @@
 //! Opens a node's storage engines, and the brokers on them.
 //!
-//! The durable one belongs to the data folder and not to this process: whichever process holds the folder has the engine
-//! open, the others reach it through that one, and when it goes the next takes over ([`Shared`]). A runtime whose
-//! components keep nothing goes on without, should the folder not open.
+//! The durable engine belongs to the data folder, not to this process: the process that holds the folder runs the
+//! engine, the others reach it through that process, and one of them takes over when it exits ([`Shared`]). If the
+//! folder cannot be opened, a runtime whose components store nothing runs without it.
 
 use super::{
     cluster::{self, ClusterFile, NotStarted},
@@ -14,7 +14,7 @@ use crate::{
     procfs,
     settings::{
         cluster::ClusterSettings,
-        node::{DataPlace, NodeSettings, StoreHost},
+        node::{DataLocation, NodeSettings, StoreHost},
     },
     topic_tail,
 };
@@ -39,34 +39,34 @@ use tokio::runtime::Handle;
 
 /// The engines of a node.
 pub(crate) struct Engines {
-    place: DataPlace,
+    location: DataLocation,
     cluster: ClusterSettings,
-    /// Where the processes that share the data meet; `None` where it is in memory.
+    /// The folder with the sockets of the processes that share the data; `None` if the data is in memory.
     folder: Option<PathBuf>,
     world: Arc<dyn World>,
     opened: Mutex<Opened>,
-    /// What came of opening the folder.
+    /// The result of opening the folder.
     durable: OnceLock<Result<Durable, ShareError>>,
-    /// The other processes of the folder; none where there is no folder.
+    /// The other processes that share the folder; `None` without a folder.
     peers: Option<Arc<PeerProcesses>>,
     limits: OnceLock<Arc<SharedLimits>>,
-    outside: ServedExternally,
+    served_externally: ServedExternally,
 }
 
 /// The engine of the data folder.
 struct Durable {
     shared: Arc<Shared>,
     space: Space,
-    /// The engine itself, once this process has it.
+    /// The engine itself, once this process holds the folder.
     local: EngineSlot,
 }
 
 type EngineSlot = Arc<Mutex<(Weak<Local>, Weak<Cluster>)>>;
 
-/// Most that components in memory keep together; beyond, writes are refused as by a full disk.
+/// Total size limit of all in-memory components; beyond it, writes fail as on a full disk.
 const MEMORY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// The pause after a database that could not be held.
+/// Delay after a failed attempt to claim the database.
 const CLAIM_PAUSE: Duration = Duration::from_millis(250);
 
 const OTHER_HOST: &str = "the runtime that has the data needs --enable-mtls and --peer-listen-address to serve other hosts; `outrigger ca token --store` there makes a token; a cluster needs its --cluster-secret instead";
@@ -76,9 +76,9 @@ const ELSEWHERE: &str = "use another folder with --data-dir, or keep nothing wit
 /// Whether this process holds or shares the data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FolderRole {
-    /// It holds the folder; others come to it.
+    /// This process holds the folder and serves the others.
     Holds,
-    /// It shares what another process holds, whose id this is, where it is known.
+    /// Another process holds the folder; has its process id, if known.
     Shares(Option<u32>),
 }
 
@@ -90,14 +90,14 @@ struct Opened {
 
 impl Engines {
     pub(crate) fn new(settings: &NodeSettings, world: Arc<dyn World>) -> Self {
-        let (place, cluster) = (settings.data.clone(), settings.cluster.clone());
-        let outside = ServedExternally::of(&place);
-        let folder = match &place {
-            DataPlace::Folder(folder) => Some(folder.clone()),
-            // Of its own for each process: there is nothing but sockets in it.
-            DataPlace::Host(host) => Some(host.folder.join(std::process::id().to_string())),
-            DataPlace::Database(database) => Some(database.folder.clone()),
-            DataPlace::Memory => None,
+        let (location, cluster) = (settings.data.clone(), settings.cluster.clone());
+        let served_externally = ServedExternally::of(&location);
+        let folder = match &location {
+            DataLocation::Folder(folder) => Some(folder.clone()),
+            // One folder per process; it contains only sockets.
+            DataLocation::Host(host) => Some(host.folder.join(std::process::id().to_string())),
+            DataLocation::Database(database) => Some(database.folder.clone()),
+            DataLocation::Memory => None,
         };
         let peers = folder.as_deref();
         let peers = peers.map(|folder| {
@@ -105,7 +105,7 @@ impl Engines {
         });
         let (durable, limits) = (OnceLock::new(), OnceLock::new());
         Self {
-            place,
+            location,
             cluster,
             folder,
             world,
@@ -113,13 +113,13 @@ impl Engines {
             durable,
             peers,
             limits,
-            outside,
+            served_externally,
         }
     }
 
-    /// The components that other systems serve.
-    pub(super) fn outside(&self) -> &ServedExternally {
-        &self.outside
+    /// The record of components that external systems serve.
+    pub(super) fn served_externally(&self) -> &ServedExternally {
+        &self.served_externally
     }
 
     /// The other processes of the folder.
@@ -130,13 +130,13 @@ impl Engines {
     /// Opens the data folder, or joins the process that holds it. A failure is reported where the folder is needed.
     pub(super) async fn prepare(&self) {
         let (Some(folder), Some(peers)) = (&self.folder, &self.peers) else { return };
-        // Before anything in the store names this process.
+        // The sockets must be open before anything in the store names this process.
         peers.open_sockets();
         let local = EngineSlot::default();
-        let shared = match &self.place {
-            DataPlace::Host(host) => self.join_host(host, folder, peers).await,
-            DataPlace::Database(database) => self.open_database(&database.url, folder).await,
-            DataPlace::Folder(_) | DataPlace::Memory => {
+        let shared = match &self.location {
+            DataLocation::Host(host) => self.join_host(host, folder, peers).await,
+            DataLocation::Database(database) => self.open_database(&database.url, folder).await,
+            DataLocation::Folder(_) | DataLocation::Memory => {
                 let (path, world) = (folder.clone(), Arc::clone(&self.world));
                 let (cluster, slot) = (self.cluster.clone(), Arc::clone(&local));
                 let open = move || open_folder(&path, &cluster, &world, &slot);
@@ -154,18 +154,18 @@ impl Engines {
                 Space::new(Arc::clone(&shared) as Arc<dyn KeySpace>, Arc::clone(&self.world));
             Durable { shared, space, local }
         });
-        // A node is opened once; a second attempt would find the first one's answer.
+        // A node is opened once; a second attempt would keep the first result.
         drop(self.durable.set(durable));
     }
 
-    /// Takes part in the data folder of another host.
+    /// Joins the data folder of another host.
     async fn join_host(
         &self,
         host: &StoreHost,
         folder: &Path,
         peers: &PeerProcesses,
     ) -> Result<Arc<Shared>, ShareError> {
-        remove_of_ended(&host.folder);
+        remove_stale_folders(&host.folder);
         let joined = peers.join_host(host).await;
         joined.map_err(|error| ShareError::Failed(error.into()))?;
         let shared = Shared::elsewhere(folder, Arc::clone(&self.world)).await?;
@@ -173,7 +173,7 @@ impl Engines {
         Ok(shared)
     }
 
-    /// Holds the database, or joins the process of this machine that does.
+    /// Claims the database, or joins the process on this machine that has claimed it.
     async fn open_database(&self, url: &str, folder: &Path) -> Result<Arc<Shared>, ShareError> {
         let failed = |error: String| ShareError::Failed(error.into());
         let server = postgres::Server::read(url).map_err(failed)?;
@@ -185,9 +185,9 @@ impl Engines {
         Shared::open(folder, Arc::clone(&self.world), open).await
     }
 
-    /// The folder whose sockets lead to the data, unless that is on another host.
+    /// The folder whose sockets give access to the data; `None` if the data is in memory or on another host.
     pub(super) fn shared_folder(&self) -> Option<&Path> {
-        self.folder.as_deref().filter(|_| !matches!(self.place, DataPlace::Host(_)))
+        self.folder.as_deref().filter(|_| !matches!(self.location, DataLocation::Host(_)))
     }
 
     /// The durable key space, where there is a folder.
@@ -195,20 +195,20 @@ impl Engines {
         let Some(folder) = &self.folder else { return Ok(None) };
         match self.durable.get() {
             Some(Ok(durable)) => Ok(Some(durable.space.clone())),
-            Some(Err(error)) => Err(match &self.place {
-                DataPlace::Host(host) => not_joined(&host.to_string(), error).help(OTHER_HOST),
-                DataPlace::Database(_) => not_joined("in PostgreSQL", error).help(DATABASE),
-                DataPlace::Folder(_) | DataPlace::Memory => not_shared(folder, error),
+            Some(Err(error)) => Err(match &self.location {
+                DataLocation::Host(host) => not_joined(&host.to_string(), error).help(OTHER_HOST),
+                DataLocation::Database(_) => not_joined("in PostgreSQL", error).help(DATABASE),
+                DataLocation::Folder(_) | DataLocation::Memory => not_shared(folder, error),
             }),
             None => Err(Failure::internal("the data folder was not opened")),
         }
     }
 
-    /// Rate limits that are one for all processes of the folder. Without a folder, this process has them to itself.
+    /// Rate limits that are shared by all processes of the folder. Without a folder, they are local to this process.
     pub(super) fn limits(&self) -> Arc<SharedLimits> {
         let limits = self.limits.get_or_init(|| match self.durable() {
             Ok(Some(space)) => SharedLimits::over(space),
-            // What needs the folder fails; calls do not.
+            // Calls must keep working when the folder is unavailable.
             Ok(None) | Err(_) => SharedLimits::alone(Arc::clone(&self.world)),
         });
         Arc::clone(limits)
@@ -244,7 +244,7 @@ impl Engines {
         })
     }
 
-    /// What an answered write to `space` has survived, in a word.
+    /// The name of the durability level of acknowledged writes to `space`.
     pub(super) fn durability(&self, space: &Space) -> &'static str {
         let durable = self.durable.get().and_then(|durable| durable.as_ref().ok());
         match durable {
@@ -256,7 +256,7 @@ impl Engines {
     }
 
     /// Whether this process holds or shares the data folder; `None` where it has none.
-    pub(crate) fn hold(&self) -> Option<FolderRole> {
+    pub(crate) fn folder_role(&self) -> Option<FolderRole> {
         let Some(Ok(Durable { shared, .. })) = self.durable.get() else { return None };
         Some(if shared.holds() { FolderRole::Holds } else { FolderRole::Shares(shared.holder()) })
     }
@@ -296,7 +296,7 @@ impl Engines {
         Ok(broker)
     }
 
-    /// Writes what is still to be written and lets go of the folder.
+    /// Flushes pending writes and releases the folder.
     pub(crate) async fn close(&self, grace: Duration) {
         let opened =
             std::mem::take(&mut *self.opened.lock().unwrap_or_else(PoisonError::into_inner));
@@ -311,19 +311,19 @@ impl Engines {
             durable.shared.close(grace).await;
         }
         self.peers.iter().for_each(|peers| peers.leave_host());
-        if let (DataPlace::Host(_), Some(folder)) = (&self.place, &self.folder) {
-            // Nothing but sockets was in it.
+        if let (DataLocation::Host(_), Some(folder)) = (&self.location, &self.folder) {
+            // The folder contained only sockets.
             drop(fs::remove_dir_all(folder));
         }
     }
 
-    /// The data folder as the processes share it, where it is open.
+    /// The shared data folder, if it is open.
     pub(super) fn shared(&self) -> Option<&Arc<Shared>> {
         let Some(Ok(durable)) = self.durable.get() else { return None };
         Some(&durable.shared)
     }
 
-    /// What changes among the processes of the data folder.
+    /// A stream of changes among the processes of the data folder.
     pub(super) fn changes(&self) -> Option<Changes> {
         self.shared().map(|shared| shared.changes())
     }
@@ -344,11 +344,11 @@ impl Engines {
 
 impl std::fmt::Debug for Engines {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Engines({:?})", self.place)
+        write!(f, "Engines({:?})", self.location)
     }
 }
 
-/// Holds the database in this process.
+/// Claims the database for this process.
 async fn open_postgres(
     server: &postgres::Server,
     world: &Arc<dyn World>,
@@ -361,22 +361,23 @@ async fn open_postgres(
     let engine = match opened {
         Ok(engine) => engine,
         Err(error) => {
-            // Its claim may be that of a process that was killed, and end soon.
+            // The current claim may belong to a killed process, and expire soon.
             world.sleep(CLAIM_PAUSE).await;
             let is_held = matches!(error, postgres_engine::OpenError::InUse { .. });
             let message = format!("{}: {error}", server.place()).into();
             return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
         }
     };
-    let (asked, closed) = (Arc::clone(&engine), Arc::clone(&engine));
+    let (failing, closed) = (Arc::clone(&engine), Arc::clone(&engine));
     Ok(Engine {
         engine,
-        failure: Box::pin(async move { asked.failure().await }),
+        failure: Box::pin(async move { failing.failure().await }),
         close: Box::new(move || Box::pin(async move { closed.close().await })),
     })
 }
 
-/// Waits for `work` on a blocking thread. It runs as a task, which a shutdown cancels; polled here, its timers would panic then.
+/// Waits for `work` from a blocking thread. It is spawned as a task, because polled here its timers would panic at
+/// shutdown.
 fn block_on<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, Refused> {
@@ -419,15 +420,15 @@ fn open_folder(
     }
     let local = Local::open(folder, Arc::clone(world), Options::default()).map_err(refused)?;
     slot().0 = Arc::downgrade(&local);
-    let (asked, closed) = (Arc::clone(&local), Arc::clone(&local));
+    let (failing, closed) = (Arc::clone(&local), Arc::clone(&local));
     Ok(Engine {
         engine: local,
-        failure: Box::pin(async move { asked.failure().await }),
+        failure: Box::pin(async move { failing.failure().await }),
         close: Box::new(move || Box::pin(async move { closed.close().await })),
     })
 }
 
-/// Opens the data folder, or joins the process that holds it, for work that needs nothing else of a node.
+/// Opens the data folder, or joins the process that holds it, for commands that need no full node.
 pub(crate) async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
     let (path, given) = (folder.to_owned(), Arc::clone(&world));
     let open =
@@ -435,8 +436,8 @@ pub(crate) async fn share(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Sh
     Shared::open(folder, world, open).await.map_err(|error| not_shared(folder, &error))
 }
 
-/// Removes what processes have left that were killed.
-fn remove_of_ended(stores: &Path) {
+/// Removes the socket folders that killed processes have left behind.
+fn remove_stale_folders(stores: &Path) {
     for entry in fs::read_dir(stores).into_iter().flatten().flatten() {
         let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
         if pid.is_some_and(|pid| procfs::started(pid).is_none()) {
@@ -445,7 +446,7 @@ fn remove_of_ended(stores: &Path) {
     }
 }
 
-/// The same for a database, which a runtime of this machine holds.
+/// Joins the runtime on this machine that holds the database, for commands that need no full node.
 pub(crate) async fn follow(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Shared>, Failure> {
     let followed = Shared::follow(folder, world).await;
     followed.map_err(|error| {
@@ -467,7 +468,7 @@ fn not_shared(folder: &Path, error: &ShareError) -> Failure {
     if let ShareError::InUse(source) | ShareError::Failed(source) = error
         && let Some(error) = source.downcast_ref::<OpenError>()
     {
-        return refused(folder, error);
+        return open_failure(folder, error);
     }
     if let ShareError::Failed(source) = error
         && source.is::<NotStarted>()
@@ -484,7 +485,7 @@ fn not_shared(folder: &Path, error: &ShareError) -> Failure {
         .help(ELSEWHERE)
 }
 
-fn refused(folder: &Path, error: &OpenError) -> Failure {
+fn open_failure(folder: &Path, error: &OpenError) -> Failure {
     let folder = folder.display();
     let (code, what, help) = match error {
         OpenError::InUse { .. } => (

@@ -17,11 +17,11 @@ pub(crate) struct Ports {
     pub(crate) grpc: u16,
     /// Metrics.
     pub(crate) metrics: Option<u16>,
-    /// What to tell about ports that were taken.
+    /// Notices about ports that were taken and replaced by others.
     pub(crate) moved: Vec<String>,
 }
 
-/// What is listened on for an app.
+/// The listeners of one app.
 pub(super) struct Listeners {
     pub(super) http: Vec<Listener>,
     pub(super) grpc: Vec<Listener>,
@@ -76,7 +76,7 @@ fn note(bound: &Bound, port: &Port) -> Option<String> {
     Some(format!("port {from} is held by {holder}; using {to} instead (--{flag} chooses)"))
 }
 
-/// What the socket of an app's runtime is called, for `api`: `http` or `grpc`.
+/// The file name of an app's socket for `api`, which is `http` or `grpc`.
 pub(crate) fn socket_name(app_id: &str, api: &str) -> String {
     format!("dapr-{app_id}-{api}.socket")
 }
@@ -89,7 +89,7 @@ fn unix(folder: &Path, name: &str) -> Result<Listener, Failure> {
             .why(error)
     };
     std::fs::create_dir_all(folder).map_err(failed)?;
-    // A socket file left by a runtime that was killed refuses connections; one that takes them is in use.
+    // A stale socket file of a killed runtime refuses connections; a socket that accepts them is in use.
     if path.exists() {
         if std::os::unix::net::UnixStream::connect(&path).is_ok() {
             return Err(failed(std::io::ErrorKind::AddrInUse.into()));

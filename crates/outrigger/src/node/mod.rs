@@ -1,5 +1,5 @@
-//! A node: everything that the apps of one process share, wired in one place. In which order it starts and stops stands in
-//! [`crate::lifecycle`].
+//! A node: everything that the apps of one process share, wired in one place. [`crate::lifecycle`] defines the order of
+//! startup and shutdown.
 //!
 //! ```text
 //!   Node -- engines (the data folder, shared with other processes), directory of apps, metrics, trace export, reload
@@ -38,7 +38,7 @@ use crate::{
     settings::{
         Environment,
         app::AppSettings,
-        node::{DataPlace, NodeSettings},
+        node::{DataLocation, NodeSettings},
     },
     telemetry::{self, Exporter},
 };
@@ -64,7 +64,7 @@ use std::{
 };
 use tokio::sync::{Notify, watch};
 
-/// How a host says that its app asked for the end: the first app that was added is 0.
+/// Callback for an app's shutdown request. Gets the index of the app, counted from 0 in the order of adding.
 pub(crate) type OnShutdown = Arc<dyn Fn(usize, Shutdown) + Send + Sync>;
 
 /// Everything that the apps of one process share.
@@ -81,32 +81,32 @@ pub(crate) struct Node {
     on_shutdown: OnShutdown,
     sidecars: Mutex<Vec<Arc<Sidecar>>>,
     notices: Mutex<Vec<Notice>>,
-    /// Asks for a reload.
+    /// Triggers a reload.
     reload: Arc<Notify>,
     ports: ReservedPorts,
     resources: resources::Cache,
     reported_role: Mutex<Option<FolderRole>>,
     /// The name resolution in force.
-    resolves: Mutex<NameResolution>,
-    /// Another number whenever the registry says something else.
+    name_resolution_in_use: Mutex<NameResolution>,
+    /// A counter that changes whenever the registry does.
     registered: watch::Sender<u64>,
-    /// The identities of the apps for other hosts, where they have some.
+    /// The identities of the apps for other hosts, if enabled.
     identities: OnceLock<Arc<identity::Identities>>,
     /// The pluggable components of this machine.
     sockets: Sockets,
 }
 
-/// Something the user should know.
+/// A message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Notice {
-    /// The code of a warning; `None` for what is merely good to know.
+    /// The code of a warning; `None` for an informational notice.
     pub(crate) code: Option<&'static str>,
-    /// What to know.
+    /// The message.
     pub(crate) text: String,
 }
 
 impl From<&Issue> for Notice {
-    /// What is wrong, where, and what to do about it.
+    /// A notice with the issue, its location and its remedy.
     fn from(issue: &Issue) -> Self {
         Self { code: Some(issue.code), text: format!("{issue}. {}", issue.remedy) }
     }
@@ -117,8 +117,8 @@ impl Notice {
         Self { code: None, text }
     }
 
-    /// Tells it, whatever the log level.
-    fn tell(&self) {
+    /// Logs the notice, whatever the log level.
+    fn log(&self) {
         match self.code {
             Some(code) => tracing::warn!(target: NOTICE, code, "{}", self.text),
             None => tracing::info!(target: NOTICE, "{}", self.text),
@@ -126,7 +126,7 @@ impl Notice {
     }
 }
 
-/// What `run` shows of the components.
+/// The components as shown in the banner of `run`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ComponentSummary {
     /// Names with their backends.
@@ -158,8 +158,8 @@ impl Node {
             ports: ReservedPorts::default(),
             resources: resources::Cache::new(settings.default_components),
             reported_role: Mutex::default(),
-            resolves: Mutex::default(),
-            // A runtime that starts anew counts from further on, so that no reader waits for an old number.
+            name_resolution_in_use: Mutex::default(),
+            // Start from the wall clock, so that after a restart no reader waits on an old number.
             registered: watch::Sender::new(world.wall().0),
             identities: OnceLock::new(),
             sockets: Sockets::new(environment.get(FOLDER_VARIABLE), Arc::clone(&world)),
@@ -169,16 +169,16 @@ impl Node {
         })
     }
 
-    /// What it was opened with.
+    /// The settings of the node.
     pub(crate) fn settings(&self) -> &NodeSettings {
         &self.settings
     }
 
-    /// Opens the data folder, or joins the process that holds it. Before the first app; whether it worked shows when an
-    /// app needs it.
+    /// Opens the data folder, or joins the process that holds it. Call it before adding apps. A failure is normally
+    /// reported only when an app needs the store.
     ///
     /// # Errors
-    /// When it is to be a node of a cluster, and is not: the other nodes count on it, whatever the apps here need.
+    /// When the folder is a cluster node that cannot start. Other nodes depend on it, whatever the apps here need.
     pub(crate) async fn open_store(&self) -> Result<(), Failure> {
         self.engines.prepare().await;
         self.report_folder_role();
@@ -187,19 +187,20 @@ impl Node {
         if is_node { self.engines.durable().map(drop) } else { Ok(()) }
     }
 
-    /// Logs which process holds the data folder, whenever that is another one than before.
+    /// Logs which process holds the data folder, if that has changed.
     fn report_folder_role(&self) {
-        let (Some(hold), DataPlace::Folder(folder)) = (self.hold(), &self.settings.data) else {
+        let (Some(role), DataLocation::Folder(folder)) = (self.folder_role(), &self.settings.data)
+        else {
             return;
         };
         let mut reported = self.reported_role.lock().unwrap_or_else(PoisonError::into_inner);
-        // Between two holders none is known, for a moment.
-        if *reported == Some(hold) || hold == FolderRole::Shares(None) {
+        // During a takeover the holder is briefly unknown.
+        if *reported == Some(role) || role == FolderRole::Shares(None) {
             return;
         }
-        *reported = Some(hold);
+        *reported = Some(role);
         let folder = folder.display();
-        match hold {
+        match role {
             FolderRole::Holds => tracing::info!("this process holds the data folder {folder}"),
             FolderRole::Shares(holder) => {
                 let holder = holder.unwrap_or_default();
@@ -212,12 +213,12 @@ impl Node {
     }
 
     /// Whether this process holds or shares the data folder; `None` where there is none.
-    pub(crate) fn hold(&self) -> Option<FolderRole> {
-        self.engines.hold()
+    pub(crate) fn folder_role(&self) -> Option<FolderRole> {
+        self.engines.folder_role()
     }
 
     /// Adds an app: reads its resources, binds its ports and serves its API. The app itself is reached once
-    /// [`Sidecar::attach`] says where.
+    /// [`Sidecar::attach`] gives its port.
     ///
     /// # Errors
     /// When its resources cannot be used, its ports are taken, or the data folder cannot be opened. Nothing is served then.
@@ -239,7 +240,7 @@ impl Node {
         match self.engines.durable() {
             Ok(Some(space)) => peers.begin(self, space).await,
             Ok(None) => {}
-            // Components that need the folder have failed by now; without any, this runtime is alone and fine.
+            // Components that need the folder have already failed; without such components, the runtime can run alone.
             Err(failure) => {
                 tracing::info!("apps of other runtimes are not found: {}", failure.what())
             }
@@ -256,7 +257,7 @@ impl Node {
         self.engines.peers()?.socket()
     }
 
-    /// What metrics say of the store.
+    /// The store's status, for metrics.
     fn store_report(&self) -> StoreReport {
         let mut report = StoreReport { folder: self.engines.report(), components: Vec::new() };
         for sidecar in self.sidecars().iter() {
@@ -269,13 +270,14 @@ impl Node {
         report
     }
 
-    /// An instance came, went, changed, fell silent or was heard again.
+    /// Signals that an instance was added, removed or changed, became suspected or recovered.
     pub(crate) fn registry_changed(&self) {
         self.registered.send_modify(|number| *number += 1);
     }
 
-    /// This process has reason to doubt itself: what its apps hang on sessions has to be confirmed, or given up.
-    pub(crate) fn doubt(&self) {
+    /// Marks the sessions of all apps as suspect after a pause or clock jump of this process: each must be confirmed or
+    /// given up.
+    pub(crate) fn suspect_sessions(&self) {
         for sidecar in self.sidecars().iter() {
             let components = sidecar.host().components.load();
             let embedded =
@@ -284,17 +286,17 @@ impl Node {
         }
     }
 
-    /// The registered instances, as this process knows them: itself as it is now, the others as they said last.
+    /// The registered instances: this process in its current state, the others in their last announced state.
     fn registered_nodes(&self) -> Vec<RegisteredNode> {
         let apps = self.hosted_apps();
         if let Some(peers) = self.engines.peers() {
             return peers.heartbeats().registered(apps);
         }
-        let instance = peers::own_instance("", &*self.world);
+        let instance = peers::local_instance("", &*self.world);
         vec![RegisteredNode { instance, incarnation: 1, apps, status: None, own: true }]
     }
 
-    /// The hosts whose apps are called from here.
+    /// The status of the hosts whose apps are called from here.
     fn hosts(&self) -> Vec<HostStatus> {
         self.identities.get().map(|identities| identities.statuses()).unwrap_or_default()
     }
@@ -308,7 +310,7 @@ impl Node {
         RegistryView { read: Box::new(read), hosts: Box::new(hosts), changes }
     }
 
-    /// What the registry is to say of this process.
+    /// The apps of this process, as announced in the registry.
     pub(crate) fn hosted_apps(&self) -> Vec<App> {
         self.sidecars().iter().filter_map(|sidecar| sidecar.listing()).collect()
     }
@@ -316,22 +318,22 @@ impl Node {
     /// Prints the notices that were not printed yet.
     pub(crate) fn print_notices(&self) {
         let all = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
-        // Ten apps that share a folder say the same ten times.
+        // Apps that share a resource folder produce the same notices.
         let mut seen = BTreeSet::new();
-        all.iter().filter(|notice| seen.insert(*notice)).for_each(Notice::tell);
+        all.iter().filter(|notice| seen.insert(*notice)).for_each(Notice::log);
     }
 
-    /// Keeps for the user which resources none of the apps here may use.
+    /// Queues a notice for each resource whose scopes match none of this node's apps.
     pub(crate) fn notice_unused_resources(&self) {
         let sidecars = self.sidecars();
         let apps: Vec<&str> = sidecars.iter().map(|sidecar| sidecar.app_id()).collect();
         self.notice(self.resources.unused_by(&apps).into_iter().map(Notice::plain));
     }
 
-    /// What `run` shows of the components.
+    /// Summarises the components for the banner of `run`.
     pub(crate) fn component_summary(&self) -> ComponentSummary {
         let sidecars = self.sidecars();
-        let place = if self.settings.data == DataPlace::Memory { "memory" } else { "embedded" };
+        let place = if self.settings.data == DataLocation::Memory { "memory" } else { "embedded" };
         let mut names = BTreeSet::new();
         for sidecar in sidecars.iter() {
             let components = sidecar.host().components.load();
@@ -351,7 +353,7 @@ impl Node {
         ComponentSummary { list, defaults: sidecars.iter().all(|one| one.has_default_resources()) }
     }
 
-    /// Follows changes of resource files from now on; without `reload` in the settings, only when asked to.
+    /// Starts reloading resource files: when they change, or only on request if `reload` is off in the settings.
     pub(crate) fn watch_resources(self: &Arc<Self>) {
         reload::start(self);
     }
@@ -361,14 +363,14 @@ impl Node {
         self.reload.notify_one();
     }
 
-    /// First step of a drain: not ready any more, and not to be found by callers.
+    /// First step of a drain: the apps become unready and are no longer discoverable.
     pub(crate) fn leave(&self) {
         for sidecar in self.sidecars().iter() {
             sidecar.leave();
         }
     }
 
-    /// Serves on for `time`, or until an app is unhealthy.
+    /// Keeps serving for `time`, or until an app is unhealthy.
     pub(crate) async fn block(&self, time: Duration) {
         let sidecars = self.sidecars().clone();
         let deadline = Deadline::after(&*self.world, time);
@@ -380,15 +382,15 @@ impl Node {
         }
     }
 
-    /// Takes no new events for the apps and lets them finish those they have, until `deadline`.
+    /// Stops delivering new events, and lets the apps finish the ones in flight until `deadline`.
     pub(crate) async fn stop_intake(&self, deadline: Deadline) {
         let sidecars = self.sidecars().clone();
         let grace = deadline.remaining(self.world.mono());
         join_all(sidecars.iter().map(|one| one.stop_intake(grace))).await;
     }
 
-    /// Waits until no app has a call under way, or until `deadline`: a caller that found an app before it left may just now be
-    /// calling it, so one moment without calls is not enough.
+    /// Waits until no app has a call in flight, or until `deadline`. Two idle checks in a row are needed, since a
+    /// caller may have found an app just before it left.
     pub(crate) async fn finish_calls(&self, deadline: Deadline) {
         let sidecars = self.sidecars().clone();
         self.finish_calls_to(&sidecars, deadline).await;
@@ -402,7 +404,7 @@ impl Node {
         }
     }
 
-    /// Ends one app in order, while the others go on. `stop` ends its process within the time that is left.
+    /// Stops one app gracefully, while the others keep running. `stop` stops its process within the remaining time.
     pub(crate) async fn end_app<F>(&self, app: &Arc<Sidecar>, stop: impl FnOnce(Duration) -> F)
     where
         F: Future<Output = ()>,
@@ -420,7 +422,7 @@ impl Node {
         self.merge_endpoints();
     }
 
-    /// Keeps default ports off those that the apps name.
+    /// Reserves the ports that the apps configure, so that no default port takes them.
     pub(crate) fn reserve_ports<'a>(&self, apps: impl IntoIterator<Item = &'a AppSettings>) {
         apps.into_iter().for_each(|app| self.ports.reserve(app));
     }
@@ -435,7 +437,7 @@ impl Node {
         }
     }
 
-    /// Exports the spans that wait for it.
+    /// Exports the queued spans.
     pub(crate) async fn flush_spans(&self, within: Duration) {
         if let Some(Some(exporter)) = self.exporter.get() {
             exporter.close(within, &*self.world).await;
@@ -460,15 +462,15 @@ impl Node {
         Some(sidecar.host().components.load().pubsub.get(name)?.broker.clone())
     }
 
-    /// Asks for the end of the apps called `app_id`, as their own shutdown API does. Whether there are any.
+    /// Requests the shutdown of the apps called `app_id`, as their shutdown API does. Returns whether there are any.
     pub(crate) fn end_apps(&self, app_id: &str) -> bool {
         let sidecars = self.sidecars().clone();
         let named = sidecars.iter().enumerate().filter(|(_, one)| one.app_id() == app_id);
         named.map(|(index, _)| (self.on_shutdown)(index, Shutdown::Graceful)).count() > 0
     }
 
-    /// Waits until the store has stopped for good; answers why. Nothing can be acknowledged any more then. Meanwhile tells
-    /// who holds the data folder.
+    /// Waits until the store has failed permanently, and returns the reason. Meanwhile logs changes of the data
+    /// folder's holder.
     pub(crate) async fn until_store_fails(&self) -> String {
         let Some(shared) = self.engines.shared() else { return std::future::pending().await };
         let mut changes = shared.changes();
@@ -485,13 +487,13 @@ impl Node {
         self.sidecars.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps what the user should know until it is printed.
+    /// Queues notices until `print_notices` is called.
     pub(crate) fn notice(&self, notices: impl IntoIterator<Item = Notice>) {
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).extend(notices);
     }
 
     fn metrics(self: &Arc<Self>, configuration: &Configuration) -> Arc<Metrics> {
-        // One registry for the process: the first app's configuration says how its latencies are sorted.
+        // One registry per process: the first app's configuration sets the latency buckets.
         let made = || {
             let buckets = configuration.metrics.latency_buckets_ms.as_deref();
             let metrics = Metrics::new(buckets, env!("CARGO_PKG_VERSION"));
@@ -508,7 +510,7 @@ impl Node {
         Arc::clone(self.metrics.get_or_init(made))
     }
 
-    /// Where spans go; the first app's configuration that names a collector counts for the process.
+    /// The sink for spans. The first app whose configuration names a collector sets it for the whole process.
     fn telemetry(&self, tracing: &Tracing) -> Result<Arc<dyn TelemetrySink>, Failure> {
         if let Some(exporter) = self.exporter.get() {
             return Ok(sink(exporter.as_ref()));
@@ -524,27 +526,28 @@ impl Node {
         Ok(sink(self.exporter.get_or_init(|| Some(started)).as_ref()))
     }
 
-    /// Looks for apps of other hosts where the configurations say; where that has not changed, what is known stays.
+    /// Applies the configured name resolution for apps of other hosts. If it is unchanged, cached results are kept.
     fn resolve_names(&self) -> Result<(), Failure> {
         let sidecars = self.sidecars().clone();
         let configurations = sidecars.iter().map(|one| one.host().configuration.load_full());
         let named =
             |configuration: &Arc<Configuration>| configuration.name_resolution.component.is_some();
-        let says = configurations.into_iter().find(named).unwrap_or_default();
-        let mut present = self.resolves.lock().unwrap_or_else(PoisonError::into_inner);
-        if *present == says.name_resolution {
+        let chosen = configurations.into_iter().find(named).unwrap_or_default();
+        let mut present =
+            self.name_resolution_in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        if *present == chosen.name_resolution {
             return Ok(());
         }
-        let read = resolution::Resolution::read(&says, &self.world)?;
-        present.clone_from(&says.name_resolution);
+        let read = resolution::Resolution::read(&chosen, &self.world)?;
+        present.clone_from(&chosen.name_resolution);
         drop(present);
         self.directory.set_lookup(read.lookup);
         self.notice(read.notices.into_iter().map(Notice::plain));
         Ok(())
     }
 
-    /// Makes the outside services of all apps callable. Names are the process's: of two with one name, the later app's
-    /// holds.
+    /// Makes the HTTP endpoints of all apps callable. Names are process-wide: on a clash, the later app's endpoint
+    /// wins.
     fn merge_endpoints(&self) {
         let sidecars = self.sidecars().clone();
         self.directory.set_endpoints(sidecars.iter().flat_map(|one| one.endpoints()).collect());

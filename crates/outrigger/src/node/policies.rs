@@ -1,12 +1,12 @@
-//! Builds policies from resiliency resources: which named parts apply to which app or component.
+//! Builds policies from resiliency resources: which named policies apply to which app or component.
 //!
-//! A target names its parts. One that no resource names has those whose names stand for a default, the most specific first.
-//! Which name was chosen, and where it stands, is kept, so that `policy explain` can say it.
+//! A target names its policies. A target that no resource names gets the policies with default names, the most specific
+//! first. The chosen names and their locations are kept for `policy explain`.
 
 mod describe;
 mod explained;
 
-pub(crate) use explained::Explained;
+pub(crate) use explained::PolicyPart;
 
 use super::breaker_condition;
 use crate::failure::{Exit, Failure};
@@ -29,45 +29,45 @@ use outrigger_resources::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The name under which the wait for apps that cannot be reached is changed.
+/// The name of the retry policy that overrides the built-in retries for unreachable apps.
 const RECONNECT: &str = "DaprBuiltInServiceRetries";
-/// Breakers remembered for a target that does not say how many.
+/// Default number of circuit breakers cached per target.
 const BREAKERS_DEFAULT: u32 = 100;
-/// How many last good answers are kept.
+/// Maximum number of last good responses that a fallback keeps.
 const LAST_GOOD_MAX: usize = 10_000;
 
-/// The policies of all resiliency resources that apply to one app; of two with one kind and name the later one holds.
+/// The policies of all resiliency resources that apply to one app. Of two with the same kind and name, the later wins.
 #[derive(Debug, Default)]
 pub(crate) struct Policies<'a> {
     defined: BTreeMap<PolicyKind, BTreeMap<&'a str, &'a outrigger_resources::Policy>>,
     resources: Vec<&'a Resiliency>,
-    /// Where limits are shared, and the namespace of the apps that share them.
+    /// The shared rate limits, and the namespace of the apps that share them.
     limits: Option<(Arc<SharedLimits>, &'a str)>,
 }
 
-/// What applies to one target.
+/// The policies that apply to one target.
 #[derive(Debug, Default)]
-pub(crate) struct Effective<'a> {
+pub(crate) struct EffectivePolicy<'a> {
     pub(crate) policy: Policy,
-    /// How one of several instances is chosen, if not in turns.
+    /// The load balancing among instances; `None` for round robin.
     pub(crate) balance: Option<BalanceSettings>,
-    /// What keeps a caller with one of them, if anything does.
+    /// The key for session affinity, if any.
     pub(crate) sticky: Option<StickyBy>,
-    /// How answers are kept, and under which name.
+    /// The name and settings of the response cache.
     pub(crate) cache: Option<(&'a str, HttpCacheSettings)>,
-    /// What calls that failed for good are answered with.
+    /// The name and settings of the fallback for failed calls.
     pub(crate) fallback: Option<(&'a str, FallbackSettings)>,
-    /// The limit that each caller, route or key has, in place of one for all.
+    /// The rate limit per caller, route or key, instead of one for all callers.
     pub(crate) limit: Option<CallerRateLimit>,
     /// The per-caller bulkhead, instead of one for all callers.
     pub(crate) caller_bulkhead: Option<CallerBulkhead>,
-    /// What is done to calls on purpose.
+    /// The faults to inject.
     pub(crate) faults: Option<FaultSettings>,
-    /// Whether every call to it may be repeated, whatever its method.
+    /// Whether every call may be retried, whatever its method.
     pub(crate) repeat_all: bool,
     /// The names chosen, and where they are defined.
     pub(crate) chosen: Vec<(PolicyKind, &'a str, &'a Origin)>,
-    /// How many breakers to remember.
+    /// Maximum number of cached circuit breakers, one per operation.
     pub(crate) operations: u32,
 }
 
@@ -80,13 +80,14 @@ impl<'a> Policies<'a> {
         all
     }
 
-    /// The same, with limits that are shared by those of a namespace.
+    /// Shares rate limits among the processes of `namespace`, through `limits`.
     pub(crate) fn sharing(mut self, limits: Arc<SharedLimits>, namespace: &'a str) -> Self {
         self.limits = Some((limits, namespace));
         self
     }
 
-    /// The part of a shared limit that this process has. Where it cannot be shared, that is only reported.
+    /// This process's share of a shared rate limit. Without shared limits, as in `policy explain`, the holder is
+    /// standalone.
     fn share(&self, name: &str, policy: &RateLimitPolicy) -> Arc<ShareHolder> {
         let terms = policy.terms();
         match &self.limits {
@@ -112,8 +113,8 @@ impl<'a> Policies<'a> {
         self.resources.iter().map(|resource| resource.head.name.clone()).collect()
     }
 
-    /// The policies of calls, by whom they go to, in force from `now` on. `seed` is what sets their breakers apart from
-    /// other processes'.
+    /// The policies for outgoing calls by target, in force from `now`. `seed` decorrelates their breakers from those of
+    /// other processes.
     pub(crate) fn calls(&self, seed: u64, now: Mono) -> Result<CallPolicies, Failure> {
         let mut shared = Shared::default();
         let mut named = BTreeMap::new();
@@ -125,18 +126,18 @@ impl<'a> Policies<'a> {
         let calls = CallPolicies::new(named, Some(default).filter(|policy| !policy.is_idle()));
         let reconnect = self.reconnect().map(|policy| &policy.settings);
         let Some(PolicySettings::Retry(policy)) = reconnect else { return Ok(calls) };
-        // As in Dapr, what is overridden does not become less than it was.
+        // As in Dapr, an override cannot lower the number of retries below the default.
         let max_retries = policy.retry.max_retries.map(|most| most.max(3));
         Ok(calls.reconnecting(Retry { max_retries, ..policy.retry.clone() }))
     }
 
-    /// The retry that stands for the wait for apps that cannot be reached, if a file has one.
+    /// The retry policy that overrides the built-in retries for unreachable apps, if one is defined.
     fn reconnect(&self) -> Option<&'a outrigger_resources::Policy> {
         self.defined.get(&PolicyKind::Retry)?.get(RECONNECT).copied()
     }
 
     /// The inbound policy of the app `id`, for all its callers, if it has one.
-    pub(crate) fn inbound(&self, id: &str) -> Result<Option<Effective<'a>>, Failure> {
+    pub(crate) fn inbound(&self, id: &str) -> Result<Option<EffectivePolicy<'a>>, Failure> {
         let targets = || self.resources.iter().rev();
         let names = targets().find_map(|found| found.targets.apps.get(id)?.inbound.as_ref());
         names.map(|names| self.effective(Some(names), PolicyTarget::Inbound)).transpose()
@@ -147,17 +148,17 @@ impl<'a> Policies<'a> {
         self.resources.iter().flat_map(|resource| resource.targets.apps.keys().map(String::as_str))
     }
 
-    /// What applies to calls to the app `id`; to any that no target names, without one.
-    pub(crate) fn app(&self, id: Option<&str>) -> Result<Effective<'a>, Failure> {
+    /// The policies for calls to the app `id`; without an id, for apps that no target names.
+    pub(crate) fn app(&self, id: Option<&str>) -> Result<EffectivePolicy<'a>, Failure> {
         let targets = || self.resources.iter().rev();
         let target = id.and_then(|id| targets().find_map(|found| found.targets.apps.get(id)));
-        // One that only says what holds at the app itself says nothing of calls to it.
+        // A target with only an inbound section does not affect outgoing calls.
         let is_called =
             |target: &&AppTarget| target.inbound.is_none() || !target.policies.names.is_empty();
         let names = target.filter(is_called).map(|target| &target.policies);
         let cache = target.map_or(BREAKERS_DEFAULT, |target| target.circuit_breaker_cache_size);
         let effective = self.effective(names, PolicyTarget::App)?;
-        Ok(Effective { operations: cache, ..effective })
+        Ok(EffectivePolicy { operations: cache, ..effective })
     }
 
     /// The policy of a component in one direction.
@@ -170,13 +171,13 @@ impl<'a> Policies<'a> {
         Ok(self.of_component(name, block, direction)?.policy)
     }
 
-    /// What applies to a component in one direction.
+    /// The policies that apply to a component in one direction.
     pub(crate) fn of_component(
         &self,
         name: &str,
         block: ComponentBlock,
         direction: Direction,
-    ) -> Result<Effective<'a>, Failure> {
+    ) -> Result<EffectivePolicy<'a>, Failure> {
         let target =
             self.resources.iter().rev().find_map(|resource| resource.targets.components.get(name));
         let names = target.map(|target| match direction {
@@ -186,8 +187,8 @@ impl<'a> Policies<'a> {
         self.effective(names, PolicyTarget::Component(block, direction))
     }
 
-    /// The policy of a kind for a target, with its name: the one in `names`, or, where no resource names the target, the first
-    /// that stands for a default.
+    /// The name and policy of one kind for a target: the one in `names`, or, if no resource names the target, the first
+    /// default that is defined.
     fn choose(
         &self,
         kind: PolicyKind,
@@ -208,9 +209,10 @@ impl<'a> Policies<'a> {
         &self,
         names: Option<&PolicyNames>,
         target: PolicyTarget,
-    ) -> Result<Effective<'a>, Failure> {
-        let mut all = Effective { operations: BREAKERS_DEFAULT, ..Effective::default() };
-        // A component is told neither who calls nor with which headers: there all callers count together.
+    ) -> Result<EffectivePolicy<'a>, Failure> {
+        let mut all =
+            EffectivePolicy { operations: BREAKERS_DEFAULT, ..EffectivePolicy::default() };
+        // A component sees neither the caller nor headers, so all callers count together.
         let knows_callers = !matches!(target, PolicyTarget::Component(..));
         for kind in PolicyKind::all() {
             let Some((name, chosen)) = self.choose(kind, names, target) else { continue };
@@ -231,7 +233,7 @@ impl<'a> Policies<'a> {
                     }
                     policy.retry = Some(own);
                     policy.budget = rules.map(|rules| rules.budget);
-                    // What a component is asked to do has no method to tell whether it may be repeated.
+                    // Component operations have no method that shows whether they are idempotent.
                     let rules = rules.filter(|_| target == PolicyTarget::App);
                     policy.restraint = rules.map(|rules| rules.restraint.clone());
                     all.repeat_all = !retry.idempotent_only;
@@ -259,7 +261,7 @@ impl<'a> Policies<'a> {
                 }
                 PolicySettings::Hedge(hedge) => {
                     policy.hedge = Some(*hedge);
-                    // Second copies are not to be had without a bound either.
+                    // Hedged requests need a budget too.
                     policy.budget.get_or_insert_default();
                 }
                 PolicySettings::Throttle(throttle) => policy.throttle = Some(*throttle),
@@ -298,7 +300,7 @@ fn settings(breaker: &BreakerPolicy) -> Result<BreakerSettings, Failure> {
     Ok(BreakerSettings { trip, ..breaker.settings.clone() })
 }
 
-/// The name of a header; what is none was refused when the file was read.
+/// Parses a header name. Invalid names were already rejected when the file was read.
 fn header(name: &str) -> Option<HeaderName> {
     HeaderName::try_from(name).ok()
 }
@@ -360,7 +362,7 @@ fn fallback(policy: &FallbackPolicy) -> Result<FallbackSettings, http::Error> {
     })
 }
 
-/// What several targets share: the caches and the fallbacks that they name.
+/// The caches and fallbacks, which targets that name the same one share.
 #[derive(Default)]
 struct Shared {
     caches: BTreeMap<String, Arc<HttpCache>>,
@@ -368,7 +370,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn policy(&mut self, effective: Effective<'_>, seed: u64, now: Mono) -> CallPolicy {
+    fn policy(&mut self, effective: EffectivePolicy<'_>, seed: u64, now: Mono) -> CallPolicy {
         let operations = usize::try_from(effective.operations).unwrap_or(usize::MAX);
         let cache = effective.cache.map(|(name, settings)| {
             let made = || HttpCache::new(name, settings);
@@ -390,7 +392,7 @@ impl Shared {
     }
 }
 
-/// Whether a part can be had by default: what guards the way out does nothing on the way in.
+/// Whether a policy kind has a default for `target`. Policies that protect outgoing calls have none for inbound ones.
 fn has_default(target: PolicyTarget, kind: PolicyKind) -> bool {
     let guards = match kind {
         _ if target == PolicyTarget::Inbound => return false,
@@ -398,7 +400,7 @@ fn has_default(target: PolicyTarget, kind: PolicyKind) -> bool {
         PolicyKind::Hedge | PolicyKind::LoadBalancer | PolicyKind::Cache | PolicyKind::Fallback => {
             return target == PolicyTarget::App;
         }
-        // Whom faults are done to has to be said.
+        // Fault injection needs an explicit target.
         PolicyKind::Fault => return false,
         PolicyKind::Bulkhead | PolicyKind::RateLimit | PolicyKind::Throttle => target,
     };
@@ -435,22 +437,22 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_for_apps_that_are_away_has_a_name() {
+    fn the_built_in_retries_can_be_overridden_by_name() {
         let seconds = Duration::from_secs;
         let usual = Policies::default().calls(1, Mono(0)).unwrap().reconnect();
         assert_eq!(usual.backoff, Backoff::Constant { delay: seconds(1) });
         assert_eq!(usual.max_retries, Some(3));
-        for (said, meant) in [("1", Some(3)), ("7", Some(7)), ("-1", None)] {
+        for (configured, expected) in [("1", Some(3)), ("7", Some(7)), ("-1", None)] {
             let file = format!(
                 "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nspec:\n  policies:\n    retries:\n      \
-                 {RECONNECT}: {{duration: 2s, maxRetries: {said}}}\n"
+                 {RECONNECT}: {{duration: 2s, maxRetries: {configured}}}\n"
             );
             let (found, issues) = outrigger_resources::parse(Path::new("r.yaml"), file.as_bytes());
             assert!(issues.is_empty(), "{issues:?}");
             let Body::Resiliency(resource) = &found[0].body else { panic!("{found:?}") };
             let own = Policies::new(vec![&**resource]).calls(1, Mono(0)).unwrap().reconnect();
             assert_eq!(own.backoff, Backoff::Constant { delay: seconds(2) });
-            assert_eq!(own.max_retries, meant);
+            assert_eq!(own.max_retries, expected);
         }
     }
 }

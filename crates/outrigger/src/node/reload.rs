@@ -1,8 +1,8 @@
 //! Hot reload: a changed resource file is in force a moment later, without a port closing or a call failing.
 //!
-//! File events only say *when* to look; what changed is found by reading everything again and comparing. So a missed
-//! event costs at most one comparison interval, and an editor that writes a file in five steps costs one reload.
-//! What would fail a start keeps the old resources in force, all of them: half a change is worse than none.
+//! File events only trigger a reload; the changes are found by reading everything again and comparing. So a missed
+//! event costs at most one comparison interval, and an editor that writes a file in five steps costs one reload. An
+//! error that would fail a start keeps all old resources in force, so that a change is never half applied.
 
 use super::{
     Node, Notice, Sidecar, components, resolution::Resolution, resources::Loaded, sidecar,
@@ -19,27 +19,27 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// How long to wait after an event for the rest of the change.
-const SETTLE: Duration = Duration::from_millis(100);
+/// Debounce time after a file event.
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// How often a pluggable component that is missed is looked for.
-const COMPONENTS_SOUGHT: Duration = Duration::from_millis(500);
+/// Interval between checks for a missing pluggable component.
+const COMPONENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What was in force after the last look, to compare with.
+/// The resources of one app after the last reload, to compare with.
 struct Applied {
     sidecar: Arc<Sidecar>,
     loaded: Arc<Loaded>,
     configuration: Configuration,
     /// Sockets of pluggable components for types that nothing served.
     sockets: BTreeMap<String, (PathBuf, u64)>,
-    /// What was wrong the last time, so that it is reported once.
-    complaint: Option<String>,
+    /// The last error, so that it is reported only once.
+    last_error: Option<String>,
 }
 
 /// Watches the resource files of all apps that `node` has now.
 pub(super) fn start(node: &Arc<Node>) {
     let mut known: Vec<Applied> =
-        node.sidecars().iter().map(|sidecar| look(node, sidecar)).collect();
+        node.sidecars().iter().map(|sidecar| snapshot(node, sidecar)).collect();
     let trigger = Arc::clone(&node.reload);
     let feature = |known: &Applied| known.configuration.feature("HotReload").unwrap_or(true);
     let follow = node.settings.reload && known.iter().all(feature);
@@ -50,13 +50,13 @@ pub(super) fn start(node: &Arc<Node>) {
     let task = async move {
         loop {
             tokio::select! {
-                () = trigger.notified() => world.sleep(SETTLE).await,
+                () = trigger.notified() => world.sleep(DEBOUNCE).await,
                 () = world.sleep(interval), if follow => {}
-                () = component_came(&watched, &known, &*world) => {}
+                () = component_appeared(&watched, &known, &*world) => {}
             }
             let Some(node) = watched.upgrade() else { return };
             if follow {
-                // A folder that was replaced has the same name and is another one.
+                // Watch again, since a folder may have been replaced by another of the same name.
                 drop(std::mem::replace(&mut watcher, watch(&known, &trigger)));
             }
             refresh_all(&node, &mut known).await;
@@ -65,14 +65,14 @@ pub(super) fn start(node: &Arc<Node>) {
     drop(node.world.spawn("resource reload", Box::pin(task)));
 }
 
-fn look(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
+fn snapshot(node: &Node, sidecar: &Arc<Sidecar>) -> Applied {
     let settings = sidecar.settings();
     Applied {
         sidecar: Arc::clone(sidecar),
         loaded: node.resources.read(&settings.resources),
         configuration: Configuration::clone(&sidecar.host().configuration.load()),
         sockets: sockets(node, sidecar),
-        complaint: None,
+        last_error: None,
     }
 }
 
@@ -83,8 +83,8 @@ fn sockets(node: &Node, sidecar: &Sidecar) -> BTreeMap<String, (PathBuf, u64)> {
     found.into_iter().map(|(kind, socket)| (kind.to_owned(), socket)).collect()
 }
 
-/// Ends when a pluggable component has come, or come again, whose type is in the files and nothing serves.
-async fn component_came(node: &Weak<Node>, known: &[Applied], world: &dyn World) {
+/// Returns when a pluggable component appears, or reappears, for a configured type that is not served.
+async fn component_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn World) {
     let missed = |known: &Applied| {
         let components = known.sidecar.host().components.load();
         components.left_out.keys().any(|(kind, _)| type_catalog::find(kind).is_none())
@@ -93,7 +93,7 @@ async fn component_came(node: &Weak<Node>, known: &[Applied], world: &dyn World)
         return std::future::pending().await;
     }
     loop {
-        world.sleep(COMPONENTS_SOUGHT).await;
+        world.sleep(COMPONENT_POLL_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         if known.iter().any(|known| sockets(&node, &known.sidecar) != known.sockets) {
             return;
@@ -101,8 +101,8 @@ async fn component_came(node: &Weak<Node>, known: &[Applied], world: &dyn World)
     }
 }
 
-/// File events of every folder that something is read from. Without them (no inotify, no watches left) the interval
-/// alone decides when to look.
+/// Watches every folder that resources are read from. Without a watcher (no inotify, no watches left), only the
+/// interval triggers reloads.
 fn watch(known: &[Applied], trigger: &Arc<Notify>) -> Option<RecommendedWatcher> {
     let mut folders = BTreeSet::new();
     for known in known {
@@ -138,20 +138,20 @@ fn watch(known: &[Applied], trigger: &Arc<Notify>) -> Option<RecommendedWatcher>
 
 async fn refresh_all(node: &Node, known: &mut [Applied]) {
     node.resources.clear();
-    // Apps that share a folder would each tell the same story.
+    // Merge the identical notices of apps that share a folder.
     let mut notices: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
     for known in known {
         let notice = match refresh(node, known).await {
             Ok(None) => continue,
             Ok(Some(changes)) => Notice::plain(format!("resources reloaded: {changes}")),
             Err(failure) => {
-                let complaint = failure.to_string();
-                if known.complaint.as_ref() == Some(&complaint) {
+                let last_error = failure.to_string();
+                if known.last_error.as_ref() == Some(&last_error) {
                     continue;
                 }
-                known.complaint = Some(complaint.clone());
+                known.last_error = Some(last_error.clone());
                 let text = "resources not reloaded, the old ones stay in force";
-                Notice { code: Some(failure.code()), text: format!("{text}:\n{complaint}") }
+                Notice { code: Some(failure.code()), text: format!("{text}:\n{last_error}") }
             }
         };
         notices.entry(notice).or_default().push(known.sidecar.app_id().to_owned());
@@ -159,17 +159,17 @@ async fn refresh_all(node: &Node, known: &mut [Applied]) {
     let several = node.sidecars().len() > 1;
     for (Notice { code, text }, apps) in notices {
         let text = if several { format!("{}: {text}", apps.join(", ")) } else { text };
-        Notice { code, text }.tell();
+        Notice { code, text }.log();
     }
     node.merge_endpoints();
     if let Err(failure) = node.resolve_names() {
         let text = "name resolution not reloaded, the old one stays in force";
-        Notice { code: Some(failure.code()), text: format!("{text}:\n{failure}") }.tell();
+        Notice { code: Some(failure.code()), text: format!("{text}:\n{failure}") }.log();
     }
     node.print_notices();
 }
 
-/// Brings one app up to date; answers what changed, if anything did.
+/// Reloads one app; returns a description of the changes, if there are any.
 async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Failure> {
     let settings = known.sidecar.settings();
     let loaded = node.resources.read(&settings.resources);
@@ -186,7 +186,7 @@ async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Fai
     changes.extend(offered.map(|(kind, _)| format!("a pluggable component offers {kind}")));
     known.sockets = sockets;
     if changes.is_empty() {
-        known.complaint = None;
+        known.last_error = None;
         return Ok(None);
     }
     Resolution::read(&configuration, &node.world)?;
@@ -195,11 +195,11 @@ async fn refresh(node: &Node, known: &mut Applied) -> Result<Option<String>, Fai
     known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
     known.loaded = loaded;
     known.configuration = configuration;
-    known.complaint = None;
+    known.last_error = None;
     Ok(Some(changes.join(", ")))
 }
 
-/// The parts of a changed configuration that are read at the start only.
+/// The changed parts of a configuration that take effect only after a restart.
 fn after_restart(old: &Configuration, new: &Configuration) -> String {
     let collector = |one: &Configuration| {
         let (zipkin, otel) = (&one.tracing.zipkin_address, &one.tracing.otel);
@@ -215,7 +215,7 @@ fn after_restart(old: &Configuration, new: &Configuration) -> String {
     changed.collect::<Vec<_>>().join(", ")
 }
 
-/// What is new, gone or different, by kind and name.
+/// The added, removed and changed resources, by kind and name.
 fn difference(old: &[Resource], new: &[Resource]) -> Vec<String> {
     let named = |resources: &[Resource]| {
         let mut all: BTreeMap<String, Vec<Body>> = BTreeMap::new();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_a_restart() {
+    fn changes_that_need_a_restart_are_listed() {
         let (old, mut new) = (Configuration::default(), Configuration::default());
         new.tracing.sampling_rate = Some(1.0);
         new.api_logging.obfuscate_urls = Some(true);

@@ -8,7 +8,7 @@
 //! | `kubernetes` | the same, by the name that a headless service has |
 //! | `mdns`, `sqlite` | on this machine only, which needs nothing |
 //!
-//! The first app of the process whose configuration names a component says it for all.
+//! The first app of the process whose configuration names a component sets it for all apps.
 
 use crate::failure::{Exit, Failure};
 use outrigger_calls::{
@@ -30,18 +30,18 @@ use std::{
     time::Duration,
 };
 
-/// Where runtimes listen for one another when nothing else is said; what deployments of Dapr say.
+/// The default port for other runtimes, as in deployments of Dapr.
 const PEER_PORT: u16 = 50_002;
 /// The domain of a cluster's services.
 const CLUSTER_DOMAIN: &str = "cluster.local";
-/// How long what was read of a file holds.
-const FILE_FOR: Duration = Duration::from_secs(10);
+/// How long entries read from a file are cached.
+const FILE_CACHE_TTL: Duration = Duration::from_secs(10);
 /// The largest file that is read.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// How many DNS servers can be named.
+/// Maximum number of DNS servers.
 const SERVERS_MAX: usize = 3;
 
-/// What a configuration says of name resolution.
+/// The name resolution that a configuration defines.
 #[derive(Default)]
 pub(crate) struct Resolution {
     pub(crate) lookup: Option<Arc<Lookup>>,
@@ -50,12 +50,12 @@ pub(crate) struct Resolution {
 }
 
 impl Resolution {
-    /// Reads what `configuration` says.
+    /// Builds the name resolution of `configuration`.
     pub(crate) fn read(
         configuration: &Configuration,
         world: &Arc<dyn World>,
     ) -> Result<Self, Failure> {
-        let NameResolution { component, version, configuration: said } =
+        let NameResolution { component, version, configuration: given } =
             &configuration.name_resolution;
         let Some(component) = component.as_deref().filter(|name| !name.is_empty()) else {
             return Ok(Self::default());
@@ -71,7 +71,7 @@ impl Resolution {
         if version.as_deref().is_some_and(|version| !version.eq_ignore_ascii_case("v1")) {
             return Err(fail("there is only version v1 of it".to_owned()));
         }
-        let mut fields = ComponentFields::new(said.as_ref()).map_err(&fail)?;
+        let mut fields = ComponentFields::new(given.as_ref()).map_err(&fail)?;
         let zone = fields.text("zone").map_err(&fail)?;
         let sources = match component.to_ascii_lowercase().trim_start_matches("nameresolution.") {
             "static" => list(&mut fields, world),
@@ -103,12 +103,12 @@ impl Resolution {
 
 type Sources = Result<Arc<dyn AppSources>, String>;
 
-/// The settings of a component, each taken once.
+/// The settings of a component. Reading one removes it, so the remaining ones are unknown.
 struct ComponentFields(BTreeMap<String, Value>);
 
 impl ComponentFields {
-    fn new(said: Option<&Value>) -> Result<Self, String> {
-        match said {
+    fn new(given: Option<&Value>) -> Result<Self, String> {
+        match given {
             None | Some(Value::Null) => Ok(Self(BTreeMap::new())),
             Some(Value::Object(fields)) => Ok(Self(fields.clone().into_iter().collect())),
             Some(_) => Err("nameResolution.configuration must be a mapping".to_owned()),
@@ -135,12 +135,12 @@ impl ComponentFields {
         port.map(Some).ok_or_else(|| format!("port must be a port, not {text:?}"))
     }
 
-    /// The servers that are named, or what this machine has.
+    /// A client for the configured DNS servers, else for those of the system.
     fn dns(&mut self, world: &Arc<dyn World>) -> Result<DnsClient, String> {
-        let Some(said) = self.take("servers") else {
+        let Some(given) = self.take("servers") else {
             return Ok(DnsClient::system(Arc::clone(world)));
         };
-        let texts = texts(&said).ok_or("servers must be a list of addresses")?;
+        let texts = texts(&given).ok_or("servers must be a list of addresses")?;
         let servers = texts.iter().map(|text| {
             let whole = text.parse::<SocketAddr>().ok();
             let bare = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53)).ok();
@@ -156,7 +156,7 @@ impl ComponentFields {
     }
 }
 
-/// The texts of a list, or of one text with commas.
+/// The strings of a list, or of one comma-separated string.
 fn texts(value: &Value) -> Option<Vec<String>> {
     let several = |text: &str| {
         let parts = text.split([',', '\n']).map(str::trim).filter(|part| !part.is_empty());
@@ -170,13 +170,13 @@ fn texts(value: &Value) -> Option<Vec<String>> {
 }
 
 fn list(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
-    let said = fields.take("apps").ok_or("it has no apps")?;
-    let Value::Object(apps) = said else {
+    let given = fields.take("apps").ok_or("it has no apps")?;
+    let Value::Object(apps) = given else {
         return Err("apps must be a mapping from app ids to places".to_owned());
     };
     let dns = fields.dns(world)?;
-    let endpoints = apps.iter().map(|(app, said)| {
-        let texts = texts(said).ok_or_else(|| format!("apps.{app} must be a list of places"))?;
+    let endpoints = apps.iter().map(|(app, given)| {
+        let texts = texts(given).ok_or_else(|| format!("apps.{app} must be a list of places"))?;
         let read = FixedList::parse(&texts.join("\n")).map_err(|bad| format!("apps.{app}: {bad}"));
         Ok((app.clone(), read?.endpoints().to_vec()))
     });
@@ -194,7 +194,7 @@ fn structured(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
         }
         "jsonfile" | "yamlfile" => {
             let path = PathBuf::from(fields.text("filePath")?.ok_or("it has no filePath")?);
-            // A mistake in it should be reported now, not at the first call.
+            // Report an invalid file now, not at the first call.
             read_file(&path)?;
             Ok(Arc::new(FileApps { path, dns }))
         }
@@ -264,14 +264,14 @@ impl AppSources for FileApps {
     }
 }
 
-/// Places, and the source made of them.
+/// Endpoints, and the source built from them.
 type Listed = (Vec<Endpoint>, Arc<dyn Source>);
 
 #[derive(Debug)]
 struct FileApp {
     apps: FileApps,
     app_id: String,
-    /// What the file said last, and the source made of it, which remembers what DNS said.
+    /// The endpoints last read from the file, and their source, which caches DNS results.
     read: Mutex<Option<Listed>>,
 }
 
@@ -292,7 +292,7 @@ impl Source for FileApp {
                 }
             };
             let mut found = source.find().await?;
-            found.valid_for = Some(found.valid_for.unwrap_or(FILE_FOR).min(FILE_FOR));
+            found.valid_for = Some(found.valid_for.unwrap_or(FILE_CACHE_TTL).min(FILE_CACHE_TTL));
             Ok(found)
         })
     }
@@ -316,7 +316,7 @@ fn by_name(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
 fn cluster(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     let domain = fields.text("clusterDomain")?;
     let domain = domain.as_deref().unwrap_or(CLUSTER_DOMAIN).trim_matches('.').to_owned();
-    // With a dot at the end, so that it is the only name asked for: pods have search lists for shorter ones.
+    // The trailing dot keeps the pod's DNS search list from being applied.
     let usual = || format!("{{id}}-dapr.{{namespace}}.svc.{domain}.");
     let name = fields.text("template")?.unwrap_or_else(usual);
     let (name, port) = template(&name)?;
@@ -325,9 +325,9 @@ fn cluster(fields: &mut ComponentFields, world: &Arc<dyn World>) -> Sources {
     Ok(Arc::new(DnsApps::hosts(dns, &name, own.or(port).unwrap_or(PEER_PORT))))
 }
 
-/// A name with places for id and namespace, in any of the ways of writing them, and the port behind it, if there is one.
-fn template(said: &str) -> Result<(String, Option<u16>), String> {
-    let mut name = said.trim().to_owned();
+/// Parses a name template into the name, with normalised placeholders for id and namespace, and its optional port.
+fn template(given: &str) -> Result<(String, Option<u16>), String> {
+    let mut name = given.trim().to_owned();
     for (written, meant) in [
         ("{{.ID}}", DnsApps::ID),
         ("{appid}", DnsApps::ID),
@@ -340,21 +340,21 @@ fn template(said: &str) -> Result<(String, Option<u16>), String> {
         None => (name, None),
         Some((name, port)) => match port.parse() {
             Ok(port) => (name.to_owned(), Some(port)),
-            Err(_) => return Err(format!("{said:?} ends in something that is not a port")),
+            Err(_) => return Err(format!("{given:?} ends in something that is not a port")),
         },
     };
     let rest = name.replace(DnsApps::ID, "").replace(DnsApps::NAMESPACE, "");
     if rest.contains(['{', '}']) {
-        return Err(format!("in {said:?} only {{id}} and {{namespace}} stand for something"));
+        return Err(format!("in {given:?} only {{id}} and {{namespace}} stand for something"));
     }
     if !name.contains(DnsApps::ID) {
-        return Err(format!("{said:?} is the same for all apps: {{id}} stands for the app's id"));
+        return Err(format!("{given:?} is the same for all apps: {{id}} stands for the app's id"));
     }
     Ok((name, port))
 }
 
-/// A place in words, for `outrigger` commands that show what a name resolves to.
-pub(crate) fn in_words(endpoint: &Endpoint) -> String {
+/// Formats an endpoint, for commands that show what a name resolves to.
+pub(crate) fn format_endpoint(endpoint: &Endpoint) -> String {
     let mut message = match &endpoint.at {
         EndpointAddress::Address(address) => address.to_string(),
         EndpointAddress::Host(host, port) => format!("{host}:{port}"),
@@ -371,16 +371,16 @@ pub(crate) fn in_words(endpoint: &Endpoint) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Resolution, in_words, template};
+    use super::{Resolution, format_endpoint, template};
     use outrigger_kernel::World;
     use outrigger_resources::{Configuration, NameResolution};
     use std::sync::Arc;
 
-    fn read(component: &str, said: serde_json::Value) -> Result<Resolution, String> {
+    fn read(component: &str, given: serde_json::Value) -> Result<Resolution, String> {
         let name_resolution = NameResolution {
             component: Some(component.to_owned()),
             version: None,
-            configuration: Some(said),
+            configuration: Some(given),
         };
         let configuration = Configuration { name_resolution, ..Configuration::default() };
         let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
@@ -390,7 +390,7 @@ mod tests {
     async fn endpoints(resolution: &Resolution, app: &str) -> Vec<String> {
         let lookup = resolution.lookup.as_ref().unwrap();
         let found = lookup.look(app, "default").await.unwrap();
-        found.endpoints.iter().map(in_words).collect()
+        found.endpoints.iter().map(format_endpoint).collect()
     }
 
     #[tokio::test]
@@ -420,17 +420,17 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("apps.yaml");
         std::fs::write(&file, "appInstances:\n  cart:\n  - {ipv4: 10.0.0.1, port: 1}\n").unwrap();
-        let said = serde_json::json!({"structuredType": "yamlFile", "filePath": file});
-        let in_file = read("structuredformat", said).unwrap();
+        let given = serde_json::json!({"structuredType": "yamlFile", "filePath": file});
+        let in_file = read("structuredformat", given).unwrap();
         assert_eq!(endpoints(&in_file, "cart").await, ["10.0.0.1:1"]);
         std::fs::write(&file, "appInstances:\n  cart:\n  - {ipv4: 10.0.0.1, port: 2}\n").unwrap();
         assert_eq!(endpoints(&in_file, "cart").await, ["10.0.0.1:2"], "it may change");
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_the_reason() {
+    fn invalid_settings_are_rejected_with_the_reason() {
         let json = |text: &str| serde_json::from_str(text).unwrap();
-        for (component, said, reason) in [
+        for (component, given, reason) in [
             ("static", "{}", "it has no apps"),
             ("static", r#"{"apps": {"cart": "10.0.0.1"}}"#, "apps.cart"),
             ("structuredformat", r#"{"structuredType": "xml"}"#, "structuredType must be"),
@@ -450,7 +450,7 @@ mod tests {
             ("consul", "{}", "there is no consul here"),
             ("static", "[]", "must be a mapping"),
         ] {
-            let refused = read(component, json(said)).err().unwrap();
+            let refused = read(component, json(given)).err().unwrap();
             assert!(refused.contains("OUTR-0032") && refused.contains(reason), "{refused}");
         }
         let message = read("mdns", json("{}")).unwrap();

@@ -15,10 +15,10 @@ use std::{
 /// Folders that are looked for when none is named.
 const FOLDERS: [&str; 2] = ["resources", "components"];
 
-/// Where the default components stand.
+/// The pseudo file name of the default components.
 const DEFAULTS_FILE: &str = "(defaults)";
 
-/// What an app has when it brings no components: a store, a broker, locks, configuration, and its own variables as secrets.
+/// The components of an app that defines none: state store, broker, locks, configuration, and its variables as secrets.
 const DEFAULTS: [(&str, &str); 5] = [
     ("statestore", "state.outrigger"),
     ("pubsub", "pubsub.outrigger"),
@@ -27,35 +27,35 @@ const DEFAULTS: [(&str, &str); 5] = [
     ("secretstore", "secretstores.local.env"),
 ];
 
-/// The paths to read: those asked for, else the first of `resources` and `components` that is in `folder`, else what
-/// `dapr init` has left in the home folder.
-pub(crate) fn resource_paths(asked: &[PathBuf], folder: &Path) -> Vec<PathBuf> {
-    if !asked.is_empty() {
-        return asked.to_vec();
+/// The paths to read: the given ones, else the first of `resources` and `components` that is in `folder`, else the
+/// components that `dapr init` created in the home folder.
+pub(crate) fn resource_paths(given: &[PathBuf], folder: &Path) -> Vec<PathBuf> {
+    if !given.is_empty() {
+        return given.to_vec();
     }
     let here = FOLDERS.iter().map(|name| folder.join(name));
-    here.chain(of_home("components")).find(|path| path.is_dir()).into_iter().collect()
+    here.chain(dapr_home("components")).find(|path| path.is_dir()).into_iter().collect()
 }
 
-/// Finds the resources and the configuration of an app of `folder` that names none.
+/// Fills in default resource and configuration paths for an app in `folder`.
 pub(crate) fn find_resources(settings: &mut AppSettings, folder: &Path) {
     settings.resources = resource_paths(&settings.resources, folder);
     if settings.configuration.is_empty() {
-        settings.configuration.extend(of_home("config.yaml").filter(|path| path.is_file()));
+        settings.configuration.extend(dapr_home("config.yaml").filter(|path| path.is_file()));
     }
 }
 
-/// Whether something stands in a file that Dapr's CLI has left in the home folder.
-pub(super) fn is_of_home(origin: &Origin) -> bool {
-    of_home("").is_some_and(|home| origin.file.starts_with(home))
+/// Whether `origin` is in a file under `~/.dapr`.
+pub(super) fn is_in_dapr_home(origin: &Origin) -> bool {
+    dapr_home("").is_some_and(|home| origin.file.starts_with(home))
 }
 
-/// What Dapr's CLI keeps under `name` in the home folder.
-fn of_home(name: &str) -> Option<PathBuf> {
+/// The path `~/.dapr/<name>`, where Dapr's CLI keeps its files.
+fn dapr_home(name: &str) -> Option<PathBuf> {
     Some(std::env::home_dir()?.join(".dapr").join(name))
 }
 
-/// What was read.
+/// Loaded resources, with the issues found in their files.
 #[derive(Clone, Debug)]
 pub(crate) struct Loaded {
     pub(crate) resources: Vec<Resource>,
@@ -64,7 +64,7 @@ pub(crate) struct Loaded {
     pub(crate) defaults: bool,
 }
 
-/// What was read since the last reload. Ten apps that share a folder read it once, and all of them see the same.
+/// The resources read since the last reload. Apps that share a folder read it once, and all see the same content.
 #[derive(Debug)]
 pub(super) struct Cache {
     read: Mutex<BTreeMap<Vec<PathBuf>, Arc<Loaded>>>,
@@ -79,12 +79,13 @@ impl Cache {
 
     pub(super) fn read(&self, paths: &[PathBuf]) -> Arc<Loaded> {
         let mut cache = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        let read = || Arc::new(if self.defaults { read(paths) } else { read_only(paths) });
+        let read =
+            || Arc::new(if self.defaults { read(paths) } else { read_without_defaults(paths) });
         let loaded = cache.entry(paths.to_vec()).or_insert_with(read);
         Arc::clone(loaded)
     }
 
-    /// What was read and is for none of `apps`, which are all that there are: a line for each resource.
+    /// A notice for each loaded resource whose scopes match none of `apps`, which must be all apps.
     pub(super) fn unused_by(&self, apps: &[&str]) -> BTreeSet<String> {
         let cache = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let heads = cache.values().flat_map(|loaded| loaded.resources.iter().map(Resource::head));
@@ -102,20 +103,20 @@ impl Cache {
     }
 }
 
-/// Reads `paths` and no more.
-fn read_only(paths: &[PathBuf]) -> Loaded {
+/// Reads `paths`, without adding default components.
+fn read_without_defaults(paths: &[PathBuf]) -> Loaded {
     let (resources, issues) = outrigger_resources::load(paths);
     Loaded { resources, issues, defaults: false }
 }
 
-/// Reads `paths`, and adds the default components where there are none. Those of the home folder, which no setting names, take
-/// the place of the defaults that have their names.
+/// Reads `paths`, and adds the default components if they define none. Components from the home folder only replace the
+/// defaults of the same name.
 pub(crate) fn read(paths: &[PathBuf]) -> Loaded {
-    let mut loaded = read_only(paths);
+    let mut loaded = read_without_defaults(paths);
     let components =
         || loaded.resources.iter().filter(|one| matches!(one.body, Body::Component(_)));
-    let from_home = paths.len() == 1 && paths.first() == of_home("components").as_ref();
-    // Policies alone, say, do not take the state store away.
+    let from_home = paths.len() == 1 && paths.first() == dapr_home("components").as_ref();
+    // Other resources, such as policies, do not disable the defaults.
     loaded.defaults = components().next().is_none();
     if loaded.defaults || from_home {
         let mut defaults = defaults();
@@ -135,25 +136,25 @@ fn defaults() -> Vec<Resource> {
     outrigger_resources::parse(Path::new(DEFAULTS_FILE), documents.join("---\n").as_bytes()).0
 }
 
-/// Whether a component is one of the defaults, which no file says.
+/// Whether `component` is one of the built-in defaults.
 pub(super) fn is_default(component: &Component) -> bool {
     *component.origin.file == *Path::new(DEFAULTS_FILE)
 }
 
 impl Loaded {
-    /// The errors among the issues as one failure.
+    /// Checks the issues for errors.
     ///
     /// # Errors
-    /// When there is one.
+    /// When there is at least one; all are combined into one failure.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         check(&self.issues, |count| {
             Failure::new("OUTR-0016", Exit::Usage, format!("{count} resources cannot be used"))
         })
     }
 
-    /// What to tell of files that no setting names.
-    pub(crate) fn said_at_start(&self, app: &AppSettings) -> Vec<String> {
-        let home = of_home("");
+    /// A notice for each path of the home folder that `app` uses.
+    pub(crate) fn home_folder_notices(&self, app: &AppSettings) -> Vec<String> {
+        let home = dapr_home("");
         let paths = app.resources.iter().chain(&app.configuration);
         let found = paths.filter(|path| home.as_ref().is_some_and(|home| path.starts_with(home)));
         found
@@ -202,8 +203,8 @@ impl From<Issue> for Failure {
     }
 }
 
-/// Fails when there are errors among `issues`. One mistake speaks for itself; several are listed under one heading, so
-/// that they can be fixed in one go.
+/// Fails if there are errors among `issues`. A single error is returned as it is; several are listed under `heading`,
+/// so that they can be fixed together.
 pub(crate) fn check(
     issues: &[Issue],
     heading: impl FnOnce(usize) -> Failure,
@@ -214,14 +215,14 @@ pub(crate) fn check(
         [] => Ok(()),
         [one] => Err((*one).into()),
         several => Err(several.iter().fold(heading(several.len()), |whole, issue| {
-            // As a compiler shows it, with its line and a caret.
+            // Rendered like a compiler error, with its line and a caret.
             let source = source(&issue.origin);
             whole.why(outrigger_resources::render(issue, &source).trim_end())
         })),
     }
 }
 
-/// The text of the file that `origin` stands in, as well as it can be read.
+/// The text of the file of `origin`, decoded lossily; empty if it cannot be read.
 fn source(origin: &Origin) -> String {
     let bytes = fs::read(&origin.file).unwrap_or_default();
     let text = spellings::text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
@@ -229,7 +230,7 @@ fn source(origin: &Origin) -> String {
 }
 
 impl Failure {
-    /// With the line that `origin` names, and a caret below it.
+    /// Adds the source line of `origin`, with a caret below it.
     pub(crate) fn shown(self, origin: &Origin) -> Self {
         match excerpt(origin, &source(origin)) {
             Some(lines) => self.why(lines),
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn without_defaults_there_is_what_the_files_say() {
+    fn without_defaults_only_the_files_count() {
         let folder = tempfile::tempdir().unwrap();
         let paths = [folder.path().to_owned()];
         let with = |defaults| Cache::new(defaults).read(&paths).components("any", "").len();
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_app_may_use_is_told() {
+    fn resources_scoped_to_no_app_are_reported() {
         let folder = tempfile::tempdir().unwrap();
         let scoped = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: store}\nspec: {type: state.outrigger, version: v1}\nscopes: [helo]\n";
         std::fs::write(folder.path().join("store.yaml"), scoped).unwrap();

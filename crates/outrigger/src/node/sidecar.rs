@@ -42,10 +42,10 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-/// How long an app may take to say what it subscribes to before it counts as up without.
-const SUBSCRIBING_MAX: Duration = Duration::from_secs(5);
+/// How long to wait for an app's subscriptions before it counts as ready without them.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The runtime beside one app.
+/// The sidecar of one app.
 pub(crate) struct Sidecar {
     settings: AppSettings,
     host: Arc<Host>,
@@ -57,24 +57,24 @@ pub(crate) struct Sidecar {
     serving: TaskTracker,
     ready: watch::Sender<bool>,
     state: Mutex<State>,
-    /// Notified when the app can be called, or cannot any more.
+    /// Notified when the app becomes callable or stops being callable.
     changed: Option<Arc<Notify>>,
-    /// A number that changes when the entry in the registry has to.
+    /// A counter that changes when the app's registry entry must be updated.
     registered: watch::Sender<u64>,
 }
 
-/// What changes while it runs.
+/// The mutable state of a sidecar.
 struct State {
     registration: Registration,
     health: Option<AppHealth>,
-    /// Whether the app is there.
+    /// Whether the app is listening.
     attached: bool,
     declared: Vec<Subscription>,
     endpoints: Vec<HttpEndpoint>,
     default_resources: bool,
-    /// Whether a drain has begun: from then on nothing is attached any more.
+    /// Whether a drain has begun; the app is not attached again after that.
     leaving: bool,
-    /// The app is called for its jobs until this is dropped.
+    /// Jobs are delivered to the app until this is dropped.
     jobs: Option<DropGuard>,
 }
 
@@ -89,7 +89,7 @@ impl Sidecar {
         if configuration.metrics.enabled == Some(false) {
             settings.ports.metrics = None;
         }
-        // Whether it is this one that counts or not: a mistake in it is reported before anything is served.
+        // Validate it before serving, even if another app's name resolution is the one in use.
         Resolution::read(&configuration, &node.world)?;
         let loaded = node.resources.read(&settings.resources);
         let mut built =
@@ -116,12 +116,12 @@ impl Sidecar {
             on_shutdown: Box::new(move |how| on_shutdown(index, how)),
         });
         host.metadata.introduce(settings.profile.clone());
-        give_store(node, &settings, &host);
+        attach_store(node, &settings, &host);
         if !settings.profile.zone.is_empty() {
-            // Callers are where the process is.
+            // Outgoing calls count as coming from this zone.
             node.directory.set_zone(Some(settings.profile.zone.as_str().into()));
         }
-        // A new host has none yet.
+        // Cannot fail: the host is new.
         drop(host.registry.set(node.registry_view()));
         let state = State {
             registration: register(&node.directory, &settings, channel.as_ref()),
@@ -147,7 +147,7 @@ impl Sidecar {
             registered: node.registered.clone(),
         });
         drop(sidecar.use_resources(node, built, configuration, &loaded));
-        sidecar.take_share();
+        sidecar.apply_profile();
         sidecar.serve(listeners);
         sidecar
             .spawn("app profile", follow_profile(Arc::downgrade(&sidecar), sidecar.stop.clone()));
@@ -207,7 +207,7 @@ impl Sidecar {
         (port != 0).then_some(port)
     }
 
-    /// What to wait for before the app is reachable, when its process is `root`.
+    /// The port to wait for before the app is reachable. `root` is the id of its process.
     pub(crate) fn wanted_port(&self, root: i32) -> AppPort {
         match &self.settings.channel {
             Some(AppConnection { port: Some(port), address, .. }) => {
@@ -217,7 +217,7 @@ impl Sidecar {
         }
     }
 
-    /// Whether the app's port is left for it to choose.
+    /// Whether the app has no configured port, so that its port must be detected.
     pub(crate) fn finds_port(&self) -> bool {
         self.settings.channel.as_ref().is_none_or(|channel| channel.port.is_none())
     }
@@ -253,8 +253,8 @@ impl Sidecar {
         let start = async move {
             let components = sidecar.host.components.load_full();
             let settled = sidecar.host.subscriptions.start(declared, components, verdicts.clone());
-            // An app that does not answer what it wants to hear is up all the same.
-            let deadline = Deadline::after(&*sidecar.world, SUBSCRIBING_MAX);
+            // An app that does not return its subscriptions still counts as ready.
+            let deadline = Deadline::after(&*sidecar.world, SUBSCRIBE_TIMEOUT);
             let _ = within(&*sidecar.world, deadline, settled).await;
             sidecar.start_bindings(verdicts);
             sidecar.become_ready();
@@ -281,7 +281,7 @@ impl Sidecar {
         drop(self.world.spawn("app detached", Box::pin(detach)));
     }
 
-    /// Hands the app the events of its bindings and its jobs, unless it has gone meanwhile.
+    /// Starts delivering binding events and jobs to the app, unless it has been detached meanwhile.
     fn start_bindings(&self, verdicts: Option<watch::Receiver<Health>>) {
         let mut state = self.state();
         if state.attached && !state.leaving {
@@ -293,13 +293,13 @@ impl Sidecar {
         }
     }
 
-    /// Takes nothing new for the app, and lets it finish within `grace` what it has.
+    /// Stops new deliveries to the app, and lets the ones in flight finish within `grace`.
     pub(super) async fn stop_intake(&self, grace: Duration) {
         let bindings = self.host.bindings.stop(&*self.world, grace);
         tokio::join!(self.host.subscriptions.stop(grace), bindings);
     }
 
-    /// What other runtimes are to know of the app; nothing once it is leaving.
+    /// The app's registry entry; `None` once it is draining.
     pub(super) fn listing(&self) -> Option<App> {
         let state = self.state();
         if state.leaving {
@@ -317,8 +317,8 @@ impl Sidecar {
         })
     }
 
-    /// Takes the share of the calls that the app says, and none while it says so.
-    fn take_share(&self) {
+    /// Applies the weight and readiness from the app's profile to the routing of calls.
+    fn apply_profile(&self) {
         if let Some(channel) = &self.channel {
             let profile = self.host.metadata.profile();
             let profile = profile.borrow();
@@ -333,7 +333,7 @@ impl Sidecar {
         self.host.directory.set_weight(&state.registration, weight);
     }
 
-    /// Tells others that the app is another one than before.
+    /// Signals that the app's registry entry has changed.
     fn announce(&self) {
         self.registered.send_modify(|number| *number += 1);
         if let Some(changed) = &self.changed {
@@ -341,17 +341,17 @@ impl Sidecar {
         }
     }
 
-    /// The runtime itself is up, and knows how to end in order.
+    /// Called when the runtime has started and can shut down gracefully.
     pub(crate) fn started(&self) {
-        // An app on a port that was named is part of being ready; one that may never listen is not.
+        // Readiness waits for an app with a configured port, but not for one that may never listen.
         if self.finds_port() {
             self.become_ready();
         }
     }
 
-    /// Waits until everything that was asked for is up.
+    /// Waits until the sidecar is ready.
     pub(crate) async fn until_ready(&self) {
-        // The sender is ours, so waiting ends only with the value.
+        // `self` holds the sender, so the wait cannot fail.
         drop(self.ready.subscribe().wait_for(|ready| *ready).await.map(drop));
     }
 
@@ -362,17 +362,17 @@ impl Sidecar {
         }
     }
 
-    /// Whether the app is well, as far as it is watched.
+    /// Whether the app is healthy; `true` without health checks.
     pub(super) fn is_app_healthy(&self) -> bool {
         self.state().is_app_healthy()
     }
 
-    /// Whether it lives on the default resources.
+    /// Whether the app uses the default components.
     pub(super) fn has_default_resources(&self) -> bool {
         self.state().default_resources
     }
 
-    /// Its API.
+    /// The API host of the app.
     pub(crate) fn host(&self) -> &Arc<Host> {
         &self.host
     }
@@ -381,7 +381,7 @@ impl Sidecar {
         self.state().endpoints.clone()
     }
 
-    /// Takes resources into force. What did not change is not touched. Answers the subscriptions of an app that is there.
+    /// Applies resources, keeping the unchanged ones. Returns the declared subscriptions if the app is attached.
     fn use_resources(
         &self,
         node: &Node,
@@ -421,7 +421,7 @@ impl Sidecar {
         (state.attached && !state.leaving).then_some(built.subscriptions)
     }
 
-    /// The same for an app that may be there.
+    /// Applies reloaded resources, and updates the subscriptions and bindings of an attached app.
     pub(super) async fn refresh(
         &self,
         node: &Node,
@@ -447,7 +447,7 @@ impl Sidecar {
         self.announce();
     }
 
-    /// How many calls the app has under way.
+    /// The number of calls to the app that are in flight.
     pub(super) fn calls(&self) -> usize {
         self.channel.as_ref().map_or(0, |channel| channel.calls())
     }
@@ -480,7 +480,7 @@ impl fmt::Debug for Sidecar {
     }
 }
 
-/// Other runtimes are notified whenever the app says something else of itself.
+/// Notifies other runtimes whenever the app changes its profile.
 async fn follow_profile(sidecar: Weak<Sidecar>, stop: CancellationToken) {
     let Some(mut profile) = sidecar.upgrade().map(|sidecar| sidecar.host.metadata.profile()) else {
         return;
@@ -491,12 +491,12 @@ async fn follow_profile(sidecar: Weak<Sidecar>, stop: CancellationToken) {
             changed = profile.changed() => if changed.is_err() { return },
         }
         let Some(sidecar) = sidecar.upgrade() else { return };
-        sidecar.take_share();
+        sidecar.apply_profile();
         sidecar.announce();
     }
 }
 
-/// And whenever it becomes well or unwell, for as long as it is watched.
+/// Notifies other runtimes whenever the app's health changes.
 async fn follow_health(sidecar: Weak<Sidecar>, mut verdicts: watch::Receiver<Health>) {
     while verdicts.changed().await.is_ok() {
         let Some(sidecar) = sidecar.upgrade() else { return };
@@ -504,8 +504,8 @@ async fn follow_health(sidecar: Weak<Sidecar>, mut verdicts: watch::Receiver<Hea
     }
 }
 
-/// Makes an app known. With a port that was named it can be called at once: whether it listens yet is for the call to
-/// find out. A port that is still to be found is as good as none.
+/// Registers an app in the directory. With a configured port it is callable at once, even if it is not listening yet;
+/// otherwise it is registered without a port.
 fn register(
     directory: &Arc<Directory>,
     settings: &AppSettings,
@@ -518,11 +518,12 @@ fn register(
     }
 }
 
-/// Workflows, jobs and schemas are in the data folder. Without it there are none; what else needs it has said why.
-fn give_store(node: &Node, settings: &AppSettings, host: &Host) {
+/// Sets up workflows, jobs and schemas in the data folder. If that is unavailable they are off; components that need it
+/// report the error.
+fn attach_store(node: &Node, settings: &AppSettings, host: &Host) {
     if let Ok(space) = node.engines.space(Backend::Engine) {
-        let app = kept_as(settings);
-        // A new host has none yet.
+        let app = storage_name(settings);
+        // Cannot fail: the host is new.
         drop(host.jobs.set(Jobs::new(space.clone(), &app)));
         drop(host.schemas.set(Checker::new(Registry::new(space.clone()))));
         drop(host.workflows.set(Workflows::new(space, &app)));
@@ -530,33 +531,37 @@ fn give_store(node: &Node, settings: &AppSettings, host: &Host) {
     }
 }
 
-fn use_workflow_settings(workflows: &Workflows, said: outrigger_resources::Workflow) {
+fn use_workflow_settings(workflows: &Workflows, settings: outrigger_resources::Workflow) {
     let some = |max: Option<u32>| max.filter(|max| *max > 0);
     let limit = |process, all, mut by_name: BTreeMap<String, u32>| {
         by_name.retain(|_, max| *max > 0);
         let per_process = some(process).map(|max| max as usize);
         Limit { per_process, global: some(all), by_name }
     };
-    workflows.limit(Limits {
-        turns: limit(said.turns_max, said.all_turns_max, said.named_turns_max),
-        activities: limit(said.activities_max, said.all_activities_max, said.named_activities_max),
+    workflows.set_limits(Limits {
+        turns: limit(settings.turns_max, settings.all_turns_max, settings.named_turns_max),
+        activities: limit(
+            settings.activities_max,
+            settings.all_activities_max,
+            settings.named_activities_max,
+        ),
     });
-    workflows.keep(Retention {
-        completed: said.completed_kept,
-        failed: said.failed_kept,
-        terminated: said.terminated_kept,
+    workflows.set_retention(Retention {
+        completed: settings.completed_kept,
+        failed: settings.failed_kept,
+        terminated: settings.terminated_kept,
     });
 }
 
-/// What the workflows and jobs of an app are kept under.
-pub(super) fn kept_as(settings: &AppSettings) -> String {
+/// The name under which the workflows and jobs of an app are stored.
+pub(super) fn storage_name(settings: &AppSettings) -> String {
     match &*settings.namespace {
         "" | "default" => settings.id.clone(),
         namespace => format!("{namespace}/{}", settings.id),
     }
 }
 
-/// The configuration of an app, and what in it has no effect.
+/// Loads the configuration of an app, with its warnings.
 pub(super) fn configuration(
     node: &Node,
     settings: &AppSettings,
@@ -571,7 +576,7 @@ pub(super) fn configuration(
     Ok((configuration, issues))
 }
 
-/// What `Forwarded` headers say of this machine: the address that others know it by, else the one the API listens on.
+/// This machine's identity in `Forwarded` headers: `DAPR_HOST_IP`, else the address that the API listens on.
 fn forwarding(node: &Node, settings: &AppSettings) -> Option<Forwarding> {
     let configured = node.environment.get("DAPR_HOST_IP").and_then(|text| text.parse().ok());
     let listened = settings.ports.addresses.first().copied();
@@ -582,7 +587,7 @@ fn forwarding(node: &Node, settings: &AppSettings) -> Option<Forwarding> {
     Some(Forwarding::new(address, name.as_deref().unwrap_or_default()))
 }
 
-/// The way to the app; its port may still be unknown.
+/// Creates the channel to the app; its port may still be unknown.
 fn channel(
     app: &AppConnection,
     token: Option<&str>,
@@ -605,7 +610,7 @@ fn channel(
     Ok(AppChannel::new(target, settings, Arc::clone(world)))
 }
 
-/// How the API is served: what the app's settings say, and the features of the configuration at the start.
+/// The API settings: those of the app, and the features that the configuration enables at startup.
 fn api_settings(node: &Node, app: &AppSettings, configuration: &Configuration) -> Settings {
     let features = configuration.features.iter().flatten().filter(|feature| feature.enabled);
     Settings {
@@ -617,7 +622,7 @@ fn api_settings(node: &Node, app: &AppSettings, configuration: &Configuration) -
     }
 }
 
-/// Who may call an app, for its channel to check; `None` when nothing is restricted.
+/// The access list that the app's channel enforces; `None` when nothing is restricted.
 fn access_list(control: &AccessControl) -> Option<Arc<AccessList>> {
     if control.default_action.is_none() && control.policies.as_ref().is_none_or(Vec::is_empty) {
         return None;
@@ -651,7 +656,7 @@ mod tests {
     use outrigger_resources::{AccessControl, Action};
 
     #[test]
-    fn without_a_word_nothing_is_restricted() {
+    fn an_empty_access_control_restricts_nothing() {
         assert!(access_list(&AccessControl::default()).is_none());
         let denies =
             AccessControl { default_action: Some(Action::Deny), ..AccessControl::default() };

@@ -9,8 +9,8 @@ use outrigger_resources::{Body, type_catalog::Block};
 use outrigger_state::{AnyStore, Store};
 
 impl Node {
-    /// The store that the component `name` describes. Of the other resources only secret stores are made, and for whom the
-    /// component is meant does not matter. With it comes what the user should know of it.
+    /// Opens the state store of the component `name`, ignoring its scopes, and returns it with notices for the user. Of
+    /// the other resources, only secret stores are built.
     pub(crate) async fn state_store(
         &self,
         app: &AppSettings,
@@ -39,7 +39,7 @@ impl Node {
         })
     }
 
-    /// What the embedded store keeps of the component `name`, whatever its file says.
+    /// The entries of the component `name` in the embedded store, whatever type its file has.
     pub(crate) fn embedded_state(&self, name: &str) -> Result<AnyStore, Failure> {
         Ok(Store::new(self.engines.space(Backend::Engine)?, name).into())
     }

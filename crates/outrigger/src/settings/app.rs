@@ -13,33 +13,33 @@ pub(crate) struct AppSettings {
     pub id: String,
     /// Its namespace; empty for none.
     pub namespace: String,
-    /// How to reach the app; `None` when it only calls and is never called. Its port may be still to be found.
+    /// How to reach the app; `None` if it only makes calls. Its port may still have to be detected.
     pub channel: Option<AppConnection>,
     /// Token sent to the app with every call.
     pub app_token: Option<String>,
-    /// What others read of it in the registry.
+    /// The weight, zone and version that the registry shows.
     pub profile: Profile,
     /// Where its APIs are served.
     pub ports: PortSettings,
-    /// How they are served, as far as settings say it.
+    /// The settings of its API.
     pub api: Settings,
     /// Resource folders and files.
     pub resources: Vec<PathBuf>,
     /// Files of kind Configuration; later ones win.
     pub configuration: Vec<PathBuf>,
-    /// Variables of its own, over those of the process.
+    /// Its own environment variables, which override those of the process.
     pub environment: Environment,
-    /// Where it runs; empty for the folder of the process.
+    /// Its working directory; empty for that of the process.
     pub folder: PathBuf,
 }
 
-/// A port and how much it matters which.
+/// A port setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Port {
     /// The number; 0 lets the system choose.
     pub number: u16,
-    /// Whether exactly this one was asked for.
-    pub asked_for: bool,
+    /// Whether the port was set explicitly, so that no other may be used.
+    pub explicit: bool,
     /// The flag that changes it.
     pub flag: &'static str,
 }
@@ -66,8 +66,8 @@ pub(crate) struct PortSettings {
 }
 
 impl AppSettings {
-    /// The typed view of `layers`. `id` is used when none is set; with `called`, the app is reached even where its port is
-    /// still to be found.
+    /// The typed view of `layers`. `id` is the default app id. With `called`, the app gets a channel even if it has no
+    /// configured port.
     ///
     /// # Errors
     /// When a value is out of range; the failure names where it was set.
@@ -149,7 +149,7 @@ fn api(layers: &Layers) -> Settings {
     Settings {
         api_token: layers.owned("api.token"),
         max_body_bytes: size(layers, "limits.body-size", "limits.body-size-mb", 1 << 20),
-        // Dapr's bound of 4 KiB is one line of its buffer; ours is the whole head, so it is never below this.
+        // Dapr's 4 KiB limit is for one line; this limit is for the whole head, so it is at least 64 KiB.
         max_header_bytes: header.max(64 * 1024),
         call_timeout: layers.duration("calls.timeout").unwrap_or(Duration::MAX),
         stream_idle_timeout: layers.duration("calls.stream-silence").unwrap_or(Duration::MAX),
@@ -162,7 +162,7 @@ fn api(layers: &Layers) -> Settings {
     }
 }
 
-/// A size; the old spelling counts only when the new one was left alone.
+/// A size in bytes. The deprecated setting `old`, counted in `unit`, applies only if `key` is not set.
 fn size(layers: &Layers, key: &str, old: &str, unit: u64) -> usize {
     let old = layers.number(old).and_then(|count| u64::try_from(count).ok());
     let bytes = match old.filter(|_| !layers.is_set(key)) {
@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(app.id, "here");
         assert_eq!(app.channel, None);
         assert_eq!((app.ports.http.number, app.ports.grpc.number), (3500, 50001));
-        assert!(!app.ports.http.asked_for);
+        assert!(!app.ports.http.explicit);
         assert_eq!(app.api.max_body_bytes, 4 << 20);
         assert_eq!(app.api.max_header_bytes, 64 << 10);
     }
@@ -247,9 +247,9 @@ mod tests {
     }
 
     #[test]
-    fn what_others_read_of_it_is_checked_at_the_start() {
-        let said = with(&[("app.weight", "3"), ("app.zone", "west"), ("app.version", "7")]);
-        let profile = AppSettings::read(&said, "a", false).unwrap().profile;
+    fn the_profile_is_validated_at_startup() {
+        let given = with(&[("app.weight", "3"), ("app.zone", "west"), ("app.version", "7")]);
+        let profile = AppSettings::read(&given, "a", false).unwrap().profile;
         assert_eq!((profile.weight, &*profile.zone, &*profile.version), (3, "west", "7"));
         let heavy = with(&[("app.weight", "1001")]);
         assert_eq!(AppSettings::read(&heavy, "a", false).unwrap_err().code(), "OUTR-0001");

@@ -3,9 +3,9 @@
 //! From this one table come the flags of `run` and `sidecar`, the keys of `outrigger.yaml`, the variables
 //! `OUTRIGGER__SECTION__NAME`, the output of `outrigger config` and the reference page. Adding a setting is adding a row.
 
-/// What a value must look like.
+/// The type of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum ValueType {
     /// Any text.
     Text,
     /// A path of a file or folder.
@@ -45,19 +45,19 @@ pub(crate) struct Setting {
     pub env: &'static [&'static str],
     /// The value where none is given; `None` for unset.
     pub default: Option<&'static str>,
-    /// What a value must look like.
-    pub shape: Shape,
-    /// The least and the most it can be.
+    /// The type of the value.
+    pub value_type: ValueType,
+    /// The minimum and maximum value.
     pub bounds: Option<(&'static str, &'static str)>,
-    /// What it is for, in one sentence.
+    /// The help text, in one sentence.
     pub help: &'static str,
     /// Whether the value must not be shown.
     pub secret: bool,
-    /// Whether it is understood but has nothing to act on in this build.
+    /// Whether the setting is accepted but has no effect in this build.
     pub inert: bool,
 }
 
-const fn setting(key: &'static str, flag: &'static str, shape: Shape) -> Setting {
+const fn setting(key: &'static str, flag: &'static str, value_type: ValueType) -> Setting {
     Setting {
         key,
         flag,
@@ -65,7 +65,7 @@ const fn setting(key: &'static str, flag: &'static str, shape: Shape) -> Setting
         aliases: &[],
         env: &[],
         default: None,
-        shape,
+        value_type,
         bounds: None,
         help: "",
         secret: false,
@@ -74,43 +74,43 @@ const fn setting(key: &'static str, flag: &'static str, shape: Shape) -> Setting
 }
 
 const fn text(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::Text)
+    setting(key, flag, ValueType::Text)
 }
 
 const fn path(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::Path)
+    setting(key, flag, ValueType::Path)
 }
 
 const fn switch(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::Switch)
+    setting(key, flag, ValueType::Switch)
 }
 
 const fn port(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::Port)
+    setting(key, flag, ValueType::Port)
 }
 
 const fn number(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::Number)
+    setting(key, flag, ValueType::Number)
 }
 
 const fn seconds(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::Seconds)
+    setting(key, flag, ValueType::Seconds)
 }
 
 const fn millis(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::Millis)
+    setting(key, flag, ValueType::Millis)
 }
 
 const fn bytes(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::Bytes)
+    setting(key, flag, ValueType::Bytes)
 }
 
 const fn list(key: &'static str, flag: &'static str) -> Setting {
-    setting(key, flag, Shape::List)
+    setting(key, flag, ValueType::List)
 }
 
 const fn one_of(key: &'static str, flag: &'static str, words: &'static [&'static str]) -> Setting {
-    setting(key, flag, Shape::OneOf(words))
+    setting(key, flag, ValueType::OneOf(words))
 }
 
 impl Setting {
@@ -257,7 +257,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         .help("Old spelling of --max-body-size, in MB."),
     number("limits.header-size-kb", "dapr-http-read-buffer-size")
         .help("Old spelling of --read-buffer-size, in KB."),
-    // How long calls may take.
+    // Call timeouts.
     seconds("calls.timeout", "call-timeout").between("1ns", "720h").help(
         "Time a call to another app may wait for its answer, and for the next piece of it, \
               when neither its caller nor a policy names one; no limit unless set.",
@@ -306,7 +306,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         "Silence after which calls pass over a runtime that shares the data folder, at \
               least 2 s; judged by the usual gaps between its heartbeats when unset.",
     ),
-    // What is served.
+    // Resources.
     text("namespace", "namespace").env(&["NAMESPACE"]).help("Namespace of the apps."),
     list("resources.paths", "resources-path")
         .short('d')
@@ -345,7 +345,7 @@ pub(crate) static CATALOGUE: &[Setting] = &[
         "A node that has not heard the leader for 1.5 to 2 times this starts an election; the same on all nodes.",
     ),
     // The process.
-    setting("log.level", "log-level", Shape::Level).help("debug, info, warn, error, or a filter."),
+    setting("log.level", "log-level", ValueType::Level).help("debug, info, warn, error, or a filter."),
     one_of("log.format", "log-format", &["auto", "text", "json"])
         .help("Shape of log lines; auto is text on a terminal and JSON elsewhere."),
     path("log.file", "log-file").help("File that log lines go to as well."),

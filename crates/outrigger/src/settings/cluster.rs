@@ -7,7 +7,7 @@ use http::uri::Authority;
 use serde::{Deserialize, Serialize};
 use std::{fmt, net::IpAddr, time::Duration};
 
-/// The port of an address that names none.
+/// The default port of a node's address.
 pub(crate) const PORT: u16 = 50002;
 const TOKEN_PREFIX: &str = "outrigger-cluster_";
 const SECRET_CHARS_MIN: usize = 32;
@@ -23,16 +23,16 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What was given. The data folder of a node remembers the rest.
+/// The cluster settings given for this start. The data folder of a node stores the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterSettings {
     /// Where the other nodes reach this one.
     pub address: Option<String>,
-    /// The address to listen on, where that is another.
+    /// The address to listen on, if it differs from `address`.
     pub listen: Option<IpAddr>,
     /// Nodes to join through.
     pub join: Vec<String>,
-    /// Whether these come from a token, so that the cluster exists.
+    /// Whether `join` comes from a token, which means that the cluster exists.
     pub has_token: bool,
     pub secret: Option<Secret>,
     pub election_timeout: Option<Duration>,
@@ -102,13 +102,13 @@ impl ClusterSettings {
         Ok(settings)
     }
 
-    /// Whether the data folder is to be a node, if it is none yet.
+    /// Whether the settings ask for the data folder to be a cluster node.
     pub(crate) fn asks_for_node(&self) -> bool {
         self.address.is_some() || !self.join.is_empty()
     }
 }
 
-/// `host:port` of an address as people write it.
+/// Normalises an address to `host:port`; `None` if it is invalid.
 pub(crate) fn address(text: &str) -> Option<String> {
     let text = text.trim().trim_start_matches("outrigger://").trim_end_matches('/');
     let authority: Authority =
@@ -125,14 +125,14 @@ pub(crate) fn address(text: &str) -> Option<String> {
     (!is_any && !is_number).then(|| format!("{host}:{port}"))
 }
 
-/// The same for a list with commas.
+/// Normalises a comma-separated list of addresses.
 pub(crate) fn addresses(text: &str) -> Option<Vec<String>> {
     let all: Option<Vec<_>> =
         text.split(',').filter(|one| !one.trim().is_empty()).map(address).collect();
     all.filter(|all| (1..=ADDRESSES_MAX).contains(&all.len()))
 }
 
-/// The parts of what [`address`] answers.
+/// Splits a result of [`address`] into host and port.
 pub(crate) fn host_and_port(address: &str) -> (String, u16) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     (host.trim_matches(['[', ']']).to_owned(), port.parse().unwrap_or(PORT))
@@ -154,7 +154,7 @@ mod tests {
     use super::{Secret, TOKEN_PREFIX, address, addresses, read_token, token};
 
     #[test]
-    fn addresses_as_people_write_them() {
+    fn addresses_are_normalised_or_rejected() {
         let read = addresses("outrigger://A.example/, 10.0.0.1:7,[::1],").unwrap();
         assert_eq!(read, ["a.example:50002", "10.0.0.1:7", "[::1]:50002"]);
         for wrong in [

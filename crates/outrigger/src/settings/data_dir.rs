@@ -4,13 +4,13 @@ use super::Environment;
 use crate::failure::{Exit, Failure};
 use std::path::{Path, PathBuf};
 
-/// The data folder: `asked`, else `$XDG_DATA_HOME/outrigger`, else `~/.local/share/outrigger`.
+/// The data folder: `given`, else `$XDG_DATA_HOME/outrigger`, else `~/.local/share/outrigger`.
 ///
 /// # Errors
-/// When there is neither a name nor a home.
-pub(crate) fn choose(asked: Option<&str>, environment: &Environment) -> Result<PathBuf, Failure> {
-    if let Some(asked) = asked {
-        return Ok(expand(asked, environment));
+/// When no folder is given and neither variable is set.
+pub(crate) fn choose(given: Option<&str>, environment: &Environment) -> Result<PathBuf, Failure> {
+    if let Some(given) = given {
+        return Ok(expand(given, environment));
     }
     let home = || environment.get("HOME").map(|home| Path::new(home).join(".local/share"));
     let base = environment.get("XDG_DATA_HOME").map(PathBuf::from).or_else(home);
@@ -23,7 +23,7 @@ pub(crate) fn choose(asked: Option<&str>, environment: &Environment) -> Result<P
     })
 }
 
-/// A leading `~` is the home folder also where no shell has replaced it, as in files.
+/// Expands a leading `~`, which no shell does for paths in files.
 fn expand(path: &str, environment: &Environment) -> PathBuf {
     match (path.strip_prefix("~/"), environment.get("HOME")) {
         (Some(rest), Some(home)) => Path::new(home).join(rest),
@@ -31,7 +31,7 @@ fn expand(path: &str, environment: &Environment) -> PathBuf {
     }
 }
 
-/// The path as people write it, with `~` for their home.
+/// Formats a path with `~` for the home folder.
 pub(crate) fn show(path: &Path, environment: &Environment) -> String {
     let home = environment.get("HOME").filter(|home| *home != "/");
     match home.and_then(|home| path.strip_prefix(home).ok()) {

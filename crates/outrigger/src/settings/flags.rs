@@ -2,7 +2,7 @@
 
 use super::{
     Environment, Layers, Origin,
-    catalogue::{CATALOGUE, Setting, Shape},
+    catalogue::{CATALOGUE, Setting, ValueType},
     read_environment, read_file,
 };
 use crate::failure::Failure;
@@ -12,15 +12,15 @@ use clap::{
 };
 use std::path::{Path, PathBuf};
 
-/// What the flags said.
+/// The settings given as flags.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flags(Vec<(&'static Setting, Vec<String>)>);
 
 impl Flags {
-    /// The layers under and including these flags, and the settings file that took part.
+    /// Merges settings file, environment and these flags. Also returns the path of the file, if one was read.
     ///
     /// # Errors
-    /// When a value has the wrong shape or a file cannot be used.
+    /// When a value is invalid or a file cannot be used.
     pub(crate) fn layers(
         &self,
         file: Option<&Path>,
@@ -71,34 +71,34 @@ fn argument(setting: &'static Setting) -> Arg {
         .visible_aliases(setting.aliases.iter().copied())
         .help(help)
         .hide(setting.inert)
-        .value_name(value_name(setting.shape))
-        .allow_hyphen_values(matches!(setting.shape, Shape::Port | Shape::Number))
+        .value_name(value_name(setting.value_type))
+        .allow_hyphen_values(matches!(setting.value_type, ValueType::Port | ValueType::Number))
         .action(ArgAction::Append);
     let argument = match setting.short {
         Some(letter) => argument.short(letter),
         None => argument,
     };
-    match setting.shape {
+    match setting.value_type {
         // As Go's flags: bare, or `=value`; a separate word is not its value.
-        Shape::Switch => {
+        ValueType::Switch => {
             argument.num_args(0..=1).require_equals(true).default_missing_value("true")
         }
-        Shape::List => argument.value_delimiter(','),
+        ValueType::List => argument.value_delimiter(','),
         _ => argument,
     }
 }
 
-fn value_name(shape: Shape) -> &'static str {
-    match shape {
-        Shape::Text => "TEXT",
-        Shape::Path | Shape::List => "PATH",
-        Shape::Switch => "BOOL",
-        Shape::Port => "PORT",
-        Shape::Number => "N",
-        Shape::Seconds | Shape::Millis => "DURATION",
-        Shape::Bytes => "SIZE",
-        Shape::Level => "LEVEL",
-        Shape::OneOf(_) => "WORD",
+fn value_name(value_type: ValueType) -> &'static str {
+    match value_type {
+        ValueType::Text => "TEXT",
+        ValueType::Path | ValueType::List => "PATH",
+        ValueType::Switch => "BOOL",
+        ValueType::Port => "PORT",
+        ValueType::Number => "N",
+        ValueType::Seconds | ValueType::Millis => "DURATION",
+        ValueType::Bytes => "SIZE",
+        ValueType::Level => "LEVEL",
+        ValueType::OneOf(_) => "WORD",
     }
 }
 

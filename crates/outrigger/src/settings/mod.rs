@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
 pub(crate) use sources::{Environment, read_environment, read_file};
 
-/// What set a value.
+/// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// A settings file.
@@ -50,12 +50,12 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A raw value and what set it.
+/// A raw value and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     /// The value; more than one only for lists.
     pub values: Vec<String>,
-    /// What set it.
+    /// The source of the value.
     pub origin: Origin,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Entry {
 pub(crate) struct Layers(BTreeMap<&'static str, Entry>);
 
 impl Layers {
-    /// Sets `setting`, over what was there, after checking the values.
+    /// Validates `values` and sets `setting` to them, replacing an earlier value.
     ///
     /// # Errors
     /// When a value does not fit the setting; the failure names the origin.
@@ -75,7 +75,9 @@ impl Layers {
         origin: Origin,
     ) -> Result<(), Failure> {
         for value in &mut values {
-            setting.check(value).map_err(|reason| wrong(setting, value, &origin, &reason))?;
+            setting
+                .check(value)
+                .map_err(|reason| invalid_value(setting, value, &origin, &reason))?;
             if let Some(word) = setting.word(value) {
                 word.clone_into(value);
             }
@@ -84,7 +86,7 @@ impl Layers {
         Ok(())
     }
 
-    /// Takes out what flags say of `keys`; answers which flags those were.
+    /// Removes the values of `keys` that flags have set; returns the names of those flags.
     pub(crate) fn drop_flags(&mut self, keys: &[&str]) -> Vec<String> {
         let mut dropped = Vec::new();
         self.0.retain(|key, entry| match &entry.origin {
@@ -97,8 +99,8 @@ impl Layers {
         dropped
     }
 
-    /// Applies the defaults of `daprd` where nothing is set: it is reached from everywhere. And `*` as allowed origins,
-    /// which is its default and on many of its command lines, allows none.
+    /// Applies the defaults of `daprd`: unset listen addresses become all interfaces. `*` as allowed origins, which is
+    /// its default and on many of its command lines, allows none.
     pub(crate) fn as_daprd(&mut self) {
         if self.text("api.allowed-origins") == Some("*") {
             self.0.remove("api.allowed-origins");
@@ -117,12 +119,12 @@ impl Layers {
         }
     }
 
-    /// What set `key`, if anything did.
+    /// The value and source of `key`, if it was set.
     pub(crate) fn entry(&self, key: &str) -> Option<&Entry> {
         self.0.get(key)
     }
 
-    /// Whether `key` was set on purpose.
+    /// Whether `key` was set explicitly.
     pub(crate) fn is_set(&self, key: &str) -> bool {
         self.0.contains_key(key)
     }
@@ -135,11 +137,11 @@ impl Layers {
 
     /// The text of `key`; empty counts as unset.
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
-        let said = self.0.get(key).and_then(|entry| entry.values.last());
-        said.map(String::as_str).filter(|text| !text.is_empty()).or(row(key).default)
+        let given = self.0.get(key).and_then(|entry| entry.values.last());
+        given.map(String::as_str).filter(|text| !text.is_empty()).or(row(key).default)
     }
 
-    /// The same, for keeping.
+    /// The text of `key` as an owned string.
     pub(crate) fn owned(&self, key: &str) -> Option<String> {
         self.text(key).map(ToOwned::to_owned)
     }
@@ -161,10 +163,10 @@ impl Layers {
         u16::try_from(number).ok().filter(|port| *port != 0)
     }
 
-    /// The port `key` as one to serve at.
+    /// The port `key` as a port to listen on.
     pub(crate) fn served_port(&self, key: &str) -> Port {
-        let (number, asked_for) = (self.port(key).unwrap_or_default(), self.is_set(key));
-        Port { number, asked_for, flag: row(key).flag }
+        let (number, explicit) = (self.port(key).unwrap_or_default(), self.is_set(key));
+        Port { number, explicit, flag: row(key).flag }
     }
 
     /// The number `key`.
@@ -188,14 +190,14 @@ impl Layers {
     }
 }
 
-/// The row of a key that the code itself names.
+/// The catalogue row of `key`. Panics if there is none, so use it only for keys written in the code.
 pub(crate) fn row(key: &str) -> &'static Setting {
     catalogue::find(key).unwrap_or_else(|| {
         unreachable!("no setting {key}: the catalogue has it, or the code is wrong")
     })
 }
 
-fn wrong(setting: &Setting, value: &str, origin: &Origin, reason: &str) -> Failure {
+fn invalid_value(setting: &Setting, value: &str, origin: &Origin, reason: &str) -> Failure {
     let shown = if setting.secret { "(hidden)" } else { value };
     Failure::new("OUTR-0001", Exit::Usage, format!("{} cannot be {shown:?}: {reason}", setting.key))
         .at(origin)
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn as_daprd_has_it() {
+    fn daprd_defaults_apply_only_to_unset_keys() {
         let mut layers = Layers::default();
         let mut set = |key, value: &str| {
             layers.set(row(key), vec![value.to_owned()], Origin::Flag("x".into())).unwrap();
@@ -247,7 +249,8 @@ mod tests {
 
     #[test]
     fn a_wrong_secret_is_not_shown() {
-        let failure = super::wrong(row("api.token"), "s3cret", &Origin::Flag("x".into()), "no");
+        let failure =
+            super::invalid_value(row("api.token"), "s3cret", &Origin::Flag("x".into()), "no");
         assert!(!failure.to_string().contains("s3cret"));
     }
 }

@@ -13,11 +13,11 @@ use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
 /// The settings of a node. Data only.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct NodeSettings {
-    /// Where data lives.
-    pub data: DataPlace,
+    /// Where the data is stored.
+    pub data: DataLocation,
     /// The cluster that the data folder is to be a node of.
     pub cluster: ClusterSettings,
-    /// Where outside component types are served from.
+    /// Which backend serves component types of external systems.
     pub components: ComponentsMode,
     /// Whether apps that bring no components get a store, a broker and the like.
     pub default_components: bool,
@@ -31,24 +31,24 @@ pub(crate) struct NodeSettings {
     pub block: Option<Duration>,
     /// Bytes that all bodies in memory may take together.
     pub body_memory: usize,
-    /// How others that share the data folder are heard.
+    /// Heartbeats and failure detection among the processes that share the data folder.
     pub heartbeat_settings: HeartbeatSettings,
     /// The apps' identities towards other hosts.
     pub identity: IdentitySettings,
 }
 
-/// The apps' identities towards other hosts, and where those are let in.
+/// The apps' identities towards other hosts, and the port for those hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IdentitySettings {
-    /// Whether it was switched on or off.
+    /// Whether identities are enabled; `None` if not set.
     pub enabled: Option<bool>,
     /// Where certificates come from.
     pub source: IdentitySource,
-    /// Trust domain of an authority that is made now.
+    /// Trust domain of a newly created authority.
     pub trust_domain: String,
-    /// Life of certificates that are given here, and whether that was set.
+    /// Lifetime of the certificates issued here, and whether it was set explicitly.
     pub ttl: (Duration, bool),
-    /// How much clocks may differ, and whether that was set.
+    /// Allowed clock skew, and whether it was set explicitly.
     pub skew: (Duration, bool),
     /// The port for other hosts.
     pub port: Port,
@@ -60,14 +60,14 @@ pub(crate) struct IdentitySettings {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum IdentitySource {
     /// Not set; the authority in the data folder, if identity is on at all.
-    Unsaid,
+    Unset,
     /// The authority in the data folder.
     Local,
     /// The authority of another runtime.
     Joined {
         /// Its host and port.
         at: (String, u16),
-        /// For the first time.
+        /// The join token, needed for the first start.
         token: Option<String>,
     },
     /// Files in this folder.
@@ -76,9 +76,9 @@ pub(crate) enum IdentitySource {
 
 impl fmt::Debug for IdentitySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the token.
+        // Omit the token.
         match self {
-            Self::Unsaid => f.write_str("Unsaid"),
+            Self::Unset => f.write_str("Unset"),
             Self::Local => f.write_str("Local"),
             Self::Joined { at: (host, port), .. } => write!(f, "Joined({host}:{port})"),
             Self::Files(folder) => write!(f, "Files({})", folder.display()),
@@ -101,7 +101,7 @@ impl IdentitySettings {
                 at: authority_at(at, &layers.origin("identity.ca"))?,
                 token: layers.owned("identity.join-token"),
             },
-            (None, None) => IdentitySource::Unsaid,
+            (None, None) => IdentitySource::Unset,
         };
         let time = |key| (layers.duration(key).unwrap_or_default(), layers.is_set(key));
         let enabled = layers.text("mtls.enabled").map(|_| layers.switch("mtls.enabled"));
@@ -138,10 +138,10 @@ pub(crate) fn authority_at(text: &str, origin: &str) -> Result<(String, u16), Fa
     })
 }
 
-/// Where data lives.
+/// Where the data is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum DataPlace {
-    /// In memory; gone afterwards.
+pub(crate) enum DataLocation {
+    /// In memory; lost at exit.
     Memory,
     /// In this folder.
     Folder(PathBuf),
@@ -151,17 +151,17 @@ pub(crate) enum DataPlace {
     Database(StoreDatabase),
 }
 
-/// A database that has the data.
+/// A PostgreSQL database that stores the data.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct StoreDatabase {
     /// The connection string.
     pub url: String,
-    /// Where processes of this machine meet that share it.
+    /// The folder with the sockets of the local processes that share the database.
     pub folder: PathBuf,
 }
 
 impl StoreDatabase {
-    /// The one that the settings name, if they do.
+    /// The database in the settings, if they name one.
     pub(crate) fn of(layers: &Layers, environment: &Environment) -> Option<Result<Self, Failure>> {
         let url = layers.text("data.store").filter(|store| is_postgres(store))?;
         Some(Self::read(url, layers, environment))
@@ -180,7 +180,7 @@ impl StoreDatabase {
 
 impl fmt::Debug for StoreDatabase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the password.
+        // Omit the URL, which may hold a password.
         write!(f, "StoreDatabase({})", self.folder.display())
     }
 }
@@ -188,22 +188,22 @@ impl fmt::Debug for StoreDatabase {
 /// The host that has the data folder, or the nodes of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct StoreHost {
-    /// Each as `host:port`.
+    /// The addresses, each as `host:port`.
     pub addresses: Vec<String>,
-    /// The parts of the first.
+    /// Host and port of the first address.
     pub at: (String, u16),
-    /// Of a cluster.
+    /// The secret, for a cluster.
     pub secret: Option<Secret>,
-    /// For the first time.
+    /// The join token, needed for the first start.
     pub token: Option<String>,
-    /// How much clocks may differ.
+    /// Allowed clock skew.
     pub skew: Duration,
-    /// What is kept here for it: a certificate, and sockets.
+    /// The local folder for this store's certificate and sockets.
     pub folder: PathBuf,
 }
 
 impl StoreHost {
-    /// `outrigger://host:port`, or without the port; for a cluster, several with commas.
+    /// Parses `outrigger://host[:port]`; for a cluster, several addresses with commas.
     fn read(
         text: &str,
         secret: Option<Secret>,
@@ -250,7 +250,7 @@ impl fmt::Display for StoreHost {
 
 impl fmt::Debug for StoreHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the token.
+        // Omit the token.
         write!(f, "StoreHost({self})")
     }
 }
@@ -259,10 +259,10 @@ fn is_postgres(store: &str) -> bool {
     store.starts_with("postgres://") || store.starts_with("postgresql://")
 }
 
-/// Where outside component types are served from.
+/// Which backend serves component types of external systems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ComponentsMode {
-    /// The real system when something listens there; the embedded store when a loopback address is silent.
+    /// The real system, unless its address is loopback and nothing listens there; then the embedded store.
     Auto,
     /// The real system, or fail at start.
     Real,
@@ -274,7 +274,7 @@ impl NodeSettings {
     /// The typed view of `layers`. `mode` is used where none is set.
     ///
     /// # Errors
-    /// When no data folder can be named, or the identity has no single source.
+    /// When no data folder can be determined, or the identity settings conflict.
     pub(crate) fn read(
         layers: &Layers,
         environment: &Environment,
@@ -289,17 +289,17 @@ impl NodeSettings {
         let cluster = ClusterSettings::read(layers)?;
         let data = match (layers.text("data.store"), layers.switch("data.ephemeral")) {
             (Some(url), false) if is_postgres(url) => {
-                DataPlace::Database(StoreDatabase::read(url, layers, environment)?)
+                DataLocation::Database(StoreDatabase::read(url, layers, environment)?)
             }
-            (Some(store), _) => DataPlace::Host(StoreHost::read(
+            (Some(store), _) => DataLocation::Host(StoreHost::read(
                 store,
                 cluster.secret.clone(),
                 layers,
                 environment,
             )?),
-            (None, true) => DataPlace::Memory,
+            (None, true) => DataLocation::Memory,
             (None, false) => {
-                DataPlace::Folder(data_dir::choose(layers.text("data.dir"), environment)?)
+                DataLocation::Folder(data_dir::choose(layers.text("data.dir"), environment)?)
             }
         };
         let second = Duration::from_secs(1);
@@ -317,7 +317,7 @@ impl NodeSettings {
                 .and_then(|bytes| usize::try_from(bytes).ok())
                 .unwrap_or(usize::MAX),
             heartbeat_settings: match layers.duration("peer.suspect-after") {
-                // By the rhythm of heartbeats.
+                // Adaptive detection, from the intervals between heartbeats.
                 None => HeartbeatSettings::default(),
                 Some(silence) => HeartbeatSettings {
                     detection: Detection::TimeOut(silence),

@@ -1,6 +1,6 @@
 //! Validation and parsing of setting values. They are spelt as everywhere else: [`spellings`].
 
-use super::catalogue::{Setting, Shape};
+use super::catalogue::{Setting, ValueType};
 use outrigger_resources::spellings;
 use std::time::Duration;
 
@@ -18,53 +18,55 @@ const LEVELS: [(&str, &str); 9] = [
 ];
 
 impl Setting {
-    /// Whether `text` fits; the error says what was expected. Empty text unsets, so it always does.
+    /// Validates `text`; the error says what was expected. Empty text is always valid, and unsets the setting.
     pub(super) fn check(&self, text: &str) -> Result<(), String> {
         if text.is_empty() {
             return Ok(());
         }
-        match self.shape {
-            Shape::Text | Shape::Path | Shape::List => Ok(()),
-            Shape::Switch => {
+        match self.value_type {
+            ValueType::Text | ValueType::Path | ValueType::List => Ok(()),
+            ValueType::Switch => {
                 spellings::switch(text).map(drop).map_err(|_| "it is true or false".to_owned())
             }
-            Shape::Number => number(text).map(drop),
-            Shape::Bytes => spellings::size(text)
+            ValueType::Number => number(text).map(drop),
+            ValueType::Bytes => spellings::size(text)
                 .ok()
                 .filter(|_| !text.trim().starts_with('-'))
                 .map(drop)
                 .ok_or_else(|| "it is a size such as 4Mi, 64Ki or 65536".to_owned()),
-            Shape::Port => match number(text)? {
+            ValueType::Port => match number(text)? {
                 ..=65_535 => Ok(()),
                 _ => Err("a port is at most 65535".to_owned()),
             },
-            Shape::Seconds | Shape::Millis => {
+            ValueType::Seconds | ValueType::Millis => {
                 let (time, bounds) = (self.duration(text)?, self.bounds);
                 let Some((least, most)) = bounds else { return Ok(()) };
                 let within = self.duration(least)? <= time && time <= self.duration(most)?;
                 within.then_some(()).ok_or_else(|| format!("it is between {least} and {most}"))
             }
-            // A filter for people who know our modules.
-            Shape::Level if text.contains([',', '=']) => Ok(()),
-            Shape::Level | Shape::OneOf(_) if self.word(text).is_some() => Ok(()),
-            Shape::Level => Err("it is debug, info, warn or error".to_owned()),
-            Shape::OneOf(words) => Err(format!("it is one of {}", words.join(", "))),
+            // A filter by module.
+            ValueType::Level if text.contains([',', '=']) => Ok(()),
+            ValueType::Level | ValueType::OneOf(_) if self.word(text).is_some() => Ok(()),
+            ValueType::Level => Err("it is debug, info, warn or error".to_owned()),
+            ValueType::OneOf(words) => Err(format!("it is one of {}", words.join(", "))),
         }
     }
 
-    /// The word that `text` means, for settings that are one of several: case does not matter.
+    /// The canonical form of `text`, for settings with a fixed set of words. Case is ignored.
     pub(super) fn word(&self, text: &str) -> Option<&'static str> {
         let is_meant = |word: &str| word.eq_ignore_ascii_case(text.trim());
-        match self.shape {
-            Shape::OneOf(words) => words.iter().copied().find(|word| is_meant(word)),
-            Shape::Level => LEVELS.iter().find(|(word, _)| is_meant(word)).map(|(_, level)| *level),
+        match self.value_type {
+            ValueType::OneOf(words) => words.iter().copied().find(|word| is_meant(word)),
+            ValueType::Level => {
+                LEVELS.iter().find(|(word, _)| is_meant(word)).map(|(_, level)| *level)
+            }
             _ => None,
         }
     }
 
-    /// Durations; a plain number counts the setting's unit.
+    /// Parses a duration; a plain number is in the setting's unit.
     pub(super) fn duration(&self, text: &str) -> Result<Duration, String> {
-        let millis = self.shape == Shape::Millis;
+        let millis = self.value_type == ValueType::Millis;
         let unit = if millis { Duration::from_millis(1) } else { Duration::from_secs(1) };
         spellings::duration_or(text, unit)
             .map_err(|bad| format!("{}; write 5, 500ms or 1m30s", bad.reason))
@@ -88,13 +90,13 @@ mod tests {
             assert!(size.check(bad).is_err(), "{bad}");
         }
         let mut layers = Layers::default();
-        for (key, said, meant) in [
+        for (key, given, expected) in [
             ("log.level", "Warning", "warn"),
             ("log.level", "info,h2=debug", "info,h2=debug"),
             ("app.protocol", "GRPC", "grpc"),
         ] {
-            layers.set(row(key), vec![said.to_owned()], Origin::Flag("x".into())).unwrap();
-            assert_eq!(layers.text(key), Some(meant));
+            layers.set(row(key), vec![given.to_owned()], Origin::Flag("x".into())).unwrap();
+            assert_eq!(layers.text(key), Some(expected));
         }
         assert!(row("log.level").check("loud").is_err());
     }

@@ -2,7 +2,7 @@
 
 use super::{
     Layers, Origin,
-    catalogue::{CATALOGUE, Setting, Shape},
+    catalogue::{CATALOGUE, Setting, ValueType},
 };
 use crate::failure::{Exit, Failure};
 use outrigger_resources::{Leaf, Origin as FileOrigin, Severity, leaves, spellings::nearest};
@@ -27,7 +27,7 @@ impl Environment {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
-    /// All of them.
+    /// All variables, as name and value.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (String, String)> + '_ {
         self.0.iter().cloned()
     }
@@ -45,10 +45,10 @@ impl FromIterator<(String, String)> for Environment {
     }
 }
 
-/// Puts the variables of `environment` over `layers`.
+/// Applies the variables of `environment` on top of `layers`.
 ///
 /// # Errors
-/// When a value has the wrong shape, or a variable begins with `OUTRIGGER__` and names no setting.
+/// When a value is invalid, or a variable begins with `OUTRIGGER__` and names no setting.
 pub(crate) fn read_environment(
     layers: &mut Layers,
     environment: &Environment,
@@ -75,7 +75,7 @@ pub(crate) fn read_environment(
 }
 
 fn split(setting: &Setting, value: &str) -> Vec<String> {
-    if setting.shape == Shape::List {
+    if setting.value_type == ValueType::List {
         return value
             .split(',')
             .map(|part| part.trim().to_owned())
@@ -92,10 +92,10 @@ fn split(setting: &Setting, value: &str) -> Vec<String> {
 /// When the file asked for cannot be read, or any found one is malformed.
 pub(crate) fn read_file(
     layers: &mut Layers,
-    asked: Option<&Path>,
+    given: Option<&Path>,
     environment: &Environment,
 ) -> Result<Option<PathBuf>, Failure> {
-    let Some(path) = asked.map(Path::to_owned).or_else(|| search(environment)) else {
+    let Some(path) = given.map(Path::to_owned).or_else(|| search(environment)) else {
         return Ok(None);
     };
     let source = std::fs::read(&path).map_err(|error| {
@@ -119,7 +119,7 @@ pub(crate) fn read_file(
                 .at(origin)
                 .help(format!("set {}", setting.variable())));
         }
-        if setting.shape != Shape::List && values.len() > 1 {
+        if setting.value_type != ValueType::List && values.len() > 1 {
             let what = format!("{key} is one value, not a list");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what).at(&origin).shown(&origin));
         }
@@ -136,7 +136,7 @@ fn unknown_key(key: &str, origin: &FileOrigin) -> Failure {
         .shown(origin);
     let known = || CATALOGUE.iter().map(|setting| setting.key);
     let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
-    // Every word of the key has to be like the one in its place: `server.port` is no slip for `peer.port`.
+    // Each segment must resemble its counterpart: `server.port` is not a typo for `peer.port`.
     let alike = |known: &&str| {
         let mut words = key.split('.').zip(known.split('.'));
         words.all(|(word, known)| nearest(word, [known]).is_some())
@@ -144,7 +144,7 @@ fn unknown_key(key: &str, origin: &FileOrigin) -> Failure {
     let near = nearest(key, known().filter(alike))
         .or_else(|| known().find(|known| last(known) == last(key)))
         .or_else(|| {
-            // People know the flag.
+            // Users may write the flag's name as the key.
             let flag = last(key).replace('_', "-");
             let named = |setting: &&Setting| {
                 setting.flag == flag || setting.aliases.contains(&flag.as_str())
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_and_secrets_are_refused() {
+    fn unknown_keys_and_secrets_are_rejected() {
         let unknown_key = from_file("server:\n  port: 3600\n").unwrap_err();
         assert_eq!(unknown_key.code(), "OUTR-0002");
         assert!(unknown_key.to_string().contains("did you mean app.port?"), "{unknown_key}");
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_shown_with_its_line() {
+    fn errors_are_shown_with_their_line() {
         for (text, code, parts) in [
             ("calls:\n  timeuot: 30s\n", "OUTR-0002", ["2 |   timeuot", "calls.timeout?"]),
             ("http:\n  port: 1\nhttp:\n  port: 2\n", "OUTR-0003", ["3 | http", "given twice"]),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn one_file_as_programs_save_it() {
+    fn encodings_and_line_endings_are_accepted() {
         let clean = "http:\n  port: 3600\nresources:\n  paths: [a, b]\n";
         let wide = format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for saved in [

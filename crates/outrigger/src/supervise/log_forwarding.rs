@@ -15,10 +15,10 @@ use tokio::{
     sync::Notify,
 };
 
-/// A line longer than this is broken: an app that never ends its line must not grow our memory.
+/// Longer lines are split, so that an app that never ends its line cannot exhaust memory.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
-/// What stands before a line on the terminal.
+/// The prefix of a line on the terminal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Prefix {
     /// `orders    | line`, the name padded to a width.
@@ -28,7 +28,7 @@ pub(crate) enum Prefix {
         /// Colour code, where colours are wanted.
         colour: Option<u8>,
     },
-    /// `== APP == line`, on standard output whatever it came from: where tools that drive Dapr's CLI look for it.
+    /// `== APP == line`, always on standard output, where tools that drive Dapr's CLI expect it.
     Banner,
     /// `== APP - orders == line`: the same with several apps.
     NamedBanner,
@@ -52,7 +52,7 @@ enum Stream {
 }
 
 impl LogForwarder {
-    /// Forwards what the app `name` prints to the terminal, where `console` says so, and without a prefix to `file`.
+    /// Forwards the output of the app `name` to the terminal if `console` is set, and without a prefix to `file`.
     pub(crate) fn new(name: &str, prefix: Prefix, console: bool, file: Option<File>) -> Arc<Self> {
         Arc::new(Self {
             name: name.to_owned(),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_that_are_no_text_and_lines_without_end_are_survived() {
+    async fn invalid_utf8_and_overlong_lines_are_forwarded() {
         let long = usize::try_from(LINE_BYTES_MAX).unwrap() * 2 + 10;
         let mut input = vec![b'x'; long];
         input.extend_from_slice(b"\n\xff\n");

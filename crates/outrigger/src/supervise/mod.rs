@@ -18,7 +18,7 @@ mod process;
 mod shim;
 
 pub(crate) use log_forwarding::{LogForwarder, Prefix};
-pub(crate) use orphans::wait_for_orphans;
+pub(crate) use orphans::reap_orphans;
 pub(crate) use port_watch::{AppPort, wait_for_port};
-pub(crate) use process::{Command, Ending, Process};
+pub(crate) use process::{Command, ExitInfo, Process};
 pub(crate) use shim::{SHIM, exec};

@@ -10,18 +10,18 @@ use outrigger_kernel::World;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// An ended child that is still there after this time has no one else who waits for it.
+/// A zombie that remains after this time is not being waited for by other code.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Waits for processes that were left to this one, for as long as it runs.
-pub(crate) async fn wait_for_orphans(world: &dyn World) {
+/// Reaps the orphans that this process inherits, for as long as it runs.
+pub(crate) async fn reap_orphans(world: &dyn World) {
     let Ok(mut ended) = signal(SignalKind::child()) else { return };
     loop {
-        // Looked for before the first signal, too: one may have come already.
-        let mut seen = procfs::ended_children();
+        // Scan before the first signal too, since a child may have exited already.
+        let mut seen = procfs::zombie_children();
         while !seen.is_empty() {
             world.sleep(PAUSE).await;
-            let now = procfs::ended_children();
+            let now = procfs::zombie_children();
             for pid in now.intersection(&seen) {
                 let _ = waitpid(Pid::from_raw(*pid), Some(WaitPidFlag::WNOHANG));
             }
@@ -33,29 +33,29 @@ pub(crate) async fn wait_for_orphans(world: &dyn World) {
 
 #[cfg(test)]
 mod tests {
-    use super::wait_for_orphans;
+    use super::reap_orphans;
     use crate::procfs;
     use outrigger_kernel::TokioWorld;
     use std::process::Command;
 
     #[tokio::test]
-    async fn what_others_leave_behind_does_not_stay() {
-        // As process 1 is to a container, so is this one to its descendants.
+    async fn an_orphaned_zombie_is_reaped() {
+        // Inherit orphaned descendants, as process 1 of a container does.
         nix::sys::prctl::set_child_subreaper(true).unwrap();
         let world = TokioWorld::new();
         let shell =
             Command::new("sh").args(["-c", "sleep 0.2 >/dev/null & echo $!"]).output().unwrap();
         let orphan: i32 = String::from_utf8(shell.stdout).unwrap().trim().parse().unwrap();
-        while !procfs::ended_children().contains(&orphan) {
+        while !procfs::zombie_children().contains(&orphan) {
             tokio::task::yield_now().await;
         }
         let gone = async {
-            while procfs::ended_children().contains(&orphan) {
+            while procfs::zombie_children().contains(&orphan) {
                 tokio::task::yield_now().await;
             }
         };
         tokio::select! {
-            () = wait_for_orphans(&*world) => unreachable!("it never ends by itself"),
+            () = reap_orphans(&*world) => unreachable!("it never ends by itself"),
             () = gone => {}
         }
     }

@@ -6,21 +6,21 @@ use outrigger_kernel::{Mono, World};
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// How often to look: often at first, because "ready" is what a person waits for, and ever more seldom, because an app
-/// that has not begun to listen by now may never do so.
+/// Bounds of the polling interval. It starts short, since a user is waiting, and grows, since an app that is not
+/// listening yet may never listen.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// After this time looking costs next to nothing.
+/// After this time, the interval for an unknown port grows up to `PAUSE_LATE`.
 const EARLY: Duration = Duration::from_secs(30);
 const PAUSE_LATE: Duration = Duration::from_secs(10);
-/// Pauses from this length on are shared.
+/// Intervals of this length or more are aligned across apps.
 const PAUSE_SHARED: Duration = Duration::from_millis(500);
 
-/// How often comparing summaries may replace a scan of the ports, and how often nothing must have changed before.
+/// The maximum number of port scans skipped in a row, and the number of unchanged summaries before any is skipped.
 const SKIPPED_MAX: u32 = 4;
 const UNCHANGED_MIN: u32 = 2;
 
-/// What an app looked like so far.
+/// Tracks changes of an app's process tree, to skip port scans.
 #[derive(Default)]
 struct ProcessWatch {
     summary: Option<ProcessSummary>,
@@ -30,8 +30,8 @@ struct ProcessWatch {
 }
 
 impl ProcessWatch {
-    /// Whether to scan the ports now. An opened socket is listened on a moment later, so not only when something changes.
-    fn closely(&mut self, root: i32) -> bool {
+    /// Whether to scan the ports now. Scans continue for a while after a change, since `listen` follows `socket` later.
+    fn should_scan(&mut self, root: i32) -> bool {
         let summary = procfs::summary(root);
         let same = summary.is_some() && summary == self.summary;
         self.unchanged = if same { self.unchanged.saturating_add(1) } else { 0 };
@@ -45,9 +45,9 @@ impl ProcessWatch {
     }
 }
 
-/// How long to sleep for a look about `pause` from now. Long pauses end at the same instants for all apps, so that ten that
-/// never listen wake the process once, not ten times.
-fn until_next_look(now: Mono, pause: Duration) -> Duration {
+/// The time until the next poll, about `pause` from now. Long pauses end at the same instants for all apps, so that ten
+/// apps that never listen wake the process once, not ten times.
+fn until_next_poll(now: Mono, pause: Duration) -> Duration {
     let period = u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX);
     if pause < PAUSE_SHARED {
         return pause;
@@ -59,7 +59,7 @@ fn until_next_look(now: Mono, pause: Duration) -> Duration {
 /// Which port to wait for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AppPort {
-    /// This one, at this host.
+    /// A configured host and port.
     Known {
         /// The host.
         host: String,
@@ -73,10 +73,10 @@ pub(crate) enum AppPort {
     },
 }
 
-/// Waits until the app takes connections; answers the port. Never ends by itself: race it with the end of the app.
+/// Waits until the app accepts connections, and returns the port. Has no timeout: race it with the app's exit.
 pub(crate) async fn wait_for_port(wanted: &AppPort, world: &dyn World) -> u16 {
     let (began, mut pause) = (world.mono(), PAUSE_MIN);
-    let mut looks = ProcessWatch::default();
+    let mut watch = ProcessWatch::default();
     loop {
         match wanted {
             AppPort::Known { host, port } => {
@@ -84,16 +84,16 @@ pub(crate) async fn wait_for_port(wanted: &AppPort, world: &dyn World) -> u16 {
                     return *port;
                 }
             }
-            AppPort::Found { root } if pause > PAUSE_MAX || looks.closely(*root) => {
-                if let Some(port) = procfs::family_ports(*root).first() {
+            AppPort::Found { root } if pause > PAUSE_MAX || watch.should_scan(*root) => {
+                if let Some(port) = procfs::tree_ports(*root).first() {
                     return *port;
                 }
             }
             AppPort::Found { .. } => {}
         }
-        world.sleep(until_next_look(world.mono(), pause)).await;
+        world.sleep(until_next_poll(world.mono(), pause)).await;
         let longest = match wanted {
-            // A port that was named will be listened on; trying to connect is cheap.
+            // The app is expected to listen on a configured port, and connecting is cheap.
             AppPort::Known { .. } => PAUSE_MAX / 2,
             AppPort::Found { .. } if world.mono().since(began) < EARLY => PAUSE_MAX,
             AppPort::Found { .. } => PAUSE_LATE,
@@ -104,7 +104,7 @@ pub(crate) async fn wait_for_port(wanted: &AppPort, world: &dyn World) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use super::until_next_look;
+    use super::until_next_poll;
     use outrigger_kernel::Mono;
     use std::time::Duration;
 
@@ -113,11 +113,11 @@ mod tests {
         let second = Duration::from_secs(1);
         for at_ms in [0, 1, 499, 500, 501, 999, 1_000, 12_345] {
             let now = Mono(at_ms * 1_000_000);
-            let pause = until_next_look(now, second);
+            let pause = until_next_poll(now, second);
             assert!((second / 2..second * 3 / 2).contains(&pause), "{at_ms}: {pause:?}");
             assert_eq!((now.0 + u64::try_from(pause.as_nanos()).unwrap()) % 1_000_000_000, 0);
             let short = Duration::from_millis(10);
-            assert_eq!(until_next_look(now, short), short);
+            assert_eq!(until_next_poll(now, short), short);
         }
     }
 }

@@ -22,32 +22,32 @@ use std::{
 };
 use tokio::process::Child;
 
-/// What to start. Data only.
+/// A command to start. Data only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Command {
     /// The program and its arguments; not empty.
     pub line: Vec<String>,
-    /// Where it runs.
+    /// The working directory.
     pub folder: PathBuf,
-    /// Variables it gets besides ours.
+    /// Environment variables in addition to the inherited ones.
     pub env: BTreeMap<String, String>,
 }
 
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct ExitInfo {
     /// Its exit code, unless a signal ended it.
     pub code: Option<i32>,
     /// The signal that ended it.
     pub signal: Option<i32>,
 }
 
-impl Ending {
+impl ExitInfo {
     fn of(status: ExitStatus) -> Self {
         Self { code: status.code(), signal: status.signal() }
     }
 
-    /// Whether it ended as programs do that have nothing left to do.
+    /// Whether the process exited with code 0.
     pub(crate) fn is_success(self) -> bool {
         self.code == Some(0)
     }
@@ -59,7 +59,7 @@ impl Ending {
     }
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for ExitInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.code, self.signal) {
             (Some(code), _) => write!(f, "exit code {code}"),
@@ -93,8 +93,8 @@ impl Process {
         Self::begin(command, log, world, [Stdio::null(), Stdio::piped(), Stdio::piped()])
     }
 
-    /// Starts `command` with our own output, and our own input unless that is a terminal (which only the group in front of it
-    /// may read).
+    /// Starts `command` with this process's output, and with its input unless that is a terminal, which only the
+    /// foreground process group may read.
     ///
     /// # Errors
     /// As for [`Process::start`].
@@ -149,19 +149,19 @@ impl Process {
     }
 
     /// Waits until it has ended and its last line is written. Cancel-safe.
-    pub(crate) async fn wait(&mut self) -> Ending {
+    pub(crate) async fn wait(&mut self) -> ExitInfo {
         let ending = match self.child.wait().await {
-            Ok(status) => Ending::of(status),
-            Err(_) => Ending { code: None, signal: None },
+            Ok(status) => ExitInfo::of(status),
+            Err(_) => ExitInfo { code: None, signal: None },
         };
-        // What it started and left behind would keep ports and pipes open.
+        // Kill leftover descendants, which would keep ports and pipes open.
         let _ = killpg(self.group, Signal::SIGKILL);
         self.log.drained(&*self.world, Duration::from_secs(1)).await;
         ending
     }
 
-    /// Asks the group to end, and ends it when `grace` has passed.
-    pub(crate) async fn stop(&mut self, grace: Duration) -> Ending {
+    /// Sends SIGTERM to the group, and SIGKILL after `grace`.
+    pub(crate) async fn stop(&mut self, grace: Duration) -> ExitInfo {
         // A group that is gone already needs no signal.
         let _ = killpg(self.group, Signal::SIGTERM);
         let timeout = self.world.sleep(grace);
@@ -188,7 +188,7 @@ impl fmt::Debug for Process {
     }
 }
 
-/// The shim would say it too, but late and on the app's stderr.
+/// Checks that the program exists. The shim would report it too, but later and on the app's stderr.
 fn check_program(program: &str, command: &Command) -> Result<(), Failure> {
     let found = if program.contains('/') {
         command.folder.join(program).exists()

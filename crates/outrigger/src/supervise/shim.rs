@@ -1,7 +1,7 @@
 //! An exec shim: sets up a child process between fork and exec, without unsafe code.
 //!
-//! "Send me SIGTERM when my parent dies" can only be said by the child itself, after the fork. Saying it in a hook of the
-//! parent would need unsafe code, so the child is this binary first: it says it, and becomes the command.
+//! Only the child itself can request SIGTERM on its parent's death, after the fork. A `pre_exec` hook would need unsafe
+//! code, so the child starts as this binary, makes the request, and then execs the command.
 
 use nix::sys::{prctl, signal::Signal};
 use std::{ffi::OsString, os::unix::process::CommandExt, process::Command};
@@ -9,7 +9,7 @@ use std::{ffi::OsString, os::unix::process::CommandExt, process::Command};
 /// The hidden first argument that makes this binary the shim: `outrigger @exec PARENT-PID COMMAND ARG...`.
 pub(crate) const SHIM: &str = "@exec";
 
-/// Becomes the command. Returns only when it could not, with the exit code of a shell: 126 or 127.
+/// Execs the command. Returns only on failure, with the exit code of a shell: 126 or 127.
 pub(crate) fn exec(arguments: &[OsString]) -> u8 {
     let [parent, program, rest @ ..] = arguments else {
         return 126;
@@ -22,7 +22,7 @@ pub(crate) fn exec(arguments: &[OsString]) -> u8 {
     if expected != Some(nix::unistd::getppid().as_raw()) {
         return 126;
     }
-    // The runtime declines huge pages, and a process hands that on to its children. An app is to find the machine as it is.
+    // Children inherit the runtime's opt-out of huge pages; restore the machine's default for the app.
     let _ = prctl::set_thp_disable(false);
     let error = Command::new(program).args(rest).exec();
     eprintln!("{}: {error}", program.to_string_lossy());

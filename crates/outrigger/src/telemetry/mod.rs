@@ -35,7 +35,7 @@ const QUEUE_SPANS_MAX: usize = 4096;
 const BATCH_SPANS_MAX: usize = 512;
 const BATCH_WAIT: Duration = Duration::from_secs(1);
 
-/// The sink that exports.
+/// The telemetry sink that exports spans.
 #[derive(Debug)]
 pub(crate) struct Exporter {
     /// `None` once it is closed.
@@ -49,7 +49,7 @@ impl Exporter {
     /// Starts exporting to `targets`.
     ///
     /// # Errors
-    /// When an address or a header of them cannot be used.
+    /// When an address or a header of a target is invalid.
     pub(crate) fn start(
         targets: Vec<Target>,
         world: &Arc<dyn World>,
@@ -69,7 +69,7 @@ impl Exporter {
         Ok(Arc::new(Self { queue: ArcSwapOption::from_pointee(queue), dropped, done }))
     }
 
-    /// Takes no more spans, and waits until those it has are exported, at most `timeout`.
+    /// Stops accepting spans, and waits at most `timeout` until the queued ones are exported.
     pub(crate) async fn close(&self, timeout: Duration, world: &dyn World) {
         drop(self.queue.swap(None));
         let _ = within(world, Deadline::after(world, timeout), self.done.cancelled()).await;
@@ -85,7 +85,7 @@ impl TelemetrySink for Exporter {
     }
 }
 
-/// What speaks to one target.
+/// The client for one export target.
 enum Sender {
     OtlpGrpc(OtlpGrpc),
     OtlpHttp(OtlpHttp),
@@ -108,7 +108,7 @@ impl Sender {
         })
     }
 
-    /// Hands over the spans of one app.
+    /// Exports the spans of one app.
     async fn send(&mut self, app: &Arc<str>, spans: &[FinishedSpan]) -> Result<(), String> {
         match self {
             Self::OtlpGrpc(collector) => collector.send(app, spans).await,
@@ -122,7 +122,7 @@ impl Sender {
     }
 }
 
-/// A notice, since a user who sends spans to the log wants them at every level, and under `run` that is `warn`.
+/// Logs a span as a notice, so that it appears at every log level, including the `warn` of `run`.
 fn log(span: &FinishedSpan) {
     tracing::info!(
         target: NOTICE,
@@ -142,7 +142,7 @@ fn log(span: &FinishedSpan) {
 }
 
 struct Task {
-    /// Each with whether its last export failed: an unreachable collector is reported once and not every second.
+    /// Each sender, and whether its last export failed, so that an unreachable collector is reported only once.
     senders: Vec<(Sender, bool)>,
     world: Arc<dyn World>,
     dropped: Arc<AtomicU64>,

@@ -37,7 +37,7 @@ pub(super) fn unusable(reason: impl ToString) -> Failure {
         .why(reason.to_string())
 }
 
-/// A collector that is spoken to over gRPC.
+/// An OTLP exporter over gRPC.
 pub(super) struct OtlpGrpc {
     collector: Collector,
     /// One per app: the app is the service, and a service is a property of the exporter.
@@ -46,7 +46,7 @@ pub(super) struct OtlpGrpc {
 
 impl OtlpGrpc {
     pub(super) fn new(collector: Collector) -> Result<Self, Failure> {
-        // Built once here, so that a wrong address is an error at start and not a silence later.
+        // Build one now, so that an invalid address fails at startup instead of silently later.
         drop(exporter(&collector, "outrigger")?);
         Ok(Self { collector, exporters: BTreeMap::new() })
     }
@@ -91,7 +91,7 @@ fn headers(named: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {
     named.iter().map(header).collect()
 }
 
-/// The app as a service. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`, which the builder reads, have the last word.
+/// The resource that describes the app. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` take precedence.
 fn resource(app: &str) -> Resource {
     let detected = Resource::builder().build();
     let is_named = detected
@@ -100,7 +100,7 @@ fn resource(app: &str) -> Resource {
     if is_named { detected } else { Resource::builder().with_service_name(app.to_owned()).build() }
 }
 
-/// A collector that is spoken to over HTTP, in protobuf.
+/// An OTLP exporter over HTTP, in protobuf.
 pub(super) struct OtlpHttp {
     url: ServiceUrl,
     headers: HeaderMap,
@@ -114,7 +114,7 @@ impl OtlpHttp {
         let kind = HeaderValue::from_static("application/x-protobuf");
         headers.insert(header::CONTENT_TYPE, kind);
         let url = ServiceUrl::parse(&collector.endpoint).map_err(unusable)?;
-        let timeout = collector.timeout.unwrap_or(super::target::EXPORTED_WITHIN);
+        let timeout = collector.timeout.unwrap_or(super::target::EXPORT_TIMEOUT);
         Ok(Self { url, headers, timeout, http_context })
     }
 
@@ -138,8 +138,8 @@ pub(super) async fn post(
     let mut request = Request::new(body::full(content));
     *request.method_mut() = Method::POST;
     *request.headers_mut() = headers;
-    let answer = url.ask(outbound, &**world, request, timeout).await;
-    let status = answer.map_err(|error| error.to_string())?.status();
+    let response = url.ask(outbound, &**world, request, timeout).await;
+    let status = response.map_err(|error| error.to_string())?.status();
     if status.is_success() { Ok(()) } else { Err(format!("{url} answered {status}")) }
 }
 

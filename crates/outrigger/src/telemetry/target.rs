@@ -6,12 +6,12 @@ use outrigger_resources::{OtelProtocol, Tracing};
 use percent_encoding::percent_decode_str;
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long one export may take, where nothing is said.
-pub(super) const EXPORTED_WITHIN: Duration = Duration::from_secs(10);
-/// The share of new traces that is sampled, where nothing is said and no collector is named by variables.
+/// Default timeout of an export.
+pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Default share of new traces that is sampled, unless environment variables name a collector.
 const SAMPLING_RATE: f64 = 0.0001;
 
-/// What spans are sent to.
+/// A destination for spans.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     /// A collector, over gRPC.
@@ -38,12 +38,12 @@ pub(crate) struct Collector {
 /// Where spans go according to the variables and `tracing`.
 ///
 /// # Errors
-/// What to tell the user, where something is configured that cannot be used.
+/// A message for the user, when a configured exporter or protocol is not supported.
 pub(crate) fn targets(environment: &Environment, tracing: &Tracing) -> Result<Vec<Target>, String> {
     let is = |name: &str, word: &str| {
         environment.get(name).is_some_and(|value| value.eq_ignore_ascii_case(word))
     };
-    // A sampler that takes none takes none of its callers' either; the other ones go by what those say.
+    // `always_off` also drops traces that callers have sampled, so there is nothing to export.
     if is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_SAMPLER", "always_off") {
         return Ok(Vec::new());
     }
@@ -73,28 +73,28 @@ fn by_variables(environment: &Environment) -> bool {
 }
 
 fn otlp(environment: &Environment) -> Result<Target, String> {
-    let said = |what: &str| {
+    let variable = |what: &str| {
         let own = environment.get(&format!("OTEL_EXPORTER_OTLP_TRACES_{what}"));
         own.or_else(|| environment.get(&format!("OTEL_EXPORTER_OTLP_{what}")))
     };
-    let headers = said("HEADERS").unwrap_or_default().split(',').filter_map(|pair| {
+    let headers = variable("HEADERS").unwrap_or_default().split(',').filter_map(|pair| {
         let (name, value) = pair.split_once('=')?;
         let value = percent_decode_str(value.trim()).decode_utf8_lossy().into_owned();
         Some((name.trim().to_owned(), value))
     });
-    let timeout = said("TIMEOUT").and_then(|text| text.parse().ok()).map(Duration::from_millis);
+    let timeout = variable("TIMEOUT").and_then(|text| text.parse().ok()).map(Duration::from_millis);
     let collector = |endpoint: String| Collector { endpoint, headers: headers.collect(), timeout };
-    match said("PROTOCOL").unwrap_or("grpc") {
+    match variable("PROTOCOL").unwrap_or("grpc") {
         "grpc" => {
-            let endpoint = said("ENDPOINT").unwrap_or("http://localhost:4317").to_owned();
+            let endpoint = variable("ENDPOINT").unwrap_or("http://localhost:4317").to_owned();
             Ok(Target::OtlpGrpc(collector(endpoint)))
         }
         "http/protobuf" => {
-            // The endpoint for traces is a whole URL, the one for all signals is the beginning of one.
+            // The endpoint for traces is a complete URL; the one for all signals is a base URL.
             let whole = environment.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
             let endpoint = whole.map_or_else(
                 || {
-                    let base = said("ENDPOINT").unwrap_or("http://localhost:4318");
+                    let base = variable("ENDPOINT").unwrap_or("http://localhost:4318");
                     format!("{}/v1/traces", base.trim_end_matches('/'))
                 },
                 ToOwned::to_owned,
@@ -115,11 +115,11 @@ fn by_configuration(tracing: &Tracing) -> Vec<Target> {
         let has_scheme = address.contains("://");
         let endpoint = if has_scheme { address } else { format!("{scheme}://{address}") };
         let headers = otel.headers.clone().unwrap_or_default();
-        let timeout = Some(otel.timeout.unwrap_or(EXPORTED_WITHIN));
+        let timeout = Some(otel.timeout.unwrap_or(EXPORT_TIMEOUT));
         let collector = Collector { endpoint, headers, timeout };
         match otel.protocol {
             Some(OtelProtocol::Http) => {
-                // A path of its own takes the place of the usual one.
+                // A path in the address replaces the default one.
                 let has_path =
                     collector.endpoint.splitn(4, '/').nth(3).is_some_and(|p| !p.is_empty());
                 let endpoint = collector.endpoint.trim_end_matches('/');
@@ -135,8 +135,8 @@ fn by_configuration(tracing: &Tracing) -> Vec<Target> {
     [collector, zipkin, log].into_iter().flatten().collect()
 }
 
-/// Which traces to sample: by the sampler's variables, else `tracing.samplingRate`, else all where variables name a collector
-/// and 1 in 10,000 elsewhere. Only a sampler that is not `parentbased_` overrules what callers say of their traces.
+/// Which traces to sample: by the sampler's variables, else `tracing.samplingRate`, else all if variables name a
+/// collector and 1 in 10,000 if not. Only a sampler that is not `parentbased_` overrides the callers' decisions.
 pub(crate) fn sampling(environment: &Environment, tracing: &Tracing) -> Sampling {
     let sampler = environment.get("OTEL_TRACES_SAMPLER").unwrap_or_default();
     let ratio = || environment.get("OTEL_TRACES_SAMPLER_ARG").and_then(|text| text.parse().ok());
@@ -169,9 +169,9 @@ mod tests {
         Tracing { otel, ..Tracing::default() }
     }
 
-    type Pairs = &'static [(&'static str, &'static str)];
+    type Variables = &'static [(&'static str, &'static str)];
 
-    /// Where spans go, in short.
+    /// The export targets as short strings.
     fn resolved(pairs: &[(&str, &str)], tracing: &Tracing) -> Vec<String> {
         let targets = targets(&Environment::of(pairs), tracing).unwrap();
         let short = |target| match target {
@@ -187,7 +187,7 @@ mod tests {
     fn by_variables() {
         const AT: (&str, &str) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://x:4318/");
         let (nothing, configured) = (Tracing::default(), otel("h:4317", None));
-        let cases: [(Pairs, &[&str]); 9] = [
+        let cases: [(Variables, &[&str]); 9] = [
             (&[], &[]),
             (&[AT], &["grpc http://x:4318/"]),
             (

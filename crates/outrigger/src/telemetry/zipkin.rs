@@ -21,7 +21,7 @@ impl Zipkin {
         let kind = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let spans: Vec<Value> = spans.iter().map(|span| converted(app, span)).collect();
         let (headers, content) = (HeaderMap::from_iter([kind]), Value::from(spans).to_string());
-        let timeout = super::target::EXPORTED_WITHIN;
+        let timeout = super::target::EXPORT_TIMEOUT;
         post(&self.url, headers, content.into_bytes(), timeout, &self.http_context).await
     }
 }

@@ -3,7 +3,7 @@
 use crate::harness::{Sandbox, free_port, http, stderr, stdout};
 
 #[test]
-fn state_by_command() {
+fn state_commands_work_against_a_running_runtime() {
     let sandbox = Sandbox::new();
     let (running, _) = sandbox.sidecar(&["--ephemeral"]);
     let run = |arguments: &[&str]| sandbox.output(arguments);
@@ -33,7 +33,7 @@ fn state_by_command() {
 }
 
 #[test]
-fn no_runtime_there() {
+fn a_command_without_a_runtime_is_unavailable() {
     let sandbox = Sandbox::new();
     let port = free_port().to_string();
     let output = sandbox.output(&["state", "get", "s", "k", "--dapr-http-port", &port]);
@@ -42,7 +42,7 @@ fn no_runtime_there() {
 }
 
 #[test]
-fn configuration_is_there_before_the_first_runtime() {
+fn configuration_can_be_edited_without_a_runtime() {
     let sandbox = Sandbox::new();
     let run = |arguments: &[&str]| {
         let output = sandbox.output(arguments);
@@ -64,9 +64,9 @@ fn configuration_is_there_before_the_first_runtime() {
 }
 
 #[test]
-fn flags_are_there_before_the_first_runtime() {
+fn flags_can_be_edited_without_a_runtime() {
     let sandbox = Sandbox::new();
-    // Flags are in the first store for configuration that an app started here has.
+    // Flags are stored in the first configuration store of an app started here.
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: settings}\n\
                      spec: {type: configuration.outrigger, version: v1}\n";
     sandbox.file("resources/settings.yaml", component);
@@ -97,7 +97,7 @@ fn flags_are_there_before_the_first_runtime() {
 }
 
 #[test]
-fn a_flag_is_read_as_editors_save_it() {
+fn a_flag_document_may_start_with_a_byte_order_mark() {
     let sandbox = Sandbox::new();
     let (_running, port) = sandbox.sidecar(&["--ephemeral"]);
     let put = http(port, "PUT", "/v1.0-alpha1/flags/f", "\u{feff}{\"owner\": \"Z\u{fc}rich\"}");
@@ -105,7 +105,7 @@ fn a_flag_is_read_as_editors_save_it() {
 }
 
 #[test]
-fn explanations() {
+fn every_listed_code_has_a_page() {
     let sandbox = Sandbox::new();
     let all = stdout(&sandbox.output(&["explain"]));
     for code in all.lines().filter_map(|line| line.split_whitespace().next()) {
@@ -173,7 +173,7 @@ fn completions_help_and_versions() {
 }
 
 #[test]
-fn the_doctor_finds_what_is_wrong() {
+fn doctor_reports_an_invalid_resource() {
     let sandbox = Sandbox::new();
     let well = sandbox.output(&[
         "doctor",
@@ -196,14 +196,14 @@ fn the_doctor_finds_what_is_wrong() {
 }
 
 #[test]
-fn a_topic_is_followed_without_taking_anything() {
+fn topic_tail_consumes_nothing() {
     let sandbox = Sandbox::new();
     let (_running, _) = sandbox.sidecar(&["--ephemeral"]);
     for number in 0..3 {
         let event = format!(r#"{{"n":{number}}}"#);
         assert_eq!(sandbox.output(&["publish", "pubsub", "orders", &event]).status.code(), Some(0));
     }
-    // Twice: the first look has not used anything up.
+    // Twice, to show that the first tail consumed nothing.
     for _ in 0..2 {
         let tail = sandbox.output(&["topic", "tail", "pubsub", "orders", "-n", "3"]);
         assert_eq!(tail.status.code(), Some(0), "{}", stderr(&tail));

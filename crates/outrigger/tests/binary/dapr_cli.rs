@@ -1,4 +1,4 @@
-//! Under the name of Dapr's CLI: the lines that tutorials compare, on standard output, and its ways with flags.
+//! The binary started as `dapr`: the lines that tutorials expect on standard output, and flag parsing.
 
 use crate::harness::{Sandbox, eventually, free_port, set, stderr, stdout, try_http};
 use std::{
@@ -17,30 +17,36 @@ fn output(sandbox: &Sandbox, arguments: &[&str]) -> Output {
     command(sandbox, arguments).output().unwrap()
 }
 
-/// The lines of `expected` follow one another in `said`, each within a line.
-fn follow(said: &str, expected: &[&str]) {
-    let mut lines = said.lines();
+/// Asserts that `printed` has lines containing each of `expected`, in that order.
+fn assert_lines_in_order(printed: &str, expected: &[&str]) {
+    let mut lines = printed.lines();
     for wanted in expected {
-        assert!(lines.any(|line| line.contains(wanted)), "{wanted:?} does not follow in:\n{said}");
+        assert!(
+            lines.any(|line| line.contains(wanted)),
+            "{wanted:?} does not follow in:\n{printed}"
+        );
     }
 }
 
 #[test]
-fn one_app_says_what_tutorials_look_for() {
+fn run_prints_the_lines_that_tutorials_expect() {
     let sandbox = Sandbox::new();
     sandbox.file("app.sh", "echo hello; echo oops >&2; echo http $DAPR_HTTP_PORT");
-    // Flags are read after the command, too, and a default port gives way to one that was named.
+    // Flags are also read after the command, and a default port skips an explicitly configured one.
     let line = ["run", "--app-id", "one", "--dapr-grpc-port", "3500", "sh", "app.sh"];
     let ended = output(&sandbox, &[&line[..], &["--ephemeral", "--metrics-port", "0"]].concat());
     assert_eq!(ended.status.code(), Some(0), "{}", stderr(&ended));
-    let said = stdout(&ended);
-    follow(
-        &said,
+    let printed = stdout(&ended);
+    assert_lines_in_order(
+        &printed,
         &["Starting Dapr with id one. HTTP Port: ", "You're up and running! Both Dapr and"],
     );
-    follow(&said, &["== APP == hello", "Exited App successfully", "Exited Dapr successfully"]);
-    follow(&said, &["== APP == oops"]);
-    assert!(!said.contains("http 3500"), "{said}");
+    assert_lines_in_order(
+        &printed,
+        &["== APP == hello", "Exited App successfully", "Exited Dapr successfully"],
+    );
+    assert_lines_in_order(&printed, &["== APP == oops"]);
+    assert!(!printed.contains("http 3500"), "{printed}");
 }
 
 #[test]
@@ -54,7 +60,7 @@ fn one_app_of_a_run_file_can_be_stopped() {
     let (one, other) = (free_port(), free_port());
     let file = format!("version: 1\napps:\n{}{}", app("one", one), app("other", other));
     let mut run = command(&sandbox, &["run", "-f", "-", "--ephemeral", "--app-id", "ignored"]);
-    // The user who started it may stop it, also without the token that the API asks for.
+    // The user who started the runtime can stop it without the API token.
     run.env("DAPR_API_TOKEN", "secret");
     let mut run =
         run.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
@@ -75,14 +81,20 @@ fn one_app_of_a_run_file_can_be_stopped() {
     assert_eq!(output(&sandbox, &["stop", "--app-id", "other"]).status.code(), Some(0));
     let ended = run.wait_with_output().unwrap();
     assert_eq!(ended.status.code(), Some(0));
-    let said = stdout(&ended);
-    follow(&said, &["should be configured in the run file instead: app-id"]);
+    let printed = stdout(&ended);
+    assert_lines_in_order(&printed, &["should be configured in the run file instead: app-id"]);
     for id in ["one", "other"] {
         let started = format!("Started Dapr with app id \"{id}\". HTTP Port: ");
         let started = [format!("Validating config and starting app \"{id}\""), started];
-        follow(&said, &[&*started[0], &*started[1], "Writing log files to directory"]);
+        assert_lines_in_order(
+            &printed,
+            &[&*started[0], &*started[1], "Writing log files to directory"],
+        );
     }
-    follow(&said, &["Exited Dapr successfully", "Exited App successfully"].repeat(2));
+    assert_lines_in_order(
+        &printed,
+        &["Exited Dapr successfully", "Exited App successfully"].repeat(2),
+    );
 }
 
 #[test]
@@ -110,7 +122,7 @@ fn a_run_file_is_stopped_by_its_folder() {
 }
 
 #[test]
-fn events_calls_and_words_without_a_meaning_here() {
+fn publish_works_and_unneeded_commands_print_an_explanation() {
     let sandbox = Sandbox::new();
     let (_running, _) = sandbox.sidecar(&["--ephemeral"]);
     let file = sandbox.file("event.json", r#"{"n":1}"#);

@@ -1,10 +1,10 @@
-//! The end in order: what is under way is finished, what is new is refused, a second signal means now.
+//! Graceful shutdown: work in flight finishes, new work is rejected, and a second signal exits at once.
 
 use crate::harness::{Sandbox, free_port, http, try_http};
 use nix::sys::signal::Signal;
 
 #[test]
-fn an_app_may_save_while_it_ends() {
+fn an_app_can_save_state_during_shutdown() {
     let sandbox = Sandbox::new();
     let port = free_port().to_string();
     let script = r#"
@@ -27,15 +27,15 @@ while True: time.sleep(1)
     let mut running = sandbox.start(&arguments);
     running.until("| up");
     running.signal(Signal::SIGTERM);
-    let (code, said) = running.end();
-    assert_eq!(code, 0, "{said}");
-    assert!(said.contains("saved 204"), "{said}");
+    let (code, printed) = running.end();
+    assert_eq!(code, 0, "{printed}");
+    assert!(printed.contains("saved 204"), "{printed}");
     let (_running, port) = sandbox.sidecar(&["--data-dir", "data"]);
     assert_eq!(crate::harness::get(port, "last"), "\"words\"");
 }
 
 #[test]
-fn a_blocked_shutdown_serves_on() {
+fn a_blocked_shutdown_keeps_serving() {
     let sandbox = Sandbox::new();
     let (mut running, port) =
         sandbox.sidecar(&["--ephemeral", "--dapr-block-shutdown-duration", "2s"]);
@@ -48,7 +48,7 @@ fn a_blocked_shutdown_serves_on() {
 }
 
 #[test]
-fn a_second_signal_means_now() {
+fn a_second_signal_exits_at_once() {
     let sandbox = Sandbox::new();
     let (mut running, _) =
         sandbox.sidecar(&["--ephemeral", "--dapr-block-shutdown-duration", "600s"]);
@@ -59,7 +59,7 @@ fn a_second_signal_means_now() {
 }
 
 #[test]
-fn an_app_that_ignores_the_request_is_ended() {
+fn an_app_that_ignores_sigterm_is_killed() {
     let sandbox = Sandbox::new();
     let port = free_port().to_string();
     let script = "trap '' TERM; echo deaf; while true; do sleep 1; done";

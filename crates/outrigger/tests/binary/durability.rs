@@ -1,4 +1,4 @@
-//! What was answered is there after `kill -9`.
+//! Acknowledged writes survive `kill -9`.
 
 use crate::harness::{Sandbox, get, set};
 use nix::sys::signal::Signal;
@@ -22,7 +22,7 @@ fn state_survives_a_kill_at_any_moment() {
 }
 
 #[test]
-fn nothing_is_kept_when_nothing_shall_be() {
+fn ephemeral_state_is_not_persisted() {
     let sandbox = Sandbox::new();
     let (running, port) = sandbox.sidecar(&["--ephemeral"]);
     assert_eq!(set(port, "k", "1"), 204);

@@ -1,4 +1,4 @@
-//! Starting the binary, talking to it, waiting for what it says.
+//! Test harness: starts the binary, sends it requests, and waits for its output.
 
 use std::{
     collections::BTreeSet,
@@ -36,7 +36,7 @@ impl Sandbox {
         path
     }
 
-    /// The binary with `arguments`, in this place and knowing nothing of the machine's own settings.
+    /// A command for the binary with `arguments`, in this sandbox and isolated from the machine's settings.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_outrigger"));
         command
@@ -50,7 +50,7 @@ impl Sandbox {
         command
     }
 
-    /// Runs to the end.
+    /// Runs the binary to completion.
     pub(crate) fn output(&self, arguments: &[&str]) -> Output {
         self.command(arguments).output().unwrap()
     }
@@ -79,7 +79,7 @@ pub(crate) fn start(command: Command) -> Running {
 
 /// A free port.
 pub(crate) fn free_port() -> u16 {
-    /// A port is bound some time after it was given out: none is given twice.
+    /// Ports already handed out, since a test binds its port only later.
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     loop {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
@@ -120,8 +120,8 @@ impl Running {
         i32::try_from(self.child.id()).unwrap()
     }
 
-    /// Reads until a line holds `text`; answers that line. A line is the answer only once, but lines may be asked for
-    /// in another order than they came: two pipes have no common order.
+    /// Reads until a line contains `text`, and returns that line. Each line matches only once, but lines may be
+    /// requested out of order, since two pipes have no common order.
     pub(crate) fn until(&mut self, text: &str) -> String {
         loop {
             if let Some(at) = self.open.iter().position(|line| line.contains(text)) {
@@ -133,17 +133,17 @@ impl Running {
                     self.open.push(line);
                 }
                 Err(RecvTimeoutError::Timeout) => {
-                    panic!("no {text:?} in time, but:\n{}", self.said())
+                    panic!("no {text:?} in time, but:\n{}", self.output())
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    panic!("ended without {text:?}:\n{}", self.said())
+                    panic!("ended without {text:?}:\n{}", self.output())
                 }
             }
         }
     }
 
     /// Everything read so far.
-    pub(crate) fn said(&mut self) -> String {
+    pub(crate) fn output(&mut self) -> String {
         self.seen.extend(self.lines.try_iter());
         self.seen.join("\n")
     }
@@ -152,7 +152,7 @@ impl Running {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.pid()), signal).unwrap();
     }
 
-    /// Waits for the end; answers the exit code (or 128 + signal) and everything said.
+    /// Waits for the exit; returns the exit code (or 128 + signal) and all output.
     pub(crate) fn end(mut self) -> (i32, String) {
         use std::os::unix::process::ExitStatusExt;
         // The streams end when the process has; a process that does not end fails the test in `recv_timeout`.
@@ -160,15 +160,15 @@ impl Running {
             match self.lines.recv_timeout(TIMEOUT) {
                 Ok(line) => self.seen.push(line),
                 Err(RecvTimeoutError::Disconnected) => break,
-                Err(RecvTimeoutError::Timeout) => panic!("does not end:\n{}", self.said()),
+                Err(RecvTimeoutError::Timeout) => panic!("does not end:\n{}", self.output()),
             }
         }
         let status = self.child.wait().unwrap();
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
-        (code, self.said())
+        (code, self.output())
     }
 
-    /// Asks it to end and waits.
+    /// Sends SIGTERM and waits for the exit.
     pub(crate) fn stop(self) -> (i32, String) {
         self.signal(nix::sys::signal::Signal::SIGTERM);
         self.end()
@@ -182,15 +182,15 @@ impl Drop for Running {
     }
 }
 
-/// An answer over HTTP.
+/// An HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) body: String,
 }
 
 /// One HTTP request; `None` when nothing answers.
-pub(crate) fn try_http(port: u16, method: &str, path: &str, body: &str) -> Option<Answer> {
+pub(crate) fn try_http(port: u16, method: &str, path: &str, body: &str) -> Option<HttpResponse> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).ok()?;
     socket.set_read_timeout(Some(TIMEOUT)).ok()?;
     let request = format!(
@@ -199,16 +199,16 @@ pub(crate) fn try_http(port: u16, method: &str, path: &str, body: &str) -> Optio
         body.len()
     );
     socket.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut response = String::new();
+    socket.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
     let status = head.split_whitespace().nth(1)?.parse().ok()?;
     let body = if head.to_ascii_lowercase().contains("transfer-encoding: chunked") {
         unchunk(body)
     } else {
         body.to_owned()
     };
-    Some(Answer { status, body })
+    Some(HttpResponse { status, body })
 }
 
 fn unchunk(mut body: &str) -> String {
@@ -225,7 +225,7 @@ fn unchunk(mut body: &str) -> String {
 }
 
 /// One HTTP request that must be answered.
-pub(crate) fn http(port: u16, method: &str, path: &str, body: &str) -> Answer {
+pub(crate) fn http(port: u16, method: &str, path: &str, body: &str) -> HttpResponse {
     try_http(port, method, path, body)
         .unwrap_or_else(|| panic!("{method} {path} at {port} was not answered"))
 }
@@ -239,7 +239,7 @@ pub(crate) fn get(port: u16, key: &str) -> String {
     http(port, "GET", &format!("/v1.0/state/statestore/{key}"), "").body
 }
 
-/// Asks again and again until `done`; the pause only keeps the machine from spinning.
+/// Polls until `done` returns true; panics after about a minute.
 pub(crate) fn eventually(what: &str, mut done: impl FnMut() -> bool) {
     for _ in 0..3000 {
         if done() {

@@ -1,6 +1,6 @@
-//! The built binary from outside: its flags, words, exit codes, and what survives its end.
+//! Black-box tests of the built binary: its flags, output, exit codes, and the data that survives its exit.
 //!
-//! Every test starts the binary that cargo built, on free ports, in folders of its own. Whatever it starts it stops.
+//! Every test starts the binary that cargo built, on free ports and in its own folders, and stops what it has started.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should say where and end")]
 #![expect(clippy::too_many_lines, reason = "a list of flags is as long as there are flags")]

@@ -1,4 +1,4 @@
-//! Pipelines from files: in force from the start and after a reload, or no start at all.
+//! Middleware pipelines apply from startup and after a reload; an invalid one fails the start.
 
 use crate::harness::{Sandbox, eventually, http, stderr};
 
@@ -21,7 +21,7 @@ fn routes(rule: &str) -> String {
 }
 
 #[test]
-fn requests_pass_what_the_configuration_names() {
+fn requests_pass_through_the_configured_middleware() {
     let sandbox = Sandbox::new();
     sandbox.file("config.yaml", CONFIGURATION);
     sandbox.file("resources/routes.yaml", &routes("^/v1.0/metadata"));
@@ -37,7 +37,7 @@ fn requests_pass_what_the_configuration_names() {
 }
 
 #[test]
-fn without_the_component_there_is_no_start() {
+fn a_missing_middleware_component_fails_the_start() {
     let sandbox = Sandbox::new();
     sandbox.file("config.yaml", CONFIGURATION);
     sandbox.file("resources/other.yaml", &routes("x").replace("name: routes", "name: other"));
@@ -45,6 +45,9 @@ fn without_the_component_there_is_no_start() {
     let more =
         ["--dapr-grpc-port", "0", "--config", "config.yaml", "--resources-path", "resources"];
     let output = sandbox.output(&[&arguments[..], &more].concat());
-    let said = stderr(&output);
-    assert!(!output.status.success() && said.contains("handler routes of httpPipeline"), "{said}");
+    let printed = stderr(&output);
+    assert!(
+        !output.status.success() && printed.contains("handler routes of httpPipeline"),
+        "{printed}"
+    );
 }

@@ -1,4 +1,4 @@
-//! What cannot work is refused with a code, a place and a remedy, and leaves nothing behind.
+//! Invalid setups are rejected with a code, a location and a remedy, and leave nothing behind.
 
 use crate::harness::{Sandbox, stderr};
 use nix::sys::signal::Signal;
@@ -20,10 +20,10 @@ fn a_taken_port() {
     let sandbox = Sandbox::new();
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = socket.local_addr().unwrap().port().to_string();
-    let (code, said) = refused(&sandbox, &sidecar(&["--dapr-http-port", &port, "--ephemeral"]));
-    assert_eq!(code, 1, "{said}");
+    let (code, printed) = refused(&sandbox, &sidecar(&["--dapr-http-port", &port, "--ephemeral"]));
+    assert_eq!(code, 1, "{printed}");
     for part in ["OUTR-0004", &port, &std::process::id().to_string(), "--dapr-http-port"] {
-        assert!(said.contains(part), "{part} in {said}");
+        assert!(printed.contains(part), "{part} in {printed}");
     }
 }
 
@@ -32,11 +32,14 @@ fn a_data_folder_whose_holder_does_not_answer() {
     let sandbox = Sandbox::new();
     let (running, _) = sandbox.sidecar(&["--data-dir", "data"]);
     running.signal(Signal::SIGSTOP);
-    let (code, said) =
+    let (code, printed) =
         refused(&sandbox, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
     running.signal(Signal::SIGCONT);
-    assert_eq!(code, 1, "{said}");
-    assert!(said.contains("OUTR-0006") && said.contains(&running.pid().to_string()), "{said}");
+    assert_eq!(code, 1, "{printed}");
+    assert!(
+        printed.contains("OUTR-0006") && printed.contains(&running.pid().to_string()),
+        "{printed}"
+    );
 }
 
 #[test]
@@ -49,32 +52,32 @@ fn a_data_folder_of_a_newer_version() {
     let mut words: Vec<&str> = text.split_whitespace().collect();
     words[1] = "99";
     std::fs::write(&format, words.join(" ")).unwrap();
-    let (code, said) =
+    let (code, printed) =
         refused(&sandbox, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
-    assert_eq!(code, 1, "{said}");
-    assert!(said.contains("OUTR-0007"), "{said}");
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("OUTR-0007"), "{printed}");
 }
 
 #[test]
 fn a_data_folder_that_cannot_be_written() {
     if nix::unistd::geteuid().is_root() {
-        // Permissions do not bind root; a file in the way does.
+        // Root ignores permissions, so block the path with a file instead.
         let sandbox = Sandbox::new();
         sandbox.file("data", "not a folder");
-        let (code, said) =
+        let (code, printed) =
             refused(&sandbox, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
-        assert_eq!(code, 1, "{said}");
-        assert!(said.contains("OUTR-0011") || said.contains("OUTR-0008"), "{said}");
+        assert_eq!(code, 1, "{printed}");
+        assert!(printed.contains("OUTR-0011") || printed.contains("OUTR-0008"), "{printed}");
         return;
     }
     let sandbox = Sandbox::new();
     let folder = sandbox.path().join("data");
     std::fs::create_dir(&folder).unwrap();
     std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o500)).unwrap();
-    let (code, said) =
+    let (code, printed) =
         refused(&sandbox, &sidecar(&["--dapr-http-port", "0", "--data-dir", "data"]));
-    assert_eq!(code, 1, "{said}");
-    assert!(said.contains("OUTR-0008"), "{said}");
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("OUTR-0008"), "{printed}");
 }
 
 const CASSANDRA: &str = "\
@@ -96,50 +99,53 @@ fn a_type_that_is_not_served_yet() {
     sandbox.file("resources/cassandra.yaml", CASSANDRA);
     let arguments =
         sidecar(&["--dapr-http-port", "0", "--ephemeral", "--resources-path", "resources"]);
-    let (code, said) = refused(&sandbox, &arguments);
-    assert_eq!(code, 2, "{said}");
+    let (code, printed) = refused(&sandbox, &arguments);
+    assert_eq!(code, 2, "{printed}");
     for part in
         ["OUTR-0012", "resources/cassandra.yaml:1", "state.cassandra", "--components=embedded"]
     {
-        assert!(said.contains(part), "{part} in {said}");
+        assert!(printed.contains(part), "{part} in {printed}");
     }
-    // The same, left out.
+    // With `ignoreErrors`, the component is left out.
     sandbox.file(
         "resources/cassandra.yaml",
         &CASSANDRA.replace("version: v1", "version: v1\n  ignoreErrors: true"),
     );
     let (running, _) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
-    let (_, said) = running.stop();
-    assert!(said.contains("left out"), "{said}");
-    // A component that is not served does not prevent the start, and its callers are told.
+    let (_, printed) = running.stop();
+    assert!(printed.contains("left out"), "{printed}");
+    // A component that is not served does not prevent the start, and calls to it return the reason.
     let wasm = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: tick\nspec:\n  type: bindings.wasm\n";
     sandbox.file("parts/tick.yaml", wasm);
     let (running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "parts"]);
-    let answer = crate::harness::http(port, "POST", "/v1.0/bindings/tick", "{}");
-    assert!(answer.status == 500 && answer.body.contains("the type bindings.wasm"), "{answer:?}");
-    let (_, said) = running.stop();
-    assert!(said.contains("warning OUTR-0012: tick (bindings.wasm) is left out"), "{said}");
-    // The same, embedded.
+    let response = crate::harness::http(port, "POST", "/v1.0/bindings/tick", "{}");
+    assert!(
+        response.status == 500 && response.body.contains("the type bindings.wasm"),
+        "{response:?}"
+    );
+    let (_, printed) = running.stop();
+    assert!(printed.contains("warning OUTR-0012: tick (bindings.wasm) is left out"), "{printed}");
+    // With `--components=embedded`, the embedded store serves it.
     sandbox.file("resources/cassandra.yaml", CASSANDRA);
     let (running, port) =
         sandbox.sidecar(&["--ephemeral", "--resources-path", "resources", "--components=embedded"]);
     assert_eq!(crate::harness::set(port, "k", "1"), 204);
-    let (_, said) = running.stop();
-    assert!(said.contains("served from the embedded store"), "{said}");
+    let (_, printed) = running.stop();
+    assert!(printed.contains("served from the embedded store"), "{printed}");
 }
 
 #[test]
-fn half_an_outbox_is_told_and_refuses_no_start() {
+fn an_incomplete_outbox_is_reported_and_does_not_fail_the_start() {
     let sandbox = Sandbox::new();
     let store = CASSANDRA.replace("state.cassandra", "state.in-memory");
     let store = store.replace("name: hosts", "name: outboxPublishPubsub");
     sandbox.file("resources/store.yaml", &store);
     let (running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
     assert_eq!(crate::harness::set(port, "k", "1"), 204);
-    let (_, said) = running.stop();
+    let (_, printed) = running.stop();
     assert!(
-        said.contains("outboxPublishPubsub of the component statestore has no effect"),
-        "{said}"
+        printed.contains("outboxPublishPubsub of the component statestore has no effect"),
+        "{printed}"
     );
 }
 
@@ -154,18 +160,18 @@ spec:
 ";
 
 #[test]
-fn a_slip_that_would_open_an_app() {
+fn a_typo_that_would_disable_access_control() {
     let sandbox = Sandbox::new();
     let slip = GUARD.replace("accessControl", "accesControl");
     sandbox.file("guard.yaml", &slip);
     let arguments = ["--dapr-http-port", "0", "--ephemeral", "--config", "guard.yaml"];
-    let (code, said) = refused(&sandbox, &sidecar(&arguments));
-    assert_eq!(code, 2, "{said}");
+    let (code, printed) = refused(&sandbox, &sidecar(&arguments));
+    assert_eq!(code, 2, "{printed}");
     for part in ["OUTR-0146", "guard.yaml:6:3", "6 |   accesControl", "Did you mean accessControl?"]
     {
-        assert!(said.contains(part), "{part} in {said}");
+        assert!(printed.contains(part), "{part} in {printed}");
     }
-    // The same while it runs: the old rules stay.
+    // The same typo on a reload: the old rules stay.
     sandbox.file("guard.yaml", GUARD);
     let (mut running, _) = sandbox.sidecar(&["--ephemeral", "--config", "guard.yaml"]);
     sandbox.file("guard.yaml", &slip);
@@ -193,7 +199,7 @@ fn only_app_variables_are_secrets_by_default() {
 }
 
 #[test]
-fn under_the_references_name_there_is_what_the_files_say() {
+fn daprd_has_no_default_components() {
     let sandbox = Sandbox::new();
     let daprd = sandbox.path().join("daprd");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_outrigger"), &daprd).unwrap();
@@ -207,8 +213,9 @@ fn under_the_references_name_there_is_what_the_files_say() {
         .env("HOME", sandbox.path());
     let mut running = crate::harness::start(command);
     running.until("dapr initialized. Status: Running.");
-    let answer = crate::harness::http(port.parse().unwrap(), "GET", "/v1.0/state/statestore/k", "");
-    assert!(answer.body.contains("ERR_STATE_STORE_NOT_CONFIGURED"), "{answer:?}");
+    let response =
+        crate::harness::http(port.parse().unwrap(), "GET", "/v1.0/state/statestore/k", "");
+    assert!(response.body.contains("ERR_STATE_STORE_NOT_CONFIGURED"), "{response:?}");
 }
 
 #[test]
@@ -224,9 +231,9 @@ fn two_components_of_one_name() {
         "--resources-path",
         "resources",
     ]);
-    let (code, said) = refused(&sandbox, &arguments);
-    assert_eq!(code, 2, "{said}");
-    assert!(said.contains("statestore") && said.contains("b.yaml"), "{said}");
+    let (code, printed) = refused(&sandbox, &arguments);
+    assert_eq!(code, 2, "{printed}");
+    assert!(printed.contains("statestore") && printed.contains("b.yaml"), "{printed}");
 }
 
 #[test]
@@ -238,13 +245,13 @@ fn a_resource_with_an_error() {
     );
     let arguments =
         sidecar(&["--dapr-http-port", "0", "--ephemeral", "--resources-path", "resources"]);
-    let (code, said) = refused(&sandbox, &arguments);
-    assert_eq!(code, 2, "{said}");
-    assert!(said.contains("OUTR-01") && said.contains("a.yaml:"), "{said}");
+    let (code, printed) = refused(&sandbox, &arguments);
+    assert_eq!(code, 2, "{printed}");
+    assert!(printed.contains("OUTR-01") && printed.contains("a.yaml:"), "{printed}");
 }
 
 #[test]
-fn flags_that_make_no_sense() {
+fn invalid_flags() {
     let sandbox = Sandbox::new();
     for (arguments, code) in [
         (vec!["--dapr-http-port", "notaport"], "OUTR-0001"),
@@ -253,16 +260,17 @@ fn flags_that_make_no_sense() {
         (vec!["--dapr-listen-addresses", "not.an.address"], "OUTR-0001"),
         (vec!["--log-level", "loud!"], "OUTR-0001"),
     ] {
-        let (exit, said) =
+        let (exit, printed) =
             refused(&sandbox, &[&["sidecar", "--ephemeral"][..], &arguments].concat());
-        assert_eq!(exit, 2, "{said}");
-        assert!(said.contains(code), "{said}");
+        assert_eq!(exit, 2, "{printed}");
+        assert!(printed.contains(code), "{printed}");
     }
-    let (exit, said) = refused(&sandbox, &["sidecar", "--no-such-flag"]);
-    assert_eq!(exit, 2, "{said}");
-    let (exit, said) = refused(&sandbox, &["run", "--ephemeral", "--", "no-such-program-anywhere"]);
-    assert_eq!(exit, 3, "{said}");
-    assert!(said.contains("OUTR-0017"), "{said}");
+    let (exit, printed) = refused(&sandbox, &["sidecar", "--no-such-flag"]);
+    assert_eq!(exit, 2, "{printed}");
+    let (exit, printed) =
+        refused(&sandbox, &["run", "--ephemeral", "--", "no-such-program-anywhere"]);
+    assert_eq!(exit, 3, "{printed}");
+    assert!(printed.contains("OUTR-0017"), "{printed}");
 }
 
 #[test]
@@ -274,7 +282,7 @@ fn an_endpoint_whose_certificates_cannot_be_read() {
          baseUrl: https://localhost:1\n  clientTLS:\n    rootCA:\n      value: not a certificate\n",
     );
     let arguments = ["--dapr-http-port", "0", "--ephemeral", "--resources-path", "resources"];
-    let (code, said) = refused(&sandbox, &sidecar(&arguments));
-    assert_eq!(code, 2, "{said}");
-    assert!(said.contains("OUTR-0015") && said.contains("bank"), "{said}");
+    let (code, printed) = refused(&sandbox, &sidecar(&arguments));
+    assert_eq!(code, 2, "{printed}");
+    assert!(printed.contains("OUTR-0015") && printed.contains("bank"), "{printed}");
 }

@@ -1,4 +1,4 @@
-//! Changed files are in force a moment later.
+//! Hot reload of changed resource files.
 
 use crate::harness::{Sandbox, eventually, http, pause, set};
 use nix::sys::signal::Signal;
@@ -15,7 +15,7 @@ fn write(port: u16, store: &str) -> u16 {
 }
 
 #[test]
-fn components_come_change_and_go() {
+fn components_are_added_and_removed() {
     let sandbox = Sandbox::new();
     sandbox.file("resources/a.yaml", &store("statestore"));
     let (mut running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);

@@ -3,7 +3,7 @@
 use crate::harness::{Sandbox, eventually, free_port, get, http, set, stderr, stdout, try_http};
 use nix::sys::signal::Signal;
 
-/// A server in a line of Python: answers 200 to everything but what has the word "bad", and says what it was asked.
+/// A small Python server: responds 200 unless the body contains "bad", and prints each request.
 const SERVER: &str = r#"
 import http.server, os, sys
 class H(http.server.BaseHTTPRequestHandler):
@@ -69,7 +69,7 @@ fn the_app_finds_its_environment_and_its_lines_are_shown() {
 }
 
 #[test]
-fn an_app_is_found_called_and_fed() {
+fn an_app_is_detected_and_receives_calls_and_events() {
     let sandbox = Sandbox::new();
     let port = free_port();
     let server = sandbox.file("server.py", SERVER);
@@ -80,7 +80,7 @@ fn an_app_is_found_called_and_fed() {
     running.until("app listens on ");
     eventually("the app can be called", || {
         try_http(port, "POST", "/v1.0/invoke/app/method/hello", "{}")
-            .is_some_and(|answer| answer.body == "answer from app")
+            .is_some_and(|response| response.body == "answer from app")
     });
     running.until("asked GET /dapr/subscribe");
     assert_eq!(http(port, "POST", "/v1.0/publish/pubsub/orders", r#"{"id":7}"#).status, 204);
@@ -89,8 +89,8 @@ fn an_app_is_found_called_and_fed() {
     assert_eq!(http(port, "POST", "/v1.0/publish/pubsub/orders", r#""bad""#).status, 204);
     let message = running.until("the app did not handle an event");
     assert!(message.contains("500 Internal Server Error: no such order"), "{message}");
-    let (code, said) = running.stop();
-    assert_eq!(code, 0, "{said}");
+    let (code, printed) = running.stop();
+    assert_eq!(code, 0, "{printed}");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn many_apps_share_one_process_and_end_in_order() {
     running.until("ready in");
     assert_eq!(http(a, "GET", "/v1.0/invoke/second/method/x", "").body, "answer from second");
     assert_eq!(http(b, "GET", "/v1.0/invoke/first/method/x", "").body, "answer from first");
-    // One store, keys apart by app id.
+    // One store, with keys prefixed by app id.
     assert_eq!(set(a, "k", "1"), 204);
     assert_eq!(get(b, "k"), "");
     let listed = sandbox.output(&["list", "-o", "json"]);
@@ -123,8 +123,8 @@ fn many_apps_share_one_process_and_end_in_order() {
     assert_eq!(listed[0]["appId"], "first");
     assert_eq!(listed[1]["httpPort"], b);
     running.signal(Signal::SIGINT);
-    let (code, said) = running.end();
-    assert_eq!(code, 0, "{said}");
+    let (code, printed) = running.end();
+    assert_eq!(code, 0, "{printed}");
     for port in [a, b, app_a, app_b] {
         assert!(try_http(port, "GET", "/", "").is_none(), "something still answers at {port}");
     }
@@ -142,7 +142,7 @@ fn the_variables_of_an_app_reach_its_components() {
     };
     component("env", "");
     component("file", "{name: secretsFile, envRef: SECRETS}");
-    // Beside the file that names it, not where the app runs.
+    // Next to the component's file, not in the app's folder.
     sandbox.file("parts/secrets.json", r#"{"colour": "blue"}"#);
     let port = free_port();
     let file = format!(
@@ -165,16 +165,16 @@ fn components_of_the_home_folder_are_for_apps_without_others() {
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: of-home}\n\
                      spec: {type: state.in-memory, version: v1}\n";
     sandbox.file(".dapr/components/store.yaml", component);
-    let said = || {
+    let output_of_run = || {
         let output = sandbox.output(&quiet("0", &["--ephemeral", "--", "true"]));
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         stderr(&output)
     };
     let message = ".dapr/components is in use, since no flag names another";
-    let first = said();
+    let first = output_of_run();
     assert!(first.contains(message) && first.contains("of-home"), "{first}");
     sandbox.file("components/store.yaml", &component.replace("of-home", "of-here"));
-    let second = said();
+    let second = output_of_run();
     assert!(!second.contains(message) && !second.contains("of-home"), "{second}");
 }
 
@@ -208,7 +208,7 @@ fn no_child_outlives_a_killed_runtime() {
 }
 
 #[test]
-fn a_default_port_that_is_taken_moves_on_and_says_so() {
+fn a_taken_default_port_is_replaced_with_a_notice() {
     let sandbox = Sandbox::new();
     // Whether or not 3500 is taken already, two runs cannot both have it.
     let args = [

@@ -1,4 +1,4 @@
-//! `sidecar`, under its own name and the other one.
+//! The `sidecar` command, also started as `daprd`.
 
 use crate::harness::{Sandbox, free_port, get, http, set, stdout};
 use std::{net::TcpStream, os::unix::process::CommandExt};
@@ -10,13 +10,13 @@ fn one_write_and_one_read() {
     assert_eq!(set(port, "k", r#"{"v":1}"#), 204);
     assert_eq!(get(port, "k"), r#"{"v":1}"#);
     assert_eq!(http(port, "GET", "/v1.0/healthz", "").status, 204);
-    let (code, said) = running.stop();
-    assert_eq!(code, 0, "{said}");
-    assert!(said.contains("Daprd shutdown gracefully"), "{said}");
+    let (code, printed) = running.stop();
+    assert_eq!(code, 0, "{printed}");
+    assert!(printed.contains("Daprd shutdown gracefully"), "{printed}");
 }
 
 #[test]
-fn all_flags_of_the_reference_with_one_dash_or_two() {
+fn all_daprd_flags_are_accepted_with_one_dash_or_two() {
     let sandbox = Sandbox::new();
     let port = free_port().to_string();
     let mut command = sandbox.command(&[
@@ -111,7 +111,7 @@ fn all_flags_of_the_reference_with_one_dash_or_two() {
 }
 
 #[test]
-fn only_as_daprd_it_is_reached_from_everywhere() {
+fn only_daprd_listens_on_all_interfaces() {
     let sandbox = Sandbox::new();
     for (name, everywhere) in [("outrigger", false), ("daprd", true)] {
         let (http, metrics) = (free_port(), free_port());
@@ -126,7 +126,7 @@ fn only_as_daprd_it_is_reached_from_everywhere() {
         let mut running = crate::harness::start(command);
         running.until("dapr initialized");
         for port in [http, metrics] {
-            // Another address of this machine than the usual one.
+            // A local address other than 127.0.0.1.
             let reached = TcpStream::connect(("127.0.0.2", port)).is_ok();
             assert_eq!(reached, everywhere, "{name} at {port}");
         }
@@ -172,7 +172,7 @@ fn the_shutdown_api_drains_and_ends() {
     let sandbox = Sandbox::new();
     let (running, port) = sandbox.sidecar(&["--ephemeral"]);
     assert_eq!(http(port, "POST", "/v1.0/shutdown", "").status, 204);
-    let (code, said) = running.end();
-    assert_eq!(code, 0, "{said}");
-    assert!(said.contains("Shutdown requested via API"), "{said}");
+    let (code, printed) = running.end();
+    assert_eq!(code, 0, "{printed}");
+    assert!(printed.contains("Shutdown requested via API"), "{printed}");
 }

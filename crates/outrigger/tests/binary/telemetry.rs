@@ -27,7 +27,7 @@ impl TraceService for Collector {
     }
 }
 
-/// A collector that hands on what it gets.
+/// A gRPC collector that forwards the requests it receives to a channel.
 fn collector() -> (u16, Receiver<ExportTraceServiceRequest>) {
     let (send, receive) = channel();
     let port = free_port();
@@ -37,7 +37,7 @@ fn collector() -> (u16, Receiver<ExportTraceServiceRequest>) {
         let executor = hyper_util::rt::TokioExecutor::new();
         while let Ok((stream, _)) = listener.accept().await {
             let builder = hyper::server::conn::http2::Builder::new(executor.clone());
-            // How the exporter ends its connection is its own business.
+            // Connection errors of the exporter do not matter here.
             drop(builder.serve_connection(TokioIo::new(stream), service.clone()).await);
         }
     };
@@ -80,7 +80,7 @@ fn a_request_becomes_a_span_of_its_trace() {
     assert!(span.end_time_unix_nano >= span.start_time_unix_nano);
 }
 
-/// A collector over HTTP that hands on the path and the body of what it gets.
+/// An HTTP collector that forwards the path and body of each request to a channel.
 fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
     let (send, receive) = channel();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -101,8 +101,8 @@ fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
             }
             let mut body = vec![0; length];
             stream.read_exact(&mut body).unwrap();
-            let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
-            stream.get_mut().write_all(answer).unwrap();
+            let response = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+            stream.get_mut().write_all(response).unwrap();
             drop(send.send((path, body)));
         }
     });
@@ -144,10 +144,10 @@ fn metrics_are_served_and_can_be_switched_off() {
     let text = port.to_string();
     let (running, api) = sandbox.sidecar(&["--ephemeral", "--metrics-port", &text]);
     assert_eq!(set(api, "k", "1"), 204);
-    let answer = http(port, "GET", "/metrics", "");
-    assert_eq!(answer.status, 200);
-    assert!(answer.body.contains("dapr_http_server_request_count"), "{}", answer.body);
-    assert!(answer.body.contains(r#"app_id="app""#), "{}", answer.body);
+    let response = http(port, "GET", "/metrics", "");
+    assert_eq!(response.status, 200);
+    assert!(response.body.contains("dapr_http_server_request_count"), "{}", response.body);
+    assert!(response.body.contains(r#"app_id="app""#), "{}", response.body);
     drop(running);
     let (_running, _) =
         sandbox.sidecar(&["--ephemeral", "--metrics-port", &text, "--enable-metrics=false"]);

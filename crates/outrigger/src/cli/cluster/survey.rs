@@ -11,26 +11,26 @@ use outrigger_kernel::World;
 use serde_json::{Value, json};
 use std::io;
 
-/// A lifetime is wrong by as much as clocks differ.
+/// Largest clock skew that is not reported. Skew makes TTLs wrong by the same amount.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;
-/// A commit waits for a sync, and so does a heartbeat.
+/// Longest disk sync that is not reported. Commits and heartbeats both wait for a sync.
 const SYNC_MAX_US: u64 = 50_000;
 
-/// The members, as the node that is furthest ahead lists them.
-pub(in crate::cli) struct Survey(pub(in crate::cli) Vec<Surveyed>);
+/// The members of the cluster, as listed by the most up-to-date node.
+pub(in crate::cli) struct Survey(pub(in crate::cli) Vec<SurveyedNode>);
 
-pub(in crate::cli) struct Surveyed {
+pub(in crate::cli) struct SurveyedNode {
     pub(in crate::cli) member: Member,
-    /// Its status, and by how many milliseconds at least its clock differs from this machine's.
-    answer: Result<(NodeStatus, u64), String>,
+    /// The node's status, and a lower bound of its clock skew against this machine in milliseconds.
+    response: Result<(NodeStatus, u64), String>,
 }
 
 impl Survey {
     pub(in crate::cli) async fn take(file: &ClusterFile, context: &Context) -> io::Result<Self> {
         let (client, world) = (file.client(context.world.clone())?, &*context.world);
-        let ask = async |address: String| {
+        let query = async |address: String| {
             let sent = world.wall().0;
-            let answer = match status_of(&client, &address, world).await {
+            let response = match status_of(&client, &address, world).await {
                 Ok(Some(status)) => {
                     let time = status.time.0;
                     Ok((status, sent.saturating_sub(time).max(time.saturating_sub(world.wall().0))))
@@ -38,10 +38,11 @@ impl Survey {
                 Ok(None) => Err("it belongs to no cluster yet".to_owned()),
                 Err(error) => Err(format!("no answer: {error}")),
             };
-            (address, answer)
+            (address, response)
         };
-        let answers = join_all(file.addresses().into_iter().map(ask)).await;
-        let statuses = answers.iter().filter_map(|(_, answer)| Some(&answer.as_ref().ok()?.0));
+        let responses = join_all(file.addresses().into_iter().map(query)).await;
+        let statuses =
+            responses.iter().filter_map(|(_, response)| Some(&response.as_ref().ok()?.0));
         let newest = statuses.max_by_key(|status| (status.leader.is_some(), status.last_entry));
         let unknown = |address| Member { node: 0, address, is_voter: true };
         let members = newest.map_or_else(
@@ -50,15 +51,15 @@ impl Survey {
         );
         let mut nodes = Vec::new();
         for member in members {
-            let (_, mut answer) =
-                match answers.iter().find(|(address, _)| *address == member.address) {
+            let (_, mut response) =
+                match responses.iter().find(|(address, _)| *address == member.address) {
                     Some(known) => known.clone(),
-                    None => ask(member.address.clone()).await,
+                    None => query(member.address.clone()).await,
                 };
-            if answer.as_ref().is_ok_and(|(status, _)| status.node != member.node) {
-                answer = Err("another node has its address".to_owned());
+            if response.as_ref().is_ok_and(|(status, _)| status.node != member.node) {
+                response = Err("another node has its address".to_owned());
             }
-            nodes.push(Surveyed { member, answer });
+            nodes.push(SurveyedNode { member, response });
         }
         nodes.sort_by(|one, other| one.member.address.cmp(&other.member.address));
         Ok(Self(nodes))
@@ -73,7 +74,7 @@ impl Survey {
         leading.max().map(|(_, address)| address)
     }
 
-    /// The one node with this id or address.
+    /// The id of the node with this id or address; `None` unless exactly one node matches.
     pub(super) fn find(&self, name: &str) -> Option<u64> {
         let (id, address) = (u64::from_str_radix(name.trim(), 16).ok(), address(name));
         let members = self.0.iter().map(|node| &node.member);
@@ -83,7 +84,7 @@ impl Survey {
     }
 
     pub(super) fn rows(&self) -> Vec<Value> {
-        let row = |node: &Surveyed| {
+        let row = |node: &SurveyedNode| {
             let (Member { address, is_voter, .. }, status) = (&node.member, node.status());
             let leads = status.is_some() && self.leader() == Some(address);
             let is_known = node.member.node != 0;
@@ -104,14 +105,14 @@ impl Survey {
     }
 }
 
-impl Surveyed {
+impl SurveyedNode {
     fn status(&self) -> Option<&NodeStatus> {
-        self.answer.as_ref().ok().map(|(status, _)| status)
+        self.response.as_ref().ok().map(|(status, _)| status)
     }
 
-    /// The worst that is wrong with it.
+    /// The node's most serious problem, if it has one.
     pub(in crate::cli) fn problem(&self) -> Option<String> {
-        Some(match &self.answer {
+        Some(match &self.response {
             Err(why) => why.clone(),
             Ok((status, _)) if status.leader.is_none() => {
                 "it is in contact with no leader".to_owned()

@@ -1,5 +1,5 @@
-//! `outrigger config get|set|delete|history|rollback STORE ..`: the configuration that apps read, through a running
-//! runtime; before there is one, in the data folder itself.
+//! `outrigger config get|set|delete|history|rollback STORE ..`: the configuration that apps read. Goes through a
+//! running runtime, or directly to the data folder if none runs.
 
 use super::super::{
     Context, Outcome,
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::process::ExitCode;
 
 #[derive(Clone, Debug, clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ConfigCommand {
     /// Print the values of keys, or of all keys.
     Get {
         /// The store.
@@ -35,7 +35,7 @@ pub(super) enum Verb {
         #[arg(required = true, value_name = "KEY=VALUE")]
         pairs: Vec<String>,
         #[command(flatten)]
-        how: ChangeArgs,
+        options: ChangeArgs,
     },
     /// Delete keys, all in one commit. Their history stays.
     Delete {
@@ -44,11 +44,11 @@ pub(super) enum Verb {
         /// The keys.
         #[arg(required = true)]
         keys: Vec<String>,
-        /// Remove their history, too: their versions begin anew.
+        /// Also remove their history, so that their versions start over.
         #[arg(long)]
         forget: bool,
         #[command(flatten)]
-        how: ChangeArgs,
+        options: ChangeArgs,
     },
     /// Print the versions of a key, newest first.
     History {
@@ -61,7 +61,7 @@ pub(super) enum Verb {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Give a key an earlier value again, as a new version.
+    /// Restore an earlier value of a key, as a new version.
     Rollback {
         /// The store.
         store: String,
@@ -71,17 +71,17 @@ pub(super) enum Verb {
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
-        how: ChangeArgs,
+        options: ChangeArgs,
     },
 }
 
-/// What goes for every change.
+/// Options of all commands that change keys.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ChangeArgs {
     /// Change only while every key named has this version; 0 for no value.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
-    /// Why; kept with the history.
+    /// The reason for the change; stored in the history.
     #[arg(long, value_name = "TEXT", default_value = "")]
     note: String,
     #[command(flatten)]
@@ -90,10 +90,10 @@ pub(super) struct ChangeArgs {
     target: TargetArgs,
 }
 
-const STANDING: [Column; 3] =
+const ITEM_COLUMNS: [Column; 3] =
     [Column("KEY", "key"), Column("VALUE", "value"), Column("VERSION", "version")];
 
-const PAST: [Column; 6] = [
+const HISTORY_COLUMNS: [Column; 6] = [
     Column("VERSION", "version"),
     Column("AT", "at"),
     Column("AUTHOR", "author"),
@@ -102,52 +102,52 @@ const PAST: [Column; 6] = [
     Column("VALUE", "value"),
 ];
 
-pub(super) async fn run(verb: Verb, context: Context) -> Outcome {
-    match verb {
-        Verb::Get { store, keys, output, target } => {
+pub(super) async fn run(subcommand: ConfigCommand, context: Context) -> Outcome {
+    match subcommand {
+        ConfigCommand::Get { store, keys, output, target } => {
             let query: Vec<_> = keys.iter().map(|key| format!("key={}", segment(key))).collect();
             let path = format!("/v1.0/configuration/{}?{}", segment(&store), query.join("&"));
-            let client = target.client_of_store(Some(&store), &context)?;
+            let client = target.store_client(Some(&store), &context)?;
             let what = format!("reading the configuration in {store}");
-            let rows = item_rows(client.ask(Method::GET, &path, "", &what).await?);
+            let rows = item_rows(client.request_json(Method::GET, &path, "", &what).await?);
             if rows.is_empty() && !keys.is_empty() {
                 let what = format!("{store} has no value for {}", keys.join(", "));
                 return Err(Failure::new("OUTR-0022", Exit::NotFound, what));
             }
-            output::rows(output.form(), &STANDING, &rows);
+            output::rows(output.format(), &ITEM_COLUMNS, &rows);
         }
-        Verb::Set { store, pairs, how } => {
+        ConfigCommand::Set { store, pairs, options } => {
             let changes = pairs.iter().map(|pair| change(pair)).collect::<Result<_, _>>()?;
-            commit(&store, changes, &how, &context).await?;
+            commit(&store, changes, &options, &context).await?;
         }
-        Verb::Delete { store, keys, forget, how } => {
-            let how_far = if forget { "forget" } else { "delete" };
-            let changes = keys.iter().map(|key| json!({ "key": key, how_far: true })).collect();
-            commit(&store, changes, &how, &context).await?;
+        ConfigCommand::Delete { store, keys, forget, options } => {
+            let operation = if forget { "forget" } else { "delete" };
+            let changes = keys.iter().map(|key| json!({ "key": key, operation: true })).collect();
+            commit(&store, changes, &options, &context).await?;
         }
-        Verb::History { store, key, output, target } => {
-            let past = history(&target, &store, &key, &context).await?;
-            output::rows(output.form(), &PAST, &past);
+        ConfigCommand::History { store, key, output, target } => {
+            let versions = history(&target, &store, &key, &context).await?;
+            output::rows(output.format(), &HISTORY_COLUMNS, &versions);
         }
-        Verb::Rollback { store, key, to, mut how } => {
+        ConfigCommand::Rollback { store, key, to, mut options } => {
             let version = match to {
                 Some(version) => version,
                 None => {
-                    let past = history(&how.target, &store, &key, &context).await?;
-                    before(&past, &mut how).ok_or_else(|| {
+                    let versions = history(&options.target, &store, &key, &context).await?;
+                    previous_version(&versions, &mut options).ok_or_else(|| {
                         let what = format!("{key:?} never had another value than it has");
                         Failure::new("OUTR-0022", Exit::NotFound, what)
                     })?
                 }
             };
             let changes = vec![json!({ "key": key, "restore": version })];
-            commit(&store, changes, &how, &context).await?;
+            commit(&store, changes, &options, &context).await?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// `KEY=VALUE` as a change.
+/// Parses `KEY=VALUE` into a change.
 fn change(pair: &str) -> Result<Value, Failure> {
     let Some((key, value)) = pair.split_once('=') else {
         let what = format!("{pair:?} does not say what to set");
@@ -157,12 +157,12 @@ fn change(pair: &str) -> Result<Value, Failure> {
     Ok(json!({ "key": key, "value": String::from_utf8_lossy(&value) }))
 }
 
-/// The last version with another value than the present one, which must not change meanwhile.
-fn before(past: &[Value], how: &mut ChangeArgs) -> Option<u64> {
-    let (now, earlier) = past.split_first()?;
+/// The latest version whose value differs from the current one. Makes the change conditional on the current version.
+fn previous_version(versions: &[Value], options: &mut ChangeArgs) -> Option<u64> {
+    let (now, earlier) = versions.split_first()?;
     let version = |row: &Value| row["version"].as_str()?.parse::<u64>().ok();
     let present = if now["value"].is_null() { Some(0) } else { version(now) };
-    how.if_version = how.if_version.or(present);
+    options.if_version = options.if_version.or(present);
     let other = |row: &&Value| !row["value"].is_null() && row["value"] != now["value"];
     earlier.iter().find(other).and_then(version)
 }
@@ -173,11 +173,11 @@ async fn history(
     key: &str,
     context: &Context,
 ) -> Result<Vec<Value>, Failure> {
-    let client = target.client_of_store(Some(store), context)?;
+    let client = target.store_client(Some(store), context)?;
     let path = format!("/v1.0-alpha1/configuration/{}/{}/history", segment(store), segment(key));
     let what = format!("reading the history of {key:?} in {store}");
-    match client.ask(Method::GET, &path, "", &what).await? {
-        Value::Array(past) if !past.is_empty() => Ok(past),
+    match client.request_json(Method::GET, &path, "", &what).await? {
+        Value::Array(versions) if !versions.is_empty() => Ok(versions),
         _ => {
             let what = format!("{store} has never had a key {key:?}");
             Err(Failure::new("OUTR-0022", Exit::NotFound, what))
@@ -188,24 +188,24 @@ async fn history(
 async fn commit(
     store: &str,
     mut changes: Vec<Value>,
-    how: &ChangeArgs,
+    options: &ChangeArgs,
     context: &Context,
 ) -> Result<(), Failure> {
-    if let Some(version) = how.if_version {
+    if let Some(version) = options.if_version {
         changes.iter_mut().for_each(|change| change["ifVersion"] = version.into());
     }
     let author = context.environment.get("USER").unwrap_or_default();
-    let body = json!({ "changes": changes, "author": author, "note": how.note });
+    let body = json!({ "changes": changes, "author": author, "note": options.note });
     let path = format!("/v1.0-alpha1/configuration/{}", segment(store));
     let headers = [("content-type", "application/json")];
-    let client = how.target.client_of_store(Some(store), context)?;
-    let answer = client.send(Method::POST, &path, &headers, body.to_string()).await?;
-    let rows = item_rows(answer.json(&format!("changing the configuration in {store}"))?);
-    output::rows(how.output.form(), &STANDING, &rows);
+    let client = options.target.store_client(Some(store), context)?;
+    let response = client.send(Method::POST, &path, &headers, body.to_string()).await?;
+    let rows = item_rows(response.json(&format!("changing the configuration in {store}"))?);
+    output::rows(options.output.format(), &ITEM_COLUMNS, &rows);
     Ok(())
 }
 
-/// Items by key as rows.
+/// Converts a map of items by key into rows.
 fn item_rows(items: Value) -> Vec<Value> {
     let Value::Object(items) = items else { return Vec::new() };
     let row = |(key, mut item): (String, Value)| {

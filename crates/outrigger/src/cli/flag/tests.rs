@@ -1,6 +1,6 @@
-//! Flags that commands change, as the runtime reads them.
+//! Tests how the runtime evaluates flags after commands have changed them.
 
-use super::{made, read_steps, roll_out, switch_on};
+use super::{new_flag_notice, read_steps, roll_out, switch_on};
 use outrigger_configuration::flags::{Document, Flag, Target};
 use outrigger_kernel::Wall;
 use serde_json::{Value, json};
@@ -17,14 +17,14 @@ fn steps_are_percentages_and_times() {
 }
 
 #[test]
-fn a_slip_in_a_name_is_told() {
+fn a_likely_typo_in_a_new_name_is_reported() {
     let all = ["new-checkout", "new-chekout", "search"];
-    assert!(made("new-chekout", all.into_iter()).contains("did you mean new-checkout?"));
-    assert_eq!(made("dark", all.into_iter()), "dark is a new flag");
+    assert!(new_flag_notice("new-chekout", all.into_iter()).contains("did you mean new-checkout?"));
+    assert_eq!(new_flag_notice("dark", all.into_iter()), "dark is a new flag");
 }
 
 #[test]
-fn on_means_on_for_a_plain_switch_only() {
+fn on_changes_the_default_of_a_plain_switch_only() {
     let on = |mut flag| {
         switch_on(&mut flag);
         flag
@@ -49,7 +49,7 @@ fn served(flag: &Value) -> usize {
 }
 
 #[test]
-fn each_command_does_what_it_says_after_any_other() {
+fn each_command_takes_effect_after_any_other() {
     let steps = || read_steps("5%:10m,25%:1h,100%").unwrap();
     let few = 20..100;
     let mut flag = json!({});
@@ -68,7 +68,7 @@ fn each_command_does_what_it_says_after_any_other() {
 }
 
 #[test]
-fn a_roll_out_leaves_the_others_another_variant() {
+fn a_roll_out_makes_another_variant_the_default() {
     let default = |mut flag: Value, variant| {
         roll_out(&mut flag, variant, Vec::new());
         flag["default"].clone()

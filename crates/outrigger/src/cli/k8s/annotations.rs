@@ -3,7 +3,7 @@
 use super::invalid;
 use crate::{
     failure::Failure,
-    settings::{Layers, Origin, catalogue::Shape, row},
+    settings::{Layers, Origin, catalogue::ValueType, row},
 };
 use outrigger_resources::spellings;
 use serde_json::Value;
@@ -38,7 +38,7 @@ const SETTINGS: [(&str, &str); 25] = [
     ("block-shutdown-duration", "shutdown.block"),
 ];
 
-/// Annotations by their names without `dapr.io/`. Each is taken once; those that remain have no effect.
+/// Annotations by name, without `dapr.io/`. Reading one removes it, so the remaining ones have no effect.
 pub(super) struct Annotations {
     values: BTreeMap<String, String>,
     known: Vec<String>,
@@ -50,7 +50,8 @@ impl Annotations {
         enabled.is_some_and(|text| spellings::switch(&text).unwrap_or(false))
     }
 
-    /// Also quotes the values in `pod`, since Kubernetes refuses `dapr.io/app-port: 8080`.
+    /// Reads the annotations of `pod`, and quotes their values in it, since Kubernetes rejects `dapr.io/app-port:
+    /// 8080`.
     pub(super) fn of(pod: &mut Value) -> Result<Self, Failure> {
         let mut values = BTreeMap::new();
         let all = pod.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
@@ -108,7 +109,7 @@ impl Annotations {
         Ok(pairs?.unwrap_or_default())
     }
 
-    /// The flags of the sidecar, and the settings that they come to. `workload` is the default of the app id.
+    /// The sidecar's flags, and the resulting settings. `workload` is the default app id.
     pub(super) fn flags(&mut self, workload: &str) -> Result<(Vec<String>, Layers), Failure> {
         let (mut flags, mut layers) = (Vec::new(), Layers::default());
         for (name, key) in SETTINGS {
@@ -120,7 +121,7 @@ impl Annotations {
                 (_, None) => continue,
             };
             let setting = row(key);
-            let values = value.split(|c| c == ',' && setting.shape == Shape::List);
+            let values = value.split(|c| c == ',' && setting.value_type == ValueType::List);
             let values: Vec<String> = values.map(|value| value.trim().to_owned()).collect();
             flags.push(format!("--{}={}", setting.flag, values.join(",")));
             layers.set(setting, values, Origin::Flag(setting.flag.to_owned())).map_err(

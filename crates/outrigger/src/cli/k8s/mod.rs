@@ -18,11 +18,11 @@ const STORE: &str = "outrigger://outrigger-0.outrigger.$(NAMESPACE).svc:50002,\
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct K8sArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: K8sCommand,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum K8sCommand {
     /// Print a manifest with the sidecar added to each pod that has dapr.io/enabled.
     Inject(InjectArgs),
 }
@@ -42,7 +42,7 @@ struct InjectArgs {
     secret: String,
 }
 
-pub(super) fn run(K8sArgs { verb: Verb::Inject(args) }: &K8sArgs) -> Outcome {
+pub(super) fn run(K8sArgs { subcommand: K8sCommand::Inject(args) }: &K8sArgs) -> Outcome {
     if !args.store.starts_with("outrigger://") {
         return Err(Failure::new("OUTR-0001", Exit::Usage, "the store of a sidecar is a cluster")
             .at("--store")
@@ -73,7 +73,7 @@ pub(super) fn run(K8sArgs { verb: Verb::Inject(args) }: &K8sArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Answers how many sidecars were added or replaced.
+/// Returns the number of sidecars that were added or replaced.
 fn inject(object: &mut Value, args: &InjectArgs) -> Result<usize, Failure> {
     let kind = object["kind"]
         .as_str()

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 
 /// Dapr's name, so that commands and dashboards keep working.
 const CONTAINER: &str = "daprd";
-/// The names of the volumes; the first two are those of their ConfigMaps too.
+/// Volume names; the first two are also the names of their ConfigMaps.
 pub(super) const RESOURCES: &str = "outrigger-resources";
 pub(super) const CONFIG: &str = "outrigger-config";
 const SCRATCH: &str = "outrigger-scratch";
@@ -181,7 +181,7 @@ fn environment(annotations: &mut Annotations, args: &InjectArgs) -> Result<Vec<V
     Ok(env)
 }
 
-/// Adds the sidecar's volumes to the pod, and mounts them and those that the annotations name.
+/// Adds the sidecar's volumes to the pod, and mounts them together with the volumes that annotations name.
 fn mount(
     spec: &mut Value,
     sidecar: &mut Value,
@@ -223,7 +223,7 @@ fn mount(
     Ok(())
 }
 
-/// The list at `key`, which is made if there is none.
+/// The list at `key`, which is created if it is missing.
 fn list<'a>(object: &'a mut Value, key: &str) -> Result<&'a mut Vec<Value>, Failure> {
     let object = object
         .as_object_mut()

@@ -7,16 +7,16 @@
 //!      +-- again, where it is an election
 //! ```
 //!
-//! The lifetime is counted from before the renewal was sent. After two thirds of it without an answer the command is asked to end, and
-//! it is ended after nine tenths: the next holder's command never meets this one, as long as this process is not paused itself. Against
-//! that, the fencing token helps, which the command has in its environment.
+//! The TTL counts from before the renewal was sent. After two thirds of it without a response the command gets SIGTERM,
+//! and after nine tenths SIGKILL. So it never overlaps with the next holder's command, unless this process is paused.
+//! The fencing token in the command's environment covers that case.
 
 use super::{super::output, LockName, Outcome};
 use crate::{
     client::{Client, segment},
     failure::{Exit, Failure},
     lifecycle::signals::{SignalRequest, Signals},
-    supervise::{self, Ending, Process},
+    supervise::{self, ExitInfo, Process},
 };
 use http::{Method, StatusCode};
 use outrigger_coordination::WAIT_MAX;
@@ -24,11 +24,11 @@ use outrigger_kernel::{Mono, TokioWorld, World};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// How much longer than it waits a request may take.
-pub(super) const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
-/// The pause before a runtime or a store that does not answer is asked again.
+/// Time that a request may take in addition to its wait for the lock.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay before a retry when the runtime or its store is unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// How long a command has to end when a signal asks for it.
+/// Grace period of the command after a signal.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Whether to queue again after the lock was lost.
@@ -38,62 +38,66 @@ pub(super) enum Requeue {
     No,
 }
 
-/// What to hold, and what to run meanwhile.
+/// The lock to hold, and the command to run meanwhile.
 #[derive(Debug)]
-pub(super) struct Holding {
-    pub(super) which: LockName,
+pub(super) struct LockedCommand {
+    pub(super) lock_name: LockName,
     pub(super) owner: String,
     pub(super) ttl: Duration,
-    /// How long to stand in line; `None` for as long as it takes.
+    /// How long to wait in the queue; `None` for no limit.
     pub(super) wait: Option<Duration>,
-    pub(super) again: Requeue,
+    pub(super) requeue: Requeue,
     pub(super) command: Vec<String>,
 }
 
-/// The lock, as far as its holder knows.
+/// A lock that was granted to this process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lock {
     pub(super) token: u64,
-    /// When what was last answered had been asked.
-    asked_at: Mono,
+    /// When the last successful request was sent. The TTL counts from then.
+    sent_at: Mono,
 }
 
-/// Why the lock's holder is unknown.
+/// A request for the lock has failed, so its holder is unknown.
 struct LockError {
     failure: Failure,
-    /// Whether it may be over in a moment.
-    passes: bool,
+    /// Whether a retry may succeed.
+    is_transient: bool,
 }
 
-/// How one time of holding the lock ended.
+/// How one period of holding the lock ended.
 enum HoldEnd {
-    Ended(Ending),
+    Ended(ExitInfo),
     Lost(&'static str),
     Signal(SignalRequest),
 }
 
-pub(super) async fn run(holding: &Holding, client: &Client, world: &Arc<TokioWorld>) -> Outcome {
+pub(super) async fn run(
+    holding: &LockedCommand,
+    client: &Client,
+    world: &Arc<TokioWorld>,
+) -> Outcome {
     let mut signals = Signals::install()?;
     loop {
         let lock = tokio::select! {
             lock = holding.take(client, &**world) => lock?,
-            asked = signals.end() => return Ok(asked.exit().into()),
+            signal = signals.end() => return Ok(signal.exit().into()),
         };
-        let (over, released) = holding.work(client, world, lock, &mut signals).await?;
-        match over {
+        let (end_reason, released) = holding.run_command(client, world, lock, &mut signals).await?;
+        match end_reason {
             HoldEnd::Ended(ending) => return Ok(Exit::App(ending.exit_code()).into()),
-            HoldEnd::Signal(asked) => return Ok(asked.exit().into()),
-            HoldEnd::Lost(why) if holding.again == Requeue::Yes => {
+            HoldEnd::Signal(signal) => return Ok(signal.exit().into()),
+            HoldEnd::Lost(why) if holding.requeue == Requeue::Yes => {
                 let next = if released {
                     "standing again"
                 } else {
                     "standing again when its time is over"
                 };
-                let LockName { store, resource } = &holding.which;
+                let LockName { store, resource } = &holding.lock_name;
                 output::note(&format!("{resource} of {store} is lost: {why}; {next}"));
             }
             HoldEnd::Lost(why) => {
-                let LockName { store, resource } = &holding.which;
+                let LockName { store, resource } = &holding.lock_name;
                 let what = format!("{resource} of {store} was lost, and the command ended");
                 return Err(Failure::new("OUTR-0035", Exit::Conflict, what).why(why));
             }
@@ -101,60 +105,60 @@ pub(super) async fn run(holding: &Holding, client: &Client, world: &Arc<TokioWor
     }
 }
 
-impl Holding {
+impl LockedCommand {
     /// Waits in the queue until the lock is granted.
     pub(super) async fn take(&self, client: &Client, world: &dyn World) -> Result<Lock, Failure> {
         let until = self.wait.map(|wait| world.mono().plus(wait));
         let mut reported = false;
         loop {
-            // All the time in one request: with the next one it would stand at the end of the line.
+            // The whole wait in one request: a new request would start at the end of the queue.
             let wait = until.map_or(WAIT_MAX, |until| until.since(world.mono()));
             match self.wait_in_queue(client, world, wait).await {
                 Ok(Some(lock)) => return Ok(lock),
                 Ok(None) => reported = false,
-                Err(trouble) if trouble.passes && self.again == Requeue::Yes => {
+                Err(error) if error.is_transient && self.requeue == Requeue::Yes => {
                     if !std::mem::replace(&mut reported, true) {
                         output::note(&format!(
                             "{}\nstanding again until that is over",
-                            trouble.failure
+                            error.failure
                         ));
                     }
                     world.sleep(RETRY_AFTER).await;
                 }
-                // Without a time to wait before, there is none now.
-                Err(trouble) => return Err(trouble.failure),
+                // A permanent error, or no election: no retry.
+                Err(error) => return Err(error.failure),
             }
             if until.is_some_and(|until| world.mono() >= until) {
-                return Err(self.which.lock_unavailable());
+                return Err(self.lock_name.lock_unavailable());
             }
         }
     }
 
-    /// Stands in line for `wait`; `None` when the lock was not to be had, or is lost again.
+    /// Waits in the queue for up to `wait`; `None` if the lock was not granted, or is already lost again.
     async fn wait_in_queue(
         &self,
         client: &Client,
         world: &dyn World,
         wait: Duration,
     ) -> Result<Option<Lock>, LockError> {
-        let asked = self.asked(&[("waitInSeconds", json!(wait.as_secs_f64()))]);
-        let LockName { store, resource } = &self.which;
+        let body = self.request_body(&[("waitInSeconds", json!(wait.as_secs_f64()))]);
+        let LockName { store, resource } = &self.lock_name;
         let path = format!("/v1.0-alpha1/lock/{}", segment(store));
-        let request = client.within(wait + ANSWERED_WITHIN);
-        let answer = request.send(Method::POST, &path, &[], asked).await;
-        let answer = answer.map_err(|failure| LockError { failure, passes: true })?;
+        let request = client.within(wait + RESPONSE_TIMEOUT);
+        let response = request.send(Method::POST, &path, &[], body).await;
+        let response = response.map_err(|failure| LockError { failure, is_transient: true })?;
         let busy =
-            answer.status.is_server_error() || answer.status == StatusCode::TOO_MANY_REQUESTS;
-        let reply = answer.json(&format!("taking {resource} of {store}")).map_err(|failure| {
-            // A store that is not configured will not be in a moment.
-            let passes = busy && failure.exit() != Exit::NotFound;
-            LockError { failure, passes }
+            response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS;
+        let reply = response.json(&format!("taking {resource} of {store}")).map_err(|failure| {
+            // A store that is not configured is a permanent error.
+            let is_transient = busy && failure.exit() != Exit::NotFound;
+            LockError { failure, is_transient }
         })?;
         let Some(token) = reply["fencingToken"].as_u64() else { return Ok(None) };
-        // A lock given after a wait lives from then on; counting from the answer would be too long by its way back. So the
-        // first thing is to renew it, which says when it ends.
-        let lock = Lock { token, asked_at: world.mono() };
-        while world.mono() < lock.asked_at.plus(self.ttl) {
+        // The TTL starts at the grant, so counting from the response would overestimate it by the response's latency.
+        // An immediate renewal gives a safe start time.
+        let lock = Lock { token, sent_at: world.mono() };
+        while world.mono() < lock.sent_at.plus(self.ttl) {
             match self.renew(client, world, lock).await {
                 Ok(renewed) => return Ok(renewed),
                 Err(_) => world.sleep(RETRY_AFTER).await,
@@ -163,8 +167,9 @@ impl Holding {
         Ok(None)
     }
 
-    /// Runs the command until it ends, the lock is lost or a signal comes. Answers whether the lock is free again.
-    async fn work(
+    /// Runs the command until it exits, the lock is lost or a signal arrives. Also returns whether the lock was
+    /// released.
+    async fn run_command(
         &self,
         client: &Client,
         world: &Arc<TokioWorld>,
@@ -180,34 +185,39 @@ impl Holding {
                 return Err(failure);
             }
         };
-        let over = tokio::select! {
+        let end_reason = tokio::select! {
             ending = process.wait() => HoldEnd::Ended(ending),
-            why = self.keep(client, &**world, &mut kept) => HoldEnd::Lost(why),
-            asked = signals.end() => HoldEnd::Signal(asked),
+            why = self.keep_renewed(client, &**world, &mut kept) => HoldEnd::Lost(why),
+            signal = signals.end() => HoldEnd::Signal(signal),
         };
-        match over {
+        match end_reason {
             HoldEnd::Ended(_) => {}
-            // Kept while the command ends.
+            // Keep renewing the lock while the command stops.
             HoldEnd::Signal(_) => {
                 tokio::select! {
                     _ = process.stop(GRACE) => {}
-                    _ = self.keep(client, &**world, &mut kept) => {}
+                    _ = self.keep_renewed(client, &**world, &mut kept) => {}
                 }
                 drop(process);
             }
             HoldEnd::Lost(_) => {
-                let end = kept.asked_at.plus(self.ttl / 10 * 9);
+                let end = kept.sent_at.plus(self.ttl / 10 * 9);
                 process.stop(end.since(world.mono())).await;
             }
         }
-        Ok((over, self.release(client, lock.token).await))
+        Ok((end_reason, self.release(client, lock.token).await))
     }
 
-    /// Renews the lock for as long as that works; answers why it does not any more.
-    async fn keep(&self, client: &Client, world: &dyn World, lock: &mut Lock) -> &'static str {
+    /// Renews the lock until that fails, and returns the reason.
+    async fn keep_renewed(
+        &self,
+        client: &Client,
+        world: &dyn World,
+        lock: &mut Lock,
+    ) -> &'static str {
         loop {
             let third = self.ttl / 3;
-            let next = lock.asked_at.plus(third);
+            let next = lock.sent_at.plus(third);
             let rest = next.since(world.mono());
             if !rest.is_zero() {
                 self.watch(client, world, lock.token, rest).await;
@@ -219,7 +229,7 @@ impl Holding {
                         break;
                     }
                     Ok(None) => return "it has another holder",
-                    Err(_) if world.mono() >= lock.asked_at.plus(third * 2) => {
+                    Err(_) if world.mono() >= lock.sent_at.plus(third * 2) => {
                         return "it could not be renewed";
                     }
                     Err(_) => world.sleep(RETRY_AFTER).await,
@@ -231,9 +241,10 @@ impl Holding {
     /// Waits for `time`, or until the lock has another holder.
     async fn watch(&self, client: &Client, world: &dyn World, token: u64, time: Duration) {
         let until = world.mono().plus(time);
-        let path = self.which.path();
+        let path = self.lock_name.path();
         let path = format!("{path}?after={token}&waitInSeconds={}", time.as_secs_f64());
-        let reply = client.within(time).ask(Method::GET, &path, "", "").await.unwrap_or_default();
+        let reply =
+            client.within(time).request_json(Method::GET, &path, "", "").await.unwrap_or_default();
         let holders = reply["holders"].as_array();
         let lost = holders.is_some_and(|all| !all.iter().any(|one| one["fencingToken"] == token));
         if !lost {
@@ -248,33 +259,38 @@ impl Holding {
         world: &dyn World,
         lock: Lock,
     ) -> Result<Option<Lock>, Failure> {
-        let asked_at = world.mono();
-        let asked = self.asked(&[("fencingToken", json!(lock.token))]);
-        let path = format!("/v1.0-alpha1/lock/{}/renew", segment(&self.which.store));
-        let reply = client.within(self.ttl / 6).ask(Method::POST, &path, asked, "renewing").await?;
-        Ok((reply["success"] == true).then_some(Lock { asked_at, ..lock }))
+        let sent_at = world.mono();
+        let body = self.request_body(&[("fencingToken", json!(lock.token))]);
+        let path = format!("/v1.0-alpha1/lock/{}/renew", segment(&self.lock_name.store));
+        let reply =
+            client.within(self.ttl / 6).request_json(Method::POST, &path, body, "renewing").await?;
+        Ok((reply["success"] == true).then_some(Lock { sent_at, ..lock }))
     }
 
     async fn release(&self, client: &Client, token: u64) -> bool {
-        let asked = self.asked(&[("fencingToken", json!(token))]);
-        let path = format!("/v1.0-alpha1/unlock/{}", segment(&self.which.store));
-        client.within(ANSWERED_WITHIN).ask(Method::POST, &path, asked, "releasing").await.is_ok()
+        let body = self.request_body(&[("fencingToken", json!(token))]);
+        let path = format!("/v1.0-alpha1/unlock/{}", segment(&self.lock_name.store));
+        client
+            .within(RESPONSE_TIMEOUT)
+            .request_json(Method::POST, &path, body, "releasing")
+            .await
+            .is_ok()
     }
 
-    fn asked(&self, more: &[(&str, Value)]) -> String {
-        let mut asked = json!({
-            "resourceId": self.which.resource,
+    fn request_body(&self, more: &[(&str, Value)]) -> String {
+        let mut body = json!({
+            "resourceId": self.lock_name.resource,
             "lockOwner": self.owner,
             "expiryInSeconds": self.ttl.as_secs_f64(),
         });
         for (name, value) in more {
-            asked[*name] = value.clone();
+            body[*name] = value.clone();
         }
-        asked.to_string()
+        body.to_string()
     }
 
     fn command(&self, token: u64) -> supervise::Command {
-        let lock = format!("{}/{}", self.which.store, segment(&self.which.resource));
+        let lock = format!("{}/{}", self.lock_name.store, segment(&self.lock_name.resource));
         let env = BTreeMap::from([
             ("OUTRIGGER_FENCING_TOKEN".to_owned(), token.to_string()),
             ("OUTRIGGER_IF_FENCE".to_owned(), format!("{lock}; token={token}")),

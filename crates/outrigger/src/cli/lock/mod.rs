@@ -1,6 +1,6 @@
 //! `outrigger lock take | run | status | release` and `outrigger elect`: locks, as the app beside the runtime sees them.
 //!
-//! `run` and `elect` keep a lock while a command runs ([`held`]); the rest is one call each.
+//! `run` and `elect` hold a lock while a command runs ([`held`]); the other commands make one request each.
 
 mod held;
 #[cfg(test)]
@@ -15,7 +15,7 @@ use crate::{
     client::{Client, segment},
     failure::{Exit, Failure},
 };
-use held::{Holding, Requeue};
+use held::{LockedCommand, Requeue};
 use http::Method;
 use outrigger_coordination::WAIT_MAX;
 use serde_json::{Value, json};
@@ -25,10 +25,10 @@ use std::{process::ExitCode, time::Duration};
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct LockArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: LockCommand,
 }
 
-/// Which lock.
+/// The lock to work on.
 #[derive(Clone, Debug, clap::Args)]
 struct LockName {
     /// The lock store.
@@ -38,18 +38,18 @@ struct LockName {
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Verb {
+enum LockCommand {
     /// Take a lock for a while, and print its fencing token.
     Take {
         #[command(flatten)]
-        which: LockName,
-        /// The owner: the name that it is released by.
+        lock_name: LockName,
+        /// The owner's name, which is needed to release the lock.
         #[arg(long, value_name = "NAME")]
         owner: String,
         /// Hold it for this time.
         #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "30s")]
         ttl: Duration,
-        /// Stand in line for it for this time.
+        /// Wait in the queue for this time.
         #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "0s")]
         wait: Duration,
         #[command(flatten)]
@@ -60,8 +60,8 @@ enum Verb {
     /// Hold a lock while a command runs, and end the command should the lock be lost.
     Run {
         #[command(flatten)]
-        which: LockName,
-        /// Stand in line for it for this time [default: as long as it takes].
+        lock_name: LockName,
+        /// Wait in the queue for this time [default: no limit].
         #[arg(long, value_name = "TIME", value_parser = seconds)]
         wait: Option<Duration>,
         #[command(flatten)]
@@ -70,7 +70,7 @@ enum Verb {
     /// Show who holds a lock, and who waits for it.
     Status {
         #[command(flatten)]
-        which: LockName,
+        lock_name: LockName,
         #[command(flatten)]
         output: OutputArgs,
         #[command(flatten)]
@@ -79,11 +79,11 @@ enum Verb {
     /// Release a lock.
     Release {
         #[command(flatten)]
-        which: LockName,
-        /// Whose it is.
+        lock_name: LockName,
+        /// The owner of the lock.
         #[arg(long, value_name = "NAME", required_unless_present = "force")]
         owner: Option<String>,
-        /// Take it from all holders.
+        /// Release it for all holders.
         #[arg(long, conflicts_with = "owner")]
         force: bool,
         #[command(flatten)]
@@ -93,22 +93,22 @@ enum Verb {
 
 /// Run a command in one of several processes: the elected one.
 ///
-/// Started on several, it runs on one; when that dies, hangs or is cut off, the next one takes over within the lifetime of the lock.
-/// A process that loses the lock of the election ends its command and waits for it again.
+/// Of several processes started with it, one runs the command; when that process dies, hangs or is cut off, the next
+/// takes over within the lock's TTL. A process that loses the lock stops its command and queues again.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ElectArgs {
     #[command(flatten)]
-    which: LockName,
+    lock_name: LockName,
     #[command(flatten)]
     holding: HoldingArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 struct HoldingArgs {
-    /// Under which name to hold it [default: the command and its process id].
+    /// The owner's name [default: the command and its process id].
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
-    /// Lifetime of the lock: renewed at a third of it, and how long others wait for one that has died.
+    /// TTL of the lock: it is renewed after a third of it, and others wait this long for a holder that has died.
     #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "15s")]
     ttl: Duration,
     #[command(flatten)]
@@ -118,17 +118,17 @@ struct HoldingArgs {
     command: Vec<String>,
 }
 
-/// The shortest lifetime under which a command is run: it has to be asked to end, and end, within a part of that.
+/// The shortest TTL for running a command, which has to be signalled and exit within a fraction of it.
 const TTL_MIN: Duration = Duration::from_secs(1);
 const TTL_MAX: Duration = Duration::from_secs(86_400);
 
 impl HoldingArgs {
     fn holding(
         self,
-        which: LockName,
+        lock_name: LockName,
         wait: Option<Duration>,
-        again: Requeue,
-    ) -> Result<Holding, Failure> {
+        requeue: Requeue,
+    ) -> Result<LockedCommand, Failure> {
         if !(TTL_MIN..=TTL_MAX).contains(&self.ttl) {
             let what = format!("a command runs under a lock of 1s to 24h, not of {:?}", self.ttl);
             return Err(Failure::new("OUTR-0001", Exit::Usage, what));
@@ -138,53 +138,57 @@ impl HoldingArgs {
             .first()
             .map_or("", |program| program.rsplit('/').next().unwrap_or(program));
         let owner = self.owner.unwrap_or_else(|| format!("{name}-{}", std::process::id()));
-        Ok(Holding { which, owner, ttl: self.ttl, wait, again, command: self.command })
+        Ok(LockedCommand { lock_name, owner, ttl: self.ttl, wait, requeue, command: self.command })
     }
 }
 
 pub(super) async fn run(args: LockArgs, context: Context) -> Outcome {
-    match args.verb {
-        Verb::Take { which, owner, ttl, wait, output, target } => {
+    match args.subcommand {
+        LockCommand::Take { lock_name, owner, ttl, wait, output, target } => {
             let body = json!({
-                "resourceId": which.resource, "lockOwner": owner,
+                "resourceId": lock_name.resource, "lockOwner": owner,
                 "expiryInSeconds": ttl.as_secs_f64(), "waitInSeconds": wait.as_secs_f64(),
             });
-            // What --timeout gives to an answer it does not take from the wait.
-            let time = target.port.timeout.max(wait.min(WAIT_MAX) + held::ANSWERED_WITHIN);
+            // The wait for the lock may exceed --timeout.
+            let time = target.port.timeout.max(wait.min(WAIT_MAX) + held::RESPONSE_TIMEOUT);
             let client = target.client(&context)?.within(time);
-            let taken = which.post(&client, "lock", &body).await?;
+            let taken = lock_name.post(&client, "lock", &body).await?;
             if taken["success"] != true {
-                return Err(which.lock_unavailable());
+                return Err(lock_name.lock_unavailable());
             }
             let token = taken["fencingToken"].to_string();
-            match output.form() {
+            match output.format() {
                 OutputFormat::Table | OutputFormat::Name => output::line(&token),
-                form => output::rows(form, &[], &[taken]),
+                format => output::rows(format, &[], &[taken]),
             }
         }
-        Verb::Run { which, wait, holding } => {
+        LockCommand::Run { lock_name, wait, holding } => {
             let client = holding.target.client(&context)?;
-            let holding = holding.holding(which, wait, Requeue::No)?;
+            let holding = holding.holding(lock_name, wait, Requeue::No)?;
             return held::run(&holding, &client, &context.world).await;
         }
-        Verb::Status { which, output, target } => {
+        LockCommand::Status { lock_name, output, target } => {
             let client = target.client(&context)?;
-            let reply = client.ask(Method::GET, &which.path(), "", &which.what()).await?;
-            output::rows(output.form(), &STANDING, &status_rows(&reply));
+            let reply =
+                client.request_json(Method::GET, &lock_name.path(), "", &lock_name.what()).await?;
+            output::rows(output.format(), &STATUS_COLUMNS, &status_rows(&reply));
         }
-        Verb::Release { which, owner: None, target, .. } => {
-            let what = format!("releasing {} of {}", which.resource, which.store);
-            target.client(&context)?.ask(Method::DELETE, &which.path(), "", &what).await?;
+        LockCommand::Release { lock_name, owner: None, target, .. } => {
+            let what = format!("releasing {} of {}", lock_name.resource, lock_name.store);
+            target
+                .client(&context)?
+                .request_json(Method::DELETE, &lock_name.path(), "", &what)
+                .await?;
         }
-        Verb::Release { which, owner, target, .. } => {
-            let body = json!({ "resourceId": which.resource, "lockOwner": owner });
-            let answer = which.post(&target.client(&context)?, "unlock", &body).await?;
-            let why = match answer["status"].as_u64() {
+        LockCommand::Release { lock_name, owner, target, .. } => {
+            let body = json!({ "resourceId": lock_name.resource, "lockOwner": owner });
+            let response = lock_name.post(&target.client(&context)?, "unlock", &body).await?;
+            let why = match response["status"].as_u64() {
                 Some(0) => return Ok(ExitCode::SUCCESS),
                 Some(1) => "it is free",
                 _ => "others hold it",
             };
-            let what = format!("{} of {} is not released", which.resource, which.store);
+            let what = format!("{} of {} is not released", lock_name.resource, lock_name.store);
             return Err(Failure::new("OUTR-0035", Exit::Conflict, what).why(why));
         }
     }
@@ -193,12 +197,12 @@ pub(super) async fn run(args: LockArgs, context: Context) -> Outcome {
 
 pub(super) async fn elect(args: ElectArgs, context: Context) -> Outcome {
     let client = args.holding.target.client(&context)?;
-    let holding = args.holding.holding(args.which, None, Requeue::Yes)?;
+    let holding = args.holding.holding(args.lock_name, None, Requeue::Yes)?;
     held::run(&holding, &client, &context.world).await
 }
 
 impl LockName {
-    /// The path of the lock itself.
+    /// The API path of the lock.
     fn path(&self) -> String {
         format!("/v1.0-alpha1/lock/{}/{}", segment(&self.store), segment(&self.resource))
     }
@@ -207,9 +211,9 @@ impl LockName {
         format!("the lock {} of {}", self.resource, self.store)
     }
 
-    async fn post(&self, client: &Client, verb: &str, body: &Value) -> Result<Value, Failure> {
-        let path = format!("/v1.0-alpha1/{verb}/{}", segment(&self.store));
-        client.ask(Method::POST, &path, body.to_string(), &self.what()).await
+    async fn post(&self, client: &Client, action: &str, body: &Value) -> Result<Value, Failure> {
+        let path = format!("/v1.0-alpha1/{action}/{}", segment(&self.store));
+        client.request_json(Method::POST, &path, body.to_string(), &self.what()).await
     }
 
     fn lock_unavailable(&self) -> Failure {
@@ -220,7 +224,7 @@ impl LockName {
     }
 }
 
-const STANDING: [Column; 5] = [
+const STATUS_COLUMNS: [Column; 5] = [
     Column("OWNER", "owner"),
     Column("STATE", "stands"),
     Column("TOKEN", "token"),
@@ -228,7 +232,7 @@ const STANDING: [Column; 5] = [
     Column("UNTIL", "until"),
 ];
 
-/// The owners of a lock, then the waiting ones.
+/// Rows for the holders of a lock, then for its waiters.
 fn status_rows(reply: &Value) -> Vec<Value> {
     let holders = output::items(&reply["holders"]).iter().map(|holder| {
         json!({

@@ -1,8 +1,8 @@
-//! What the commands make of a runtime's answers, one by one.
+//! Tests how the lock commands handle scripted responses of a runtime.
 
 use super::{
     LockName,
-    held::{Holding, Requeue},
+    held::{LockedCommand, Requeue},
 };
 use crate::client::Client;
 use outrigger_kernel::TokioWorld;
@@ -13,20 +13,20 @@ use tokio::{
     net::TcpListener,
 };
 
-const GIVEN: &str = r#"{"success":true,"fencingToken":7}"#;
+const GRANTED: &str = r#"{"success":true,"fencingToken":7}"#;
 
-/// A runtime that gives these answers, one to each request, and then is gone.
-async fn runtime(answers: Vec<(u16, &'static str)>) -> u16 {
+/// A mock runtime that sends these responses, one per request, and then stops listening.
+async fn runtime(responses: Vec<(u16, &'static str)>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     #[expect(clippy::disallowed_methods, reason = "a test's own task")]
     tokio::spawn(async move {
-        // It leaves connections open, but takes one request through each.
+        // Connections stay open, but each serves only one request.
         let mut open = Vec::new();
-        for (status, body) in answers {
+        for (status, body) in responses {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = Vec::new();
-            // The bodies end with the object that they are.
+            // Every request body is a JSON object, so it ends with a brace.
             while !request.ends_with(b"}") {
                 assert!(stream.read_buf(&mut request).await.unwrap() > 0);
             }
@@ -43,15 +43,15 @@ async fn runtime(answers: Vec<(u16, &'static str)>) -> u16 {
     port
 }
 
-/// What taking the lock comes to: its token, or the failure.
-async fn take(again: Requeue, answers: Vec<(u16, &'static str)>) -> Result<u64, String> {
+/// Takes the lock; returns its token, or the failure.
+async fn take(requeue: Requeue, responses: Vec<(u16, &'static str)>) -> Result<u64, String> {
     let world = TokioWorld::new();
-    let port = runtime(answers).await;
+    let port = runtime(responses).await;
     let client = Client::new(port, None, Duration::from_secs(5), Arc::clone(&world) as _);
-    let which = LockName { store: "s".to_owned(), resource: "r".to_owned() };
+    let lock_name = LockName { store: "s".to_owned(), resource: "r".to_owned() };
     let owner = "o".to_owned();
     let (ttl, command) = (Duration::from_secs(5), Vec::new());
-    let holding = Holding { which, owner, ttl, wait: None, again, command };
+    let holding = LockedCommand { lock_name, owner, ttl, wait: None, requeue, command };
     let taken = holding.take(&client, &*world);
     let taken = within(&*world, Deadline::after(&*world, Duration::from_secs(30)), taken).await;
     let taken = taken.expect("there is an answer for every request");
@@ -59,25 +59,25 @@ async fn take(again: Requeue, answers: Vec<(u16, &'static str)>) -> Result<u64, 
 }
 
 #[tokio::test]
-async fn a_candidate_stands_again_when_the_store_was_silent() {
+async fn a_candidate_retries_after_store_errors() {
     let silent = r#"{"errorCode":"ERR_TRY_LOCK","message":"no answer"}"#;
-    let renewed = (200, GIVEN);
-    // Given, and the store is silent again before it says until when.
-    let answers =
-        vec![(504, silent), (500, silent), (429, ""), (200, GIVEN), (503, silent), renewed];
-    assert_eq!(take(Requeue::Yes, answers).await, Ok(7));
+    let renewed = (200, GRANTED);
+    // The lock is granted, and then the store fails again during the first renewal.
+    let responses =
+        vec![(504, silent), (500, silent), (429, ""), (200, GRANTED), (503, silent), renewed];
+    assert_eq!(take(Requeue::Yes, responses).await, Ok(7));
 }
 
 #[tokio::test]
-async fn what_will_not_be_better_in_a_moment_ends_it() {
+async fn permanent_errors_and_plain_locks_are_not_retried() {
     let unknown = r#"{"errorCode":"ERR_LOCK_STORE_NOT_FOUND","message":"no such store"}"#;
     let none = r#"{"errorCode":"ERR_LOCK_STORE_NOT_CONFIGURED","message":"there is none"}"#;
     let silent = r#"{"errorCode":"ERR_TRY_LOCK","message":"no answer"}"#;
     let cases =
         [(Requeue::Yes, 400, unknown), (Requeue::Yes, 500, none), (Requeue::No, 504, silent)];
-    for (again, status, body) in cases {
-        let answers = vec![(status, body), (200, GIVEN), (200, GIVEN)];
-        let failure = take(again, answers).await.unwrap_err();
+    for (requeue, status, body) in cases {
+        let responses = vec![(status, body), (200, GRANTED), (200, GRANTED)];
+        let failure = take(requeue, responses).await.unwrap_err();
         let code = body.split('"').nth(3).unwrap();
         assert!(failure.contains(code), "{failure}");
     }

@@ -1,8 +1,8 @@
 //! `outrigger state copy FROM TO`: all entries of one store into another, while runtimes use both.
 //!
-//! Only what differs is written, so a copy that was interrupted goes on where it was, and a second one brings what has changed
-//! since. Each write is conditional on what was found at the target: a change that an app makes there meanwhile is not lost,
-//! the entry is compared again.
+//! Only differing entries are written, so an interrupted copy can be resumed, and a second copy transfers later
+//! changes. Each write is conditional on the etag read from the target: if an app changes the entry meanwhile, it is
+//! compared again.
 
 use crate::{
     cli::{
@@ -23,27 +23,27 @@ use outrigger_state::{AnyStore, ApplyError, Change, Concurrency, Item, Listed, S
 use serde_json::{Value, json};
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
-/// Entries that are compared and written together.
+/// Number of entries that are compared and written together.
 const PAGE: usize = 200;
-/// How often a page is compared again because apps change its entries at the target.
-const TRIES: u32 = 20;
-/// How long a page may take to be written.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
+/// Maximum attempts for a page whose entries apps keep changing in the target.
+const ATTEMPTS_MAX: u32 = 20;
+/// Timeout for writing a page.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often progress is reported.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-/// What stands before the name of a component whose entries in the embedded store are meant.
+/// Prefix of a component name that selects the component's entries in the embedded store.
 const EMBEDDED: &str = "embedded:";
 
 /// Copy all entries of one state store to another, while apps use them.
 ///
-/// Run it again to go on after an interruption, or to copy what has changed since: it writes only what differs.
+/// Run it again to resume after an interruption, or to copy later changes: it writes only entries that differ.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CopyArgs {
-    /// The component to copy from; embedded:NAME for what the embedded store keeps of the component NAME.
+    /// The component to copy from; embedded:NAME for the entries of the component NAME in the embedded store.
     from: String,
     /// The component to copy to, named the same way.
     to: String,
-    /// Only tell what would be copied.
+    /// Only report what would be copied.
     #[arg(long)]
     dry_run: bool,
     /// Leave entries alone that the target has already, whatever their value.
@@ -63,7 +63,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
     }
     let (layers, _) = context.layers(&args.flags)?;
     let launch = launch::one_app(&layers, &context.environment, &[])?;
-    // A system that is away must not be replaced by the embedded store.
+    // An unreachable external system must not be replaced by the embedded store.
     let settings = NodeSettings::read(&layers, &context.environment, ComponentsMode::Real)?;
     let world = Arc::clone(&context.world);
     let node =
@@ -96,7 +96,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         last_report.push_str(&format!("; {kept} were left as the target has them"));
     }
     output::done(
-        args.output.form(),
+        args.output.format(),
         &last_report,
         "written",
         &json!({ "from": from, "to": to, "read": read, "written": written, "same": same, "kept": kept, "bytes": bytes }),
@@ -142,11 +142,11 @@ impl Copy<'_> {
         }
     }
 
-    /// Brings the target's entries to what the source's are.
+    /// Copies one page of source entries to the target.
     async fn page(&mut self, entries: &[Listed]) -> Result<(), Failure> {
         let to = &self.args.to;
         let keys: Vec<String> = entries.iter().map(|entry| entry.key.clone()).collect();
-        for _ in 0..TRIES {
+        for _ in 0..ATTEMPTS_MAX {
             let found = if keys.is_empty() {
                 Vec::new()
             } else {
@@ -168,7 +168,7 @@ impl Copy<'_> {
                 }
             }
             if !changes.is_empty() && !self.args.dry_run {
-                let due = Deadline::after(&*self.world, WRITTEN_WITHIN);
+                let due = Deadline::after(&*self.world, WRITE_TIMEOUT);
                 match self.target.apply(changes, Vec::new(), due).await {
                     Err(ApplyError::EtagMismatch { .. }) => continue,
                     outcome => outcome.map_err(|error| failed(to, "written", &error))?,
@@ -182,7 +182,7 @@ impl Copy<'_> {
             .help("run it again when there is less to do, or with --keep-existing"))
     }
 
-    /// The change that makes `entry` of what was `found`; `None` when it has expired on the way.
+    /// The write that replaces `found` with `entry`; `None` if the entry has expired meanwhile.
     fn set(&self, entry: &Listed, found: Option<&Item>) -> Option<Set> {
         let Item { data, content_type, expires_at, .. } = &entry.item;
         let left = expires_at.map(|at| at.since(self.world.wall()));
@@ -200,7 +200,7 @@ impl Copy<'_> {
     }
 }
 
-/// Whether two stores keep the same, each in its way: some write JSON anew, and some know no content types.
+/// Whether two items are equivalent. Some stores reformat JSON, and some have no content types.
 fn is_same(one: &Item, other: &Item) -> bool {
     let expiry = |item: &Item| item.expires_at.map(|at| at.0 / 10_000);
     let close = match (expiry(one), expiry(other)) {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn sameness() {
+    fn items_are_equal_despite_json_formatting_and_small_expiry_differences() {
         assert!(is_same(&item(r#"{"a":1,"b":2}"#, None), &item(r#"{"b": 2, "a": 1}"#, None)));
         assert!(!is_same(&item("text", None), &item("other", None)));
         assert!(!is_same(&item("1", None), &item("1", Some(50_000))));

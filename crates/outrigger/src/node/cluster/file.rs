@@ -1,4 +1,5 @@
-//! The file `cluster.json`, which makes a data folder a node: what any process needs to start the node, or to talk to it.
+//! The file `cluster.json`, which marks a data folder as a cluster node and has all that is needed to start or contact
+//! it.
 
 use crate::settings::cluster::{ClusterSettings, PORT, Secret};
 use outrigger_engine_raft::tls;
@@ -21,7 +22,7 @@ pub(crate) struct ClusterFile {
     /// Where the other nodes reach this one.
     pub(crate) address: String,
     pub(crate) secret: Secret,
-    /// The addresses of the members, as this node knew them last. Empty until a founder has started.
+    /// The last known addresses of the members. Empty until a founding node has started.
     pub(crate) nodes: Vec<String>,
     pub(crate) election_timeout_ms: Option<u64>,
 }
@@ -31,7 +32,7 @@ impl ClusterFile {
         folder.join(NAME).exists()
     }
 
-    /// That of `folder`; `None` where that is no node.
+    /// Reads the file of `folder`; `None` if the folder is not a cluster node.
     pub(crate) fn read(folder: &Path) -> io::Result<Option<Self>> {
         let path = folder.join(NAME);
         let read = || Ok::<_, io::Error>(serde_json::from_slice(&fs::read(&path)?)?);
@@ -39,7 +40,7 @@ impl ClusterFile {
         path.exists().then(read).transpose().map_err(named)
     }
 
-    /// That of `folder`, or a new one, with what `settings` say in place of what it has.
+    /// Reads the file of `folder`, or creates a new one in memory, and overrides its values with `settings`.
     pub(super) fn with(folder: &Path, settings: &ClusterSettings) -> io::Result<Self> {
         let mut file = match Self::read(folder)? {
             Some(file) => file,

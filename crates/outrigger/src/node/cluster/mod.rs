@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-/// How long a new node tries to get in: with a token, whose cluster is running, and with a list of nodes that are starting too.
+/// Timeouts for joining: with a token (the cluster is running), and with a list of nodes (they may be starting too).
 const JOIN_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(120));
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[error(transparent)]
 pub(super) struct NotStarted(#[from] io::Error);
 
-/// Starts the node of `folder`, whose storage `replica` is.
+/// Starts the cluster node of `folder` on the storage `replica`.
 pub(super) async fn open(
     folder: &Path,
     mut replica: Replica,
@@ -84,7 +84,7 @@ pub(super) async fn open(
     drop(port.store.set(store));
     port.spawn(
         "cluster file",
-        note_members(folder.to_owned(), file, Arc::clone(&node), Arc::clone(world)),
+        save_members(folder.to_owned(), file, Arc::clone(&node), Arc::clone(world)),
     );
     let (failing, closing) = (Arc::clone(&node), Arc::clone(&node));
     let close = async move {
@@ -95,19 +95,19 @@ pub(super) async fn open(
     Ok((Arc::clone(&node), Opened { engine: node, failure, close: Box::new(|| Box::pin(close)) }))
 }
 
-/// What the node at `address` says of itself; `None` where it belongs to no cluster yet.
+/// The status of the node at `address`; `None` if it belongs to no cluster yet.
 pub(crate) async fn status_of(
     client: &tls::Client,
     address: &str,
     world: &dyn World,
 ) -> io::Result<Option<NodeStatus>> {
-    let asked =
+    let request =
         within(world, Deadline::after(world, STATUS_TIMEOUT), raft::status(client, address));
-    asked.await.map_err(|_| io::ErrorKind::TimedOut)?
+    request.await.map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-/// The cluster of the other nodes. `None` where this one `may_found` it and every other says that there is none: a node that
-/// does not answer may have the data.
+/// The id of the cluster that the other nodes belong to. `None` if this node `may_found` a cluster and all others
+/// respond that they have none; an unreachable node might have the data.
 async fn find_cluster(
     file: &ClusterFile,
     may_found: bool,
@@ -122,17 +122,17 @@ async fn find_cluster(
         ));
     }
     loop {
-        let answers =
+        let responses =
             join_all(others.iter().map(|address| status_of(client, address, world))).await;
         if let Some(status) =
-            answers.iter().flatten().flatten().max_by_key(|status| status.leader.is_some())
+            responses.iter().flatten().flatten().max_by_key(|status| status.leader.is_some())
         {
             return Ok(Some(status.cluster));
         }
-        if may_found && answers.iter().all(Result::is_ok) {
+        if may_found && responses.iter().all(Result::is_ok) {
             return Ok(None);
         }
-        let reasons = others.iter().zip(answers).map(|(address, answer)| match answer {
+        let reasons = others.iter().zip(responses).map(|(address, response)| match response {
             Ok(_) => format!("{address}: in no cluster yet"),
             Err(error) => format!("{address}: {error}"),
         });
@@ -148,7 +148,7 @@ async fn find_cluster(
     }
 }
 
-/// Waits until a new node is let in, and then for as long as its copy of the data takes.
+/// Waits until a new node is admitted, and then without a timeout until it has a copy of the data.
 async fn wait_for_data(node: &Cluster, until: Deadline, world: &dyn World) -> io::Result<()> {
     let mut is_member = false;
     while !node.has_data() {
@@ -172,8 +172,8 @@ async fn wait_for_data(node: &Cluster, until: Deadline, world: &dyn World) -> io
     Ok(())
 }
 
-/// Keeps the members' addresses in the file, for commands that run while this node does not.
-async fn note_members(
+/// Keeps the members' addresses in the file up to date, for commands that run while this node is down.
+async fn save_members(
     folder: PathBuf,
     mut file: ClusterFile,
     node: Arc<Cluster>,

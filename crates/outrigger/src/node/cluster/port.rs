@@ -23,17 +23,17 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
 
-/// Connections at once that have not proved anything yet.
+/// Maximum number of concurrent TLS handshakes.
 const HANDSHAKES_MAX: usize = 256;
-/// Requests at once on one connection.
+/// Maximum number of concurrent requests on one connection.
 const STREAMS_MAX: u32 = 1_024;
-/// After this much silence the system checks whether the other machine is still there.
+/// Idle time before TCP keep-alive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 pub(super) struct ClusterPort {
     /// Set once the node has founded or joined a cluster.
     pub(super) node: OnceLock<Arc<Cluster>>,
-    /// Set once it has the data.
+    /// Set once the node has the data.
     pub(super) store: OnceLock<Arc<StoreServer>>,
     pub(super) stop: CancellationToken,
     acceptor: TlsAcceptor,
@@ -99,13 +99,13 @@ impl ClusterPort {
             .map_err(io::Error::other)??;
         drop(permit);
         if stream.get_ref().1.alpn_protocol() == Some(tls::PROTOCOL) {
-            return tls::serve(stream, |request| self.answer(request)).await;
+            return tls::serve(stream, |request| self.handle_raft(request)).await;
         }
         let store = Arc::clone(self.store.get().ok_or(io::ErrorKind::NotConnected)?);
         serve_runtime(stream, store).await.map_err(io::Error::other)
     }
 
-    async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
+    async fn handle_raft(&self, request: Vec<u8>) -> Vec<u8> {
         match self.node.get() {
             Some(node) => node.answer(request).await,
             None => answer_without_cluster(&request),
@@ -118,14 +118,14 @@ fn serve_runtime(
     store: Arc<StoreServer>,
 ) -> BoxFuture<'static, hyper::Result<()>> {
     let service =
-        service_fn(move |request| Arc::clone(&store).answer(request).map(Ok::<_, Infallible>));
+        service_fn(move |request| Arc::clone(&store).handle(request).map(Ok::<_, Infallible>));
     let mut builder = http2::Builder::new(TokioExecutor::new());
     // A stream whose reader is stopped must not use up the window of the others.
     builder.max_concurrent_streams(STREAMS_MAX).initial_connection_window_size(1 << 30);
     Box::pin(builder.serve_connection(TokioIo::new(stream), service))
 }
 
-/// Unless told otherwise, listens on the node's address where that is one of this machine; on all of them for a name, or behind a translation.
+/// Binds `listen` if it is given, else the node's address if that is local, else (a host name, NAT) all addresses.
 async fn bind(address: &str, listen: Option<IpAddr>) -> io::Result<TcpListener> {
     let (host, port) = host_and_port(address);
     if let Some(listen) = listen {

@@ -4,21 +4,21 @@
 //! |---|---|---|---|
 //! | ours, in-memory, SQLite, local secret stores | served | served | served |
 //! | outside store or broker, something listens there | outside | outside | embedded store |
-//! | the same, silent loopback address | outside | embedded store, and says so | embedded store, and says so |
-//! | the same, elsewhere | outside | outside | embedded store, and says so |
+//! | the same, silent loopback address | outside | embedded store, with a notice | embedded store, with a notice |
+//! | the same, elsewhere | outside | outside | embedded store, with a notice |
 //! | a type or block this build does not have | left out | left out | left out |
 //! | any type that a pluggable component offers | outside | outside | as without it |
 //!
-//! *External* is the system that the component names; where this build has no connector for it, the start fails. A component
-//! that asks for the [embedded store](EMBEDDED) gets it, whatever listens. One that was served outside once stays there:
-//! a Redis that is away for a moment must not be replaced by an empty store.
+//! *Outside* is the external system that the component names; if this build has no connector for it, the start fails. A
+//! component that asks for the [embedded store](EMBEDDED) always gets it. A component that was served externally once
+//! stays external: a Redis that is briefly down must not be replaced by an empty store.
 //!
 //! `ignoreErrors: true` turns "fails" into "left out", and `false` the other way round. What is left out is reported at the
 //! start, and to every caller.
 
 use crate::{
     failure::{Exit, Failure},
-    node::resources::is_of_home,
+    node::resources::is_in_dapr_home,
     settings::node::ComponentsMode,
 };
 use outrigger_connectors::pluggable::Offer;
@@ -30,11 +30,11 @@ use outrigger_resources::{
 /// The setting by which a component of another system's type asks for the embedded store.
 pub(super) const EMBEDDED: &str = "embedded";
 
-/// Types of bindings and keys that need nothing but this machine.
-const OF_THIS_MACHINE: [&str; 4] =
+/// Types of bindings and key stores that need no external system.
+const LOCAL_TYPES: [&str; 4] =
     ["bindings.cron", "bindings.localstorage", "crypto.dapr.jwks", "crypto.dapr.localstorage"];
 
-/// What serves a component.
+/// The backend that serves a component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Backend {
     /// The system that the component names, through a connector.
@@ -43,28 +43,28 @@ pub(crate) enum Backend {
     Engine,
     /// The memory engine.
     Memory,
-    /// Something on this machine: a file of secrets, the environment.
+    /// A local source: a file of secrets, the environment.
     Local,
 }
 
-/// What serves a component, and a line for the user where it is not what the file says.
+/// The backend of a component, and a notice for the user if the type alone does not determine it.
 type Decision = (Backend, Option<String>);
 
 /// Why a component is not served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Unserved {
     why: String,
-    /// What to write instead.
+    /// How to change the resource file so that the component is served.
     instead: Option<String>,
 }
 
 impl Unserved {
-    /// Whether the start fails with it: a store that may hold data somewhere is missed more than a part that is not there.
+    /// Whether the start must fail. By default it does only for stores, which may hold data elsewhere.
     pub(super) fn is_fatal(&self, component: &Component) -> bool {
         component.ignore_errors.map_or(self.instead.is_some(), |ignored| !ignored)
     }
 
-    /// The reason and the way out, as the end of a sentence.
+    /// The reason and the remedy, worded as the end of a sentence.
     pub(super) fn explanation(&self) -> String {
         match &self.instead {
             Some(instead) => format!("{}; {instead}", self.why),
@@ -72,8 +72,8 @@ impl Unserved {
         }
     }
 
-    /// The end of the start, for a component that may not be missing.
-    pub(super) fn refusal(self, component: &Component) -> Failure {
+    /// The startup failure for a component that is required.
+    pub(super) fn into_failure(self, component: &Component) -> Failure {
         let Component { head, type_name, origin, .. } = component;
         let what =
             format!("component {} has the type {type_name}, which is not available", head.name);
@@ -86,23 +86,23 @@ impl Unserved {
     }
 }
 
-/// What is looked up while deciding, and only when it matters.
+/// Facts about the environment that the choice may depend on.
 pub(super) struct Lookups<'a> {
-    /// Whether something takes connections at an address.
+    /// Whether an address accepts connections. Called only when it matters.
     pub(super) listens: &'a dyn Fn(&HostPort) -> bool,
-    /// Whether this component was served outside before.
+    /// Whether this component was served externally before.
     pub(super) was_external: bool,
     /// The pluggable component that offers its type, or why one with the right name does not.
     pub(super) plugged: Option<Result<&'a Offer, &'a String>>,
 }
 
-/// Decides.
+/// Chooses the backend of `component`, by the table in the module documentation.
 pub(super) fn decide(
     component: &Component,
     mode: ComponentsMode,
-    asked: &Lookups<'_>,
+    lookups: &Lookups<'_>,
 ) -> Result<Decision, Unserved> {
-    if let Some(Ok(offer)) = asked.plugged
+    if let Some(Ok(offer)) = lookups.plugged
         && mode != ComponentsMode::Embedded
         && !asks_for_embedded(component)
     {
@@ -111,26 +111,26 @@ pub(super) fn decide(
         let message = format!("{name} ({kind}) is served by the pluggable component at {socket}");
         return Ok((Backend::External, Some(message)));
     }
-    let connected = outrigger_connectors::serves(&component.type_name);
+    let has_connector = outrigger_connectors::serves(&component.type_name);
     let known = type_catalog::find(&component.type_name).map(|known| known.provision);
     let block = Block::of(&component.type_name);
-    let kept =
+    let is_store =
         matches!(block, Some(Block::State | Block::Pubsub | Block::Lock | Block::Configuration));
     let secrets = block == Some(Block::SecretStores);
     match known {
-        Some(Provision::Engine | Provision::SingleFile) if kept || secrets => {
+        Some(Provision::Engine | Provision::SingleFile) if is_store || secrets => {
             Ok((Backend::Engine, None))
         }
-        Some(Provision::Memory) if kept || secrets => Ok((Backend::Memory, None)),
-        Some(Provision::Local) if secrets || is_of_this_machine(&component.type_name) => {
+        Some(Provision::Memory) if is_store || secrets => Ok((Backend::Memory, None)),
+        Some(Provision::Local) if secrets || is_local_type(&component.type_name) => {
             Ok((Backend::Local, None))
         }
-        _ if connected && !kept => Ok((Backend::External, None)),
-        _ if kept && (known.is_some() || mode == ComponentsMode::Embedded) => {
-            outside(component, mode, asked, connected)
+        _ if has_connector && !is_store => Ok((Backend::External, None)),
+        _ if is_store && (known.is_some() || mode == ComponentsMode::Embedded) => {
+            decide_external(component, mode, lookups, has_connector)
         }
         _ => {
-            let why = asked.plugged.and_then(Result::err).cloned();
+            let why = lookups.plugged.and_then(Result::err).cloned();
             let why = why.unwrap_or_else(|| match known {
                 Some(_) => "this build does not serve that type".to_owned(),
                 None => "this build does not serve that type, and no pluggable component offers it"
@@ -141,15 +141,15 @@ pub(super) fn decide(
     }
 }
 
-fn is_of_this_machine(type_name: &str) -> bool {
-    OF_THIS_MACHINE.iter().any(|known| known.eq_ignore_ascii_case(type_name))
+fn is_local_type(type_name: &str) -> bool {
+    LOCAL_TYPES.iter().any(|known| known.eq_ignore_ascii_case(type_name))
 }
 
-fn outside(
+fn decide_external(
     component: &Component,
     mode: ComponentsMode,
-    asked: &Lookups<'_>,
-    connected: bool,
+    lookups: &Lookups<'_>,
+    has_connector: bool,
 ) -> Result<Decision, Unserved> {
     let Component { head, type_name, .. } = component;
     let embedded = |why: &str| {
@@ -165,25 +165,25 @@ fn outside(
         }
         ComponentsMode::Real => (String::new(), addresses.first()),
         ComponentsMode::Auto => {
-            let away = addresses.iter().find(|address| !address.is_loopback());
-            let taken = || addresses.iter().find(|address| (asked.listens)(address));
-            match (addresses.first(), away) {
+            let remote = addresses.iter().find(|address| !address.is_loopback());
+            let taken = || addresses.iter().find(|address| (lookups.listens)(address));
+            match (addresses.first(), remote) {
                 (None, _) => ("its address is not written in the file, and ".to_owned(), None),
-                (_, Some(away)) => (format!("it points at {away}, and "), Some(away)),
+                (_, Some(remote)) => (format!("it points at {remote}, and "), Some(remote)),
                 (Some(first), None) => match taken() {
                     Some(taken) => (format!("something listens at {taken}, and "), Some(taken)),
-                    None if connected && asked.was_external => (String::new(), Some(first)),
+                    None if has_connector && lookups.was_external => (String::new(), Some(first)),
                     None => return embedded(&format!("nothing listens at {first}")),
                 },
             }
         }
     };
-    if connected {
+    if has_connector {
         let place = place.map_or_else(|| "the system it names".to_owned(), ToString::to_string);
         let message = format!("{} ({type_name}) is served by {place}", head.name);
         return Ok((Backend::External, Some(message)));
     }
-    if is_of_home(&component.origin) && mode == ComponentsMode::Auto {
+    if is_in_dapr_home(&component.origin) && mode == ComponentsMode::Auto {
         return embedded(
             "it comes from the home folder, and there is no connection to that system yet",
         );
@@ -197,8 +197,8 @@ fn outside(
 }
 
 fn asks_for_embedded(component: &Component) -> bool {
-    let said = component.entry(EMBEDDED).map(|entry| &entry.value);
-    matches!(said, Some(ValueSource::Literal(text)) if spellings::switch(text) == Ok(true))
+    let value = component.entry(EMBEDDED).map(|entry| &entry.value);
+    matches!(value, Some(ValueSource::Literal(text)) if spellings::switch(text) == Ok(true))
 }
 
 #[cfg(test)]
@@ -235,15 +235,15 @@ mod tests {
             "state.cassandra" => "hosts",
             _ => "redisHost",
         };
-        let asked = Lookups { listens: &|_| listens, was_external: false, plugged: None };
-        let decided = decide(&component(kind, setting, host), mode, &asked);
+        let lookups = Lookups { listens: &|_| listens, was_external: false, plugged: None };
+        let decided = decide(&component(kind, setting, host), mode, &lookups);
         decided.map(|(backend, message)| (backend, message.is_some())).ok()
     }
 
     #[test]
-    fn the_table() {
+    fn backends_follow_the_documented_table() {
         let here = "localhost:6379";
-        let away = "redis.example.com:6379";
+        let remote = "redis.example.com:6379";
         assert_eq!(serving("state.in-memory", here, Real, false), Some((Backend::Memory, false)));
         assert_eq!(serving("state.sqlite", here, Real, false), Some((Backend::Engine, false)));
         assert_eq!(
@@ -260,22 +260,22 @@ mod tests {
             serving("pubsub.kafka", "127.0.0.1:9092", Auto, false),
             Some((Backend::Engine, true))
         );
-        assert_eq!(serving("state.redis", away, Auto, false), Some((Backend::External, true)));
-        assert_eq!(serving("state.cassandra", away, Auto, false), None);
-        assert_eq!(serving("state.redis", away, Embedded, true), Some((Backend::Engine, true)));
+        assert_eq!(serving("state.redis", remote, Auto, false), Some((Backend::External, true)));
+        assert_eq!(serving("state.cassandra", remote, Auto, false), None);
+        assert_eq!(serving("state.redis", remote, Embedded, true), Some((Backend::Engine, true)));
         assert_eq!(serving("bindings.cron", here, Real, false), Some((Backend::Local, false)));
         assert_eq!(serving("bindings.wasm", here, Auto, false), None);
         assert_eq!(serving("state.mine", here, Auto, false), None);
     }
 
     #[test]
-    fn what_to_write_instead_is_told() {
+    fn an_unserved_component_names_the_remedy() {
         let cassandra = component("state.cassandra", "hosts", "localhost:6379");
         let unserved = decide(&cassandra, Auto, &LISTENS).unwrap_err();
         assert!(unserved.explanation().contains("localhost:6379"), "{unserved:?}");
         assert!(unserved.explanation().contains("write `type: state.outrigger`"), "{unserved:?}");
         assert!(unserved.is_fatal(&cassandra));
-        assert_eq!(unserved.refusal(&cassandra).code(), "OUTR-0012");
+        assert_eq!(unserved.into_failure(&cassandra).code(), "OUTR-0012");
         let mut wasm = component("bindings.wasm", "url", "file://a.wasm");
         let unserved = decide(&wasm, Real, &LISTENS).unwrap_err();
         assert!(!unserved.is_fatal(&wasm));

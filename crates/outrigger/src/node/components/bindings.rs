@@ -1,7 +1,7 @@
-//! Bindings: those that need only this machine are made here, the others by their connectors.
+//! Builds bindings: the local ones here, the others through their connectors.
 
 use super::{Builder, backend::Backend, cron::Cron, no_connector};
-use crate::{failure::Failure, node::sidecar::kept_as};
+use crate::{failure::Failure, node::sidecar::storage_name};
 use outrigger_api::{BindingComponent, ComponentPolicy, InputBinding};
 use outrigger_bindings::{Binding, LocalFiles};
 use outrigger_connectors::bindings;
@@ -21,7 +21,7 @@ impl Builder<'_> {
         let wrong = |setting, reason: String| Failure::from(settings.malformed(setting, &reason));
         let Binding { output, input } = match kind.as_str() {
             "bindings.cron" => {
-                let jobs = format!("{}/bindings/{name}", kept_as(self.app));
+                let jobs = format!("{}/bindings/{name}", storage_name(self.app));
                 let jobs = Jobs::new(self.node.engines.space(Backend::Engine)?, &jobs);
                 let cron = Cron::new(jobs, settings.required("schedule")?, world);
                 let cron = cron.map_err(|why| wrong("schedule", format!("a schedule ({why})")))?;
@@ -33,16 +33,16 @@ impl Builder<'_> {
                 let files = files.map_err(|why| wrong("rootPath", format!("a folder ({why})")))?;
                 Binding { output: Some(Arc::new(files)), input: None }
             }
-            _ => bindings::open(&kind, settings, &self.means(component))?
+            _ => bindings::open(&kind, settings, &self.connector_context(component))?
                 .ok_or_else(|| no_connector(component))?,
         };
-        let said = settings.text("direction").map(str::to_ascii_lowercase);
-        let said: Option<Vec<&str>> =
-            said.as_deref().map(|said| said.split(',').map(str::trim).collect());
-        if said.iter().flatten().any(|word| !["input", "output"].contains(word)) {
+        let directions = settings.text("direction").map(str::to_ascii_lowercase);
+        let directions: Option<Vec<&str>> =
+            directions.as_deref().map(|directions| directions.split(',').map(str::trim).collect());
+        if directions.iter().flatten().any(|word| !["input", "output"].contains(word)) {
             return Err(settings.malformed("direction", "input, output or both").into());
         }
-        let has = |word| said.as_ref().is_none_or(|said| said.contains(&word));
+        let has = |word| directions.as_ref().is_none_or(|directions| directions.contains(&word));
         let (output, input) = (output.filter(|_| has("output")), input.filter(|_| has("input")));
         let policy = |direction| {
             let policy = self.policies.component(name, ComponentBlock::Binding, direction)?;
@@ -50,7 +50,7 @@ impl Builder<'_> {
         };
         let (outbound, inbound) = (policy(Direction::Outbound)?, policy(Direction::Inbound)?);
         let route = settings.text("route").unwrap_or(name).to_owned();
-        let is_wanted = said.is_some();
+        let is_wanted = directions.is_some();
         let input = input.map(|source| InputBinding { source, route, is_wanted, inbound });
         let capabilities = [
             input.is_some().then_some("INPUT_BINDING"),

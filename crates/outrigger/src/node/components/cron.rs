@@ -1,7 +1,7 @@
 //! `bindings.cron`: an input binding that calls the app on a [schedule](Schedule).
 //!
-//! It is a [job](outrigger_jobs) of its own: of several instances of an app one is called, and `@every 24h` comes after a day also
-//! when the runtime was started again in between.
+//! Each binding is a [job](outrigger_jobs): only one of several instances of an app is called, and `@every 24h` fires
+//! after a day even if the runtime restarts in between.
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use jiff::Timestamp;
@@ -13,14 +13,14 @@ use std::{future::ready, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// How many calls of one clock the app may have at once; further ones are left out.
+/// Maximum number of concurrent calls of one binding; further ticks are dropped.
 const CALLS_MAX: usize = 64;
-/// The pause after the store did not do its part.
+/// Delay before a retry after a store error.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The name of the job; each clock has jobs of its own.
+/// The name of the job; each binding has its own job store.
 const JOB: &str = "tick";
 
-/// The clock.
+/// A cron binding.
 pub(super) struct Cron {
     jobs: Jobs,
     schedule: String,
@@ -29,17 +29,17 @@ pub(super) struct Cron {
 }
 
 impl Cron {
-    /// A clock for `schedule`, kept in `jobs`, which nothing else uses.
+    /// A binding for `schedule`. It needs exclusive use of `jobs`.
     ///
     /// # Errors
-    /// What is wrong with the schedule.
+    /// When the schedule is invalid.
     pub(super) fn new(jobs: Jobs, schedule: &str, world: Arc<dyn World>) -> Result<Self, String> {
         let zone = Schedule::parse(schedule)?.zone().to_owned();
         Ok(Self { jobs, schedule: schedule.to_owned(), zone, world })
     }
 
-    /// Sees to it that the job is there. One with the same schedule goes on.
-    async fn plan(&self) -> Result<(), JobError> {
+    /// Creates or replaces the job. An existing job with the same schedule is kept.
+    async fn ensure_job(&self) -> Result<(), JobError> {
         match self.jobs.get(JOB).await {
             Ok(job) if job.schedule == self.schedule => return Ok(()),
             Ok(_) | Err(JobError::NotFound(_)) => {}
@@ -58,8 +58,8 @@ impl Cron {
         let now = i64::try_from(self.world.wall().0).ok();
         let now = now.and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default();
         let now = now.strftime("%Y-%m-%d %H:%M:%S%.f +0000 UTC").to_string();
-        let said = [("readTimeUTC", now), ("timeZone", self.zone.clone())];
-        let metadata: Metadata = said.map(|(name, value)| (name.to_owned(), value)).into();
+        let entries = [("readTimeUTC", now), ("timeZone", self.zone.clone())];
+        let metadata: Metadata = entries.map(|(name, value)| (name.to_owned(), value)).into();
         Event { metadata, ..Event::default() }
     }
 }
@@ -67,7 +67,7 @@ impl Cron {
 impl Input for Cron {
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            while let Err(error) = self.plan().await {
+            while let Err(error) = self.ensure_job().await {
                 let JobError::Store(fault) = error else { return error.to_string() };
                 tracing::warn!(%fault, "a clock waits for the store");
                 self.world.sleep(PAUSE).await;
@@ -78,7 +78,7 @@ impl Input for Cron {
             let jobs = self.jobs.clone();
             let run = async move { jobs.run(Arc::new(Ticks(ticks)), stop).await };
             drop(self.world.spawn("clock", Box::pin(run)));
-            // An app that is slow with one call is called again all the same.
+            // A slow call does not delay the next one.
             let mut calls = FuturesUnordered::new();
             loop {
                 tokio::select! {
@@ -93,7 +93,7 @@ impl Input for Cron {
     }
 }
 
-/// Takes the calls of the job.
+/// Forwards each run of the job as a tick.
 struct Ticks(mpsc::Sender<()>);
 
 impl outrigger_jobs::Handler for Ticks {
@@ -131,7 +131,7 @@ mod tests {
     impl Handler for App {
         fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
             self.calls.lock().unwrap().push((self.world.wall().0, event));
-            // Slower than the clock.
+            // Slower than the schedule.
             Box::pin(async move {
                 self.world.sleep(Duration::from_secs(5)).await;
                 Ok(None)
@@ -146,20 +146,20 @@ mod tests {
             Arc::new(Self { world, space, calls: Mutex::default() })
         }
 
-        fn clock(&self, schedule: &str) -> Cron {
+        fn cron(&self, schedule: &str) -> Cron {
             let jobs = Jobs::new(self.space.clone(), "app/clock");
             Cron::new(jobs, schedule, Arc::clone(&self.world)).unwrap()
         }
 
-        /// What is called within `time` from now on, with so many instances.
+        /// Runs `instances` bindings for `time`, and returns the calls that the app received.
         async fn called(
             self: &Arc<Self>,
             schedule: &str,
             instances: usize,
             time: Duration,
         ) -> Vec<(u64, Event)> {
-            let clocks: Vec<_> = (0..instances).map(|_| self.clock(schedule)).collect();
-            let run = clocks.iter().map(|clock| clock.run(Arc::clone(self) as _));
+            let crons: Vec<_> = (0..instances).map(|_| self.cron(schedule)).collect();
+            let run = crons.iter().map(|cron| cron.run(Arc::clone(self) as _));
             tokio::select! {
                 why = futures_util::future::select_all(run) => panic!("{}", why.0),
                 () = self.world.sleep(time) => {}
@@ -186,13 +186,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_pause_goes_on_over_restarts() {
+    async fn a_long_interval_continues_across_restarts() {
         let app = App::new();
         for _ in 0..2 {
             assert_eq!(app.called("@every 1h", 1, Duration::from_secs(25 * 60)).await, []);
         }
         assert_eq!(app.called("@every 1h", 1, Duration::from_secs(25 * 60)).await.len(), 1);
-        // Another schedule starts anew.
+        // A changed schedule starts over.
         assert_eq!(app.called("@every 30m", 1, Duration::from_secs(25 * 60)).await, []);
     }
 }

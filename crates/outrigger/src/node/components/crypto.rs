@@ -56,7 +56,7 @@ impl Builder<'_> {
         let read = move || fs::read(&path).map_err(|error| format!("{}: {error}", path.display()));
         let checked = read().and_then(|document| KeySet::check(&document));
         checked.map_err(|why| unusable(component, &why))?;
-        // Read whenever a key is asked for: the file may be replaced.
+        // Read on every key lookup, since the file may be replaced.
         let fetch: Fetch = Arc::new(move || Box::pin(std::future::ready(read().map(Bytes::from))));
         Ok(KeySet::new(fetch, Duration::ZERO, world))
     }
@@ -68,10 +68,10 @@ impl Builder<'_> {
             let (url, world, client) = (Arc::clone(&url), Arc::clone(&world), Arc::clone(&client));
             Box::pin(async move {
                 let request = Request::new(body::empty());
-                let answer = url.ask(&client, &*world, request, timeout).await;
-                let answer = answer.map_err(|error| error.to_string())?;
-                match answer.status() {
-                    StatusCode::OK => Ok(answer.into_body()),
+                let response = url.ask(&client, &*world, request, timeout).await;
+                let response = response.map_err(|error| error.to_string())?;
+                match response.status() {
+                    StatusCode::OK => Ok(response.into_body()),
                     status => Err(format!("{url} answered {status}")),
                 }
             })
@@ -79,13 +79,13 @@ impl Builder<'_> {
     }
 }
 
-fn time(settings: &Settings<'_>, name: &'static str, usual: Duration) -> Result<Duration, Issue> {
+fn time(settings: &Settings<'_>, name: &'static str, default: Duration) -> Result<Duration, Issue> {
     let read = settings.text(name).map(spellings::duration).transpose();
     let read = read.map_err(|_| settings.malformed(name, "a time such as 30s"))?;
-    Ok(read.filter(|time| !time.is_zero()).unwrap_or(usual))
+    Ok(read.filter(|time| !time.is_zero()).unwrap_or(default))
 }
 
-/// The set may hold secrets, so it is not shown.
+/// The failure for an invalid key set. The set may hold secrets, so it is not shown.
 fn unusable(component: &Component, why: &str) -> Failure {
     let what = format!("jwks of the component {} cannot be used", component.head.name);
     let origin = component.entry("jwks").map_or(&component.origin, |entry| &entry.origin);

@@ -57,7 +57,7 @@ impl Builder<'_> {
             None if places.endpoints().is_empty() => ServiceLocation::Url,
             None => ServiceLocation::Endpoints(places.endpoints()),
         };
-        // Connections with bounds of their own are not shared.
+        // An endpoint with its own limits or addresses gets its own connection pool.
         let own = limits.is_some() || !matches!(location, ServiceLocation::Url);
         let limits = limits.unwrap_or_default();
         let outside = || outbound.outside(name, &base, tls.as_ref(), location, limits);
@@ -69,7 +69,7 @@ impl Builder<'_> {
     }
 }
 
-/// The name whose SRV records say where `base` is, if they do.
+/// The DNS name whose SRV records locate `base`; `None` if SRV records are not used.
 fn service(records: &EndpointRecords, base: &Base) -> Result<Option<String>, &'static str> {
     match records {
         EndpointRecords::Address => Ok(None),

@@ -6,7 +6,7 @@ use outrigger_resources::{
 };
 use std::path::PathBuf;
 
-/// What to tell the user of `app`, to whom `bodies` apply. `all` are the resources of every app.
+/// All warnings for `app`. `bodies` are the resources that apply to it, `all` the resources of every app.
 pub(crate) fn warnings(bodies: &[&Body], all: &[Resource], app: &AppSettings) -> Vec<String> {
     let mut lines = policies(bodies, all);
     lines.extend(configurations(all, &app.configuration));
@@ -14,7 +14,7 @@ pub(crate) fn warnings(bodies: &[&Body], all: &[Resource], app: &AppSettings) ->
     lines
 }
 
-/// Policies of `bodies` whose targets are not called under any, a line for each target. `all` are the resources of every app.
+/// A warning for each policy target in `bodies` that has no effect. `all` are the resources of every app.
 fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
     let components = || {
         all.iter().filter_map(|resource| match &resource.body {
@@ -61,7 +61,7 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
     lines
 }
 
-/// Configurations that lie among the resources, where Dapr does not look for them either.
+/// A warning for each configuration that is among the resource files but not in use. Dapr ignores those too.
 fn configurations(all: &[Resource], used: &[PathBuf]) -> Vec<String> {
     let stray = all.iter().filter(|resource| {
         let is_used = || used.iter().any(|path| same(path, &resource.origin.file));
@@ -81,7 +81,7 @@ fn same(one: &std::path::Path, other: &std::path::Path) -> bool {
     one == other || one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|o| o == one))
 }
 
-/// Resources whose scopes leave `app` out by what looks like a slip.
+/// A warning for each resource whose scopes exclude `app` through a likely typo.
 fn scopes(all: &[Resource], app: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for head in all.iter().map(Resource::head) {
@@ -158,7 +158,7 @@ spec:
     }
 
     #[test]
-    fn scopes_and_places_that_are_slips() {
+    fn misspelt_scopes_and_unused_configurations_are_reported() {
         let file = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: store}\n\
                     spec: {type: state.outrigger}\nscopes: [helo, cart1]\n---\n\
                     apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: guard}\n";

@@ -1,8 +1,8 @@
 //! Builds an app's components from resource documents: the backend of each, with its settings, secrets and policies.
 //!
-//! Secret stores come first, because the settings of the others may refer to them. A component of a type that is not there
-//! is left out, and calls to it say why. One with wrong settings ends the start, unless it says `ignoreErrors`; on a reload it
-//! keeps what was there before.
+//! Secret stores come first, because the settings of the others may refer to them. A component of an unsupported type
+//! is left out, and calls to it return the reason. Invalid settings fail the start, unless the component has
+//! `ignoreErrors`; on a reload the previous components stay in use.
 
 pub(super) mod backend;
 mod bindings;
@@ -59,26 +59,26 @@ use std::{
     time::Duration,
 };
 
-/// How long a silent address is waited for. Loopback answers at once or not at all.
-const CONNECTED_WITHIN: Duration = Duration::from_millis(200);
-/// The setting of a broker that says for how long the ids of events are remembered; and for how long without it.
+/// Timeout for probing an address. Loopback connects at once or not at all.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+/// The broker setting for how long event ids are remembered, and its default.
 const DEDUPLICATION_WINDOW: &str = "deduplicationWindow";
-const DEDUPLICATED_FOR: Duration = Duration::from_secs(24 * 60 * 60);
-/// Messages of one subscription that an app works on at once, unless its broker component says otherwise.
+const DEDUPLICATION_WINDOW_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
+/// Default limit on the messages of one subscription that an app handles concurrently.
 const IN_FLIGHT_DEFAULT: u32 = 64;
 
-/// What the resources give an app.
+/// Everything that is built from an app's resources.
 pub(super) struct Built {
     pub(super) components: Components,
-    /// Services outside that have a name.
+    /// Named external services.
     pub(super) endpoints: Vec<HttpEndpoint>,
-    /// What stands before the app itself.
+    /// The inbound policy for calls to the app.
     pub(super) inbound: Option<Inbound>,
     /// Declared subscriptions that apply to the app.
     pub(super) subscriptions: Vec<Subscription>,
     /// Notices for the user, one line each.
     pub(super) notices: Vec<String>,
-    /// What in the files has no effect, or another one than its author may expect.
+    /// Warnings about entries that have no effect, or an unexpected one.
     pub(super) issues: Vec<Issue>,
 }
 
@@ -108,7 +108,7 @@ pub(super) async fn build(
             ..Components::default()
         },
         endpoints: Vec::new(),
-        notices: loaded.said_at_start(app),
+        notices: loaded.home_folder_notices(app),
         issues: Vec::new(),
         fetched: Fetched::new(),
         offers: BTreeMap::new(),
@@ -125,7 +125,7 @@ pub(super) async fn build(
     }
     builder.add_pipelines(&components)?;
     builder.notices.extend(ineffective::warnings(&bodies, &loaded.resources, app));
-    // They were made in another order than they stand in.
+    // Restore the order of the files; components were built in dependency order.
     builder.built.registered.sort_by_key(|one| order.iter().position(|name| *name == one.name));
     let mut subscriptions = Vec::new();
     for body in bodies {
@@ -160,28 +160,28 @@ struct Builder<'a> {
     issues: Vec<Issue>,
     /// The secrets that settings refer to.
     fetched: Fetched,
-    /// The pluggable components that serve types, or why they do not.
+    /// By type: the pluggable component that serves it, or the reason why it cannot.
     offers: BTreeMap<String, Result<Offer, String>>,
-    /// The one that serves the component which is made at the moment.
+    /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
 }
 
 impl Builder<'_> {
     async fn add_or_skip(&mut self, component: &Component) -> Result<(), Failure> {
         let (name, kind) = (&component.head.name, &component.type_name);
-        // Pipelines say what becomes of middleware.
+        // Middleware is built with the pipelines.
         if middleware::TYPES.contains(&kind.as_str()) {
             return Ok(());
         }
         let why = if self.configuration.component_allowed(kind, &component.version) {
-            let outside = self.node.engines.outside();
+            let outside = self.node.engines.served_externally();
             let decided = {
-                let asked = Lookups {
+                let lookups = Lookups {
                     listens: &listens,
                     was_external: outside.knows(name),
                     plugged: self.offers.get(kind).map(Result::as_ref),
                 };
-                backend::decide(component, self.node.settings.components, &asked)
+                backend::decide(component, self.node.settings.components, &lookups)
             };
             match decided {
                 Ok((backend, notice)) => {
@@ -191,7 +191,7 @@ impl Builder<'_> {
                     self.notices.extend(notice);
                     match self.add(component, backend).await {
                         Err(failure) if component.ignore_errors == Some(true) => {
-                            // What is wrong may have shown only when it was made.
+                            // The error may have occurred after the component was inserted.
                             self.built.state.remove(name);
                             self.built.pubsub.remove(name);
                             self.built.bindings.remove(name);
@@ -202,7 +202,7 @@ impl Builder<'_> {
                     }
                 }
                 Err(unserved) if unserved.is_fatal(component) => {
-                    return Err(unserved.refusal(component));
+                    return Err(unserved.into_failure(component));
                 }
                 Err(unserved) => unserved.explanation(),
             }
@@ -247,15 +247,15 @@ impl Builder<'_> {
             Some(Block::Crypto) => self.add_crypto(component, &settings)?,
             _ => return Ok(()),
         };
-        // The drivers of outside systems have settings of their own, which mean nothing here.
+        // Types of external systems have driver settings that are unknown here.
         let known = type_catalog::find(&component.type_name);
         let ours = known
             .is_some_and(|known| !known.is_external() && known.provision != Provision::SingleFile);
-        let strangers = settings.unknown_keys(ours);
-        if let Some(error) = strangers.iter().find(|issue| issue.severity == Severity::Error) {
+        let unknown_keys = settings.unknown_keys(ours);
+        if let Some(error) = unknown_keys.iter().find(|issue| issue.severity == Severity::Error) {
             return Err(error.into());
         }
-        self.issues.extend(strangers);
+        self.issues.extend(unknown_keys);
         let addresses = (backend == Backend::External).then(|| {
             let setting = |name: &str| {
                 let found = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -267,7 +267,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Tells of a component that is ready, here and in `metadata`. One that another system serves has addresses.
+    /// Logs a loaded component and lists it in `metadata`. `addresses` is set for an external component.
     fn register(
         &mut self,
         component: &Component,
@@ -318,14 +318,14 @@ impl Builder<'_> {
         own.or_else(|| self.node.environment.get(name)).map(ToOwned::to_owned)
     }
 
-    /// The file that a component names: from where the app runs, as in Dapr, else from beside the component.
+    /// Resolves a path in a component: against the app's folder, as in Dapr, else against the component's file.
     fn file(&self, component: &Component, path: &str) -> PathBuf {
         let beside = component.origin.file.parent().unwrap_or(Path::new("")).join(path);
         let from_app = self.app.folder.join(path);
         if !from_app.exists() && beside.exists() { beside } else { from_app }
     }
 
-    fn means(&self, component: &Component) -> ConnectorContext {
+    fn connector_context(&self, component: &Component) -> ConnectorContext {
         ConnectorContext {
             world: Arc::clone(&self.node.world),
             component: component.head.name.as_str().into(),
@@ -350,7 +350,7 @@ impl Builder<'_> {
         };
         for setting in ["primaryEncryptionKey", "secondaryEncryptionKey"] {
             if settings.text(setting).is_some() {
-                // Going on without would be worse than not starting: plain text on disk.
+                // Fail, because ignoring the key would store plain text on disk.
                 let what = format!("{setting}, which this build does not have");
                 return refused(what, "remove the entry");
             }
@@ -371,16 +371,22 @@ impl Builder<'_> {
                 return Err(settings.malformed("durability", wanted).into());
             }
         };
-        let said = settings.text("keyPrefix");
-        let prefix = match KeyPrefix::parse(said) {
-            // As it is written: that is how stores have kept it.
-            Ok(KeyPrefix::Literal(_)) => KeyPrefix::Literal(said.unwrap_or_default().to_owned()),
+        let configured = settings.text("keyPrefix");
+        let prefix = match KeyPrefix::parse(configured) {
+            // Keep the prefix exactly as written, since stored keys have it that way.
+            Ok(KeyPrefix::Literal(_)) => {
+                KeyPrefix::Literal(configured.unwrap_or_default().to_owned())
+            }
             Ok(prefix) => prefix,
             Err(_) => return Err(settings.malformed("keyPrefix", "a prefix without ||").into()),
         };
         let store = match backend {
             Backend::External => {
-                let opened = state::open(&component.type_name, settings, &self.means(component))?;
+                let opened = state::open(
+                    &component.type_name,
+                    settings,
+                    &self.connector_context(component),
+                )?;
                 AnyStore::External(opened.ok_or_else(|| no_connector(component))?)
             }
             _ => {
@@ -390,7 +396,7 @@ impl Builder<'_> {
         };
         let outside = match &store {
             AnyStore::External(store) => {
-                outbox.iter_mut().for_each(|outbox| self.start_courier(outbox, store));
+                outbox.iter_mut().for_each(|outbox| self.start_outbox_publisher(outbox, store));
                 Some(store.capabilities())
             }
             AnyStore::Embedded(_) => None,
@@ -409,7 +415,7 @@ impl Builder<'_> {
         if let Some(capabilities) = outside {
             return Ok(capabilities.to_vec());
         }
-        // What a store does not promise is to be seen where it says what it can do.
+        // Make the weaker guarantee visible among the capabilities.
         let relaxed = (durability == Durability::Relaxed).then_some("RELAXED_DURABILITY");
         Ok(STATE_CAPABILITIES.iter().copied().chain(relaxed).collect())
     }
@@ -434,13 +440,17 @@ impl Builder<'_> {
         }
         let (broker, usual) = match backend {
             Backend::External => {
-                let opened = pubsub::open(&component.type_name, settings, &self.means(component))?;
+                let opened = pubsub::open(
+                    &component.type_name,
+                    settings,
+                    &self.connector_context(component),
+                )?;
                 let opened = opened.ok_or_else(|| no_connector(component))?;
                 let in_flight = opened.in_flight();
                 let mut broker =
                     External::new(opened, Arc::clone(&self.node.world), &settings.whole());
                 if let Ok(space) = self.node.engines.space(Backend::Engine) {
-                    // Other apps may call another system by this name.
+                    // Prefixed with the app id, since other apps may use this name for another system.
                     broker = broker.keeping(space, &format!("{}/{name}", self.app.id));
                 }
                 (broker.or_same(self.node.broker(Some(&self.app.id), name)), in_flight)
@@ -449,7 +459,11 @@ impl Builder<'_> {
                 let broker = self.node.engines.broker(backend, name)?;
                 broker.keep_handled(retention::handled_retention(settings)?);
                 let base = component.origin.file.parent().unwrap_or(Path::new(""));
-                broker.set_claim_check(claim_check::open(settings, base, &self.means(component))?);
+                broker.set_claim_check(claim_check::open(
+                    settings,
+                    base,
+                    &self.connector_context(component),
+                )?);
                 (broker.into(), None)
             }
         };
@@ -465,7 +479,7 @@ impl Builder<'_> {
             inbound: policy(Direction::Inbound)?,
             policies: self.policies.names(),
             max_in_flight: in_flight.or(usual).unwrap_or(IN_FLIGHT_DEFAULT),
-            deduplication_window: window.transpose()?.unwrap_or(DEDUPLICATED_FOR),
+            deduplication_window: window.transpose()?.unwrap_or(DEDUPLICATION_WINDOW_DEFAULT),
         };
         self.built.pubsub.insert(name.clone(), Arc::new(pubsub));
         Ok(PUBSUB_CAPABILITIES.to_vec())
@@ -479,12 +493,13 @@ impl Builder<'_> {
     ) -> Result<Vec<&'static str>, Failure> {
         let name = &component.head.name;
         let prefix = match KeyPrefix::parse(settings.text("keyPrefix")) {
-            // Locks know no namespaces as prefixes: the word is as good as any other text.
+            // Locks have no namespace prefix, so the word is taken literally.
             Ok(KeyPrefix::Namespace) => KeyPrefix::Literal("namespace".to_owned()),
             prefix => prefix.map_err(|error| unusable(component, &error))?,
         };
         let (locks, capabilities) = if backend == Backend::External {
-            let opened = locks::open(&component.type_name, settings, &self.means(component))?;
+            let opened =
+                locks::open(&component.type_name, settings, &self.connector_context(component))?;
             let locks = opened.ok_or_else(|| no_connector(component))?;
             let (capabilities, world) = (locks.capabilities(), Arc::clone(&self.node.world));
             (AnyLocks::External { locks, world }, capabilities)
@@ -506,13 +521,16 @@ impl Builder<'_> {
         let name = &component.head.name;
         let outside = match backend {
             Backend::External => {
-                let opened =
-                    configuration::open(&component.type_name, settings, &self.means(component))?;
+                let opened = configuration::open(
+                    &component.type_name,
+                    settings,
+                    &self.connector_context(component),
+                )?;
                 Some(opened.ok_or_else(|| no_connector(component))?)
             }
             _ => None,
         };
-        // Feature flags have a history and changes of their own, so they stay in the embedded store.
+        // Feature flags need history and change tracking, so they stay in the embedded store.
         let kept = if outside.is_some() { Backend::Engine } else { backend };
         let embedded = ConfigurationStore::new(self.node.engines.space(kept)?, name);
         let flags = Arc::new(Flags::of(&embedded));
@@ -537,10 +555,10 @@ impl Builder<'_> {
         let name = &component.head.name;
         let store: Arc<dyn SecretStore> = match component.type_name.as_str() {
             "secretstores.local.env" => {
-                // No file says that the default store may hand out all that the shell of a developer holds.
+                // The default store was not configured by the user, so it must not expose the whole environment.
                 let given = |name: &str| !is_default(component) || name.starts_with("APP_");
                 let variables = self.node.environment.pairs().filter(|(name, _)| given(name));
-                // Of two values the later one holds: the app's own.
+                // The later value wins, which is the app's own.
                 let variables = variables.chain(self.app.environment.pairs());
                 Arc::new(EnvSecrets::new(variables, settings.text("prefix").unwrap_or_default()))
             }
@@ -552,7 +570,7 @@ impl Builder<'_> {
                 Arc::new(opened.map_err(|reason| unusable(component, &reason))?)
             }
             kind => {
-                let opened = secrets::open(kind, settings, &self.means(component))?;
+                let opened = secrets::open(kind, settings, &self.connector_context(component))?;
                 opened.ok_or_else(|| no_connector(component))?
             }
         };
@@ -574,5 +592,5 @@ fn unusable(component: &Component, reason: &dyn std::fmt::Display) -> Failure {
 
 fn listens(address: &HostPort) -> bool {
     let candidates = (address.host.as_str(), address.port).to_socket_addrs().into_iter().flatten();
-    candidates.into_iter().any(|at| TcpStream::connect_timeout(&at, CONNECTED_WITHIN).is_ok())
+    candidates.into_iter().any(|at| TcpStream::connect_timeout(&at, PROBE_TIMEOUT).is_ok())
 }

@@ -15,7 +15,7 @@ use outrigger_state::ExternalStore;
 use std::sync::Arc;
 
 impl Builder<'_> {
-    /// Broker and topic to which `settings` of a state store have its transactions publish.
+    /// The broker and topic that the transactions of a state store publish to, if its `settings` name both.
     pub(super) fn outbox_topic(
         &mut self,
         component: &Component,
@@ -23,8 +23,8 @@ impl Builder<'_> {
     ) -> Result<Option<(String, String)>, Failure> {
         const SETTINGS: [&str; 2] = ["outboxPublishPubsub", "outboxPublishTopic"];
         let name = &component.head.name;
-        // By these Dapr brings two systems together, for which one commit has no use.
-        let _of_the_reference = settings.text("outboxPubsub");
+        // Accepted and ignored: Dapr needs these to coordinate two systems, a single commit does not.
+        let _dapr_only = settings.text("outboxPubsub");
         settings.switch("outboxDiscardWhenMissingState")?;
         let (pubsub, topic) = match SETTINGS.map(|setting| settings.text(setting)) {
             [Some(pubsub), Some(topic)] => (pubsub.to_owned(), topic.to_owned()),
@@ -62,7 +62,7 @@ impl Builder<'_> {
         let relay = match &broker {
             AnyBroker::Embedded(same) if same.is_in(&space) => None,
             _ => {
-                // No component has a colon in its name.
+                // No component has a colon in its name, so this name cannot collide.
                 let here = self.node.engines.broker(backend, &format!("outbox:{name}"))?;
                 let relay = Relay::start(here, &topic, broker, Arc::clone(&self.node.world)).await;
                 Some(relay.map_err(|error| super::unusable(component, &error))?)
@@ -71,8 +71,12 @@ impl Builder<'_> {
         Ok(Outbox { pubsub, topic, relay, publisher: None })
     }
 
-    /// Has the events published that transactions write to a store of another system.
-    pub(super) fn start_courier(&self, outbox: &mut Outbox, store: &Arc<dyn ExternalStore>) {
+    /// Starts publishing the events that transactions write to an external state store.
+    pub(super) fn start_outbox_publisher(
+        &self,
+        outbox: &mut Outbox,
+        store: &Arc<dyn ExternalStore>,
+    ) {
         let Some(broker) = self.built.pubsub.get(&outbox.pubsub) else { return };
         let to = (broker.broker.clone(), outbox.topic.clone());
         let (store, world) = (Arc::clone(store), Arc::clone(&self.node.world));

@@ -7,7 +7,7 @@ use outrigger_resources::{Component, Handler};
 use std::sync::Arc;
 
 impl Builder<'_> {
-    /// Makes both pipelines. What a handler names has to be there: without it, requests would pass that must not.
+    /// Builds both pipelines. A missing component is an error, since skipping it could let forbidden requests pass.
     pub(super) fn add_pipelines(&mut self, components: &[&Component]) -> Result<(), Failure> {
         let configuration = self.configuration;
         let before_api = configuration.http_pipeline.as_deref().unwrap_or_default();
@@ -63,7 +63,8 @@ impl Builder<'_> {
             specs.push(Spec { name: name.clone(), type_name: type_name.clone(), settings });
         }
         let outbound = Arc::clone(self.node.invoker.outbound());
-        let means = MiddlewareContext { world: Arc::clone(&self.node.world), outbound };
-        middleware::pipeline(specs, &means).map_err(|(index, why)| refused(&handlers[index], &why))
+        let context = MiddlewareContext { world: Arc::clone(&self.node.world), outbound };
+        middleware::pipeline(specs, &context)
+            .map_err(|(index, why)| refused(&handlers[index], &why))
     }
 }

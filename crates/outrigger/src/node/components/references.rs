@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-/// Secrets by store and name, or why there is none.
+/// Secrets by store and name, or the error from fetching them.
 pub(super) type Fetched = BTreeMap<(String, String), Result<Secret, String>>;
 
 /// Stores and names of secrets.
@@ -29,7 +29,7 @@ fn wanted<'a>(
     endpoints: impl IntoIterator<Item = &'a HttpEndpoint>,
 ) -> Wanted {
     let wanted = RefCell::new(Wanted::new());
-    // Resolving without any secret at hand names them all.
+    // Resolve with a lookup that only records the references.
     let note = |store: &str, name: &str, _: &str| {
         wanted.borrow_mut().insert((store.to_owned(), name.to_owned()));
         Err(String::new())
@@ -53,7 +53,8 @@ fn endpoints<'a>(bodies: &'a [&Body]) -> impl Iterator<Item = &'a HttpEndpoint> 
 }
 
 impl Builder<'_> {
-    /// Makes all components, the secret stores first, and fetches what they and the endpoints among `bodies` refer to.
+    /// Builds all components, secret stores first, and fetches the secrets that they and the endpoints in `bodies`
+    /// refer to.
     pub(super) async fn add_all(
         &mut self,
         components: &[&Component],
@@ -64,7 +65,7 @@ impl Builder<'_> {
         self.offers = offers.map(|(kind, offer)| (kind.to_owned(), offer)).collect();
         let is_store = |one: &&Component| Block::of(&one.type_name) == Some(Block::SecretStores);
         let (stores, mut others): (Vec<_>, Vec<_>) = components.iter().copied().partition(is_store);
-        // State stores may publish to brokers.
+        // State stores come last, since their outboxes may publish to brokers.
         others.sort_by_key(|one| Block::of(&one.type_name) == Some(Block::State));
         for store in stores {
             self.fetch(wanted([store], [])).await;
@@ -77,7 +78,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Fetches secrets from the stores there are, all at once. A store that does not answer in time costs that time once.
+    /// Fetches secrets concurrently, under one deadline, from the stores that are already built.
     pub(super) async fn fetch(&mut self, mut wanted: Wanted) {
         wanted.retain(|place| !self.fetched.contains_key(place));
         let world = &*self.node.world;
@@ -88,9 +89,11 @@ impl Builder<'_> {
                 None => Err(format!("there is no secret store {store:?}")),
                 Some(found) => {
                     let nothing = Metadata::new();
-                    let answer = within(world, due, found.store.get(&name, &nothing)).await;
+                    let response = within(world, due, found.store.get(&name, &nothing)).await;
                     let silent = || format!("the secret store {store:?} did not answer in time");
-                    answer.map_err(|_| silent()).and_then(|found| found.map_err(|e| e.to_string()))
+                    response
+                        .map_err(|_| silent())
+                        .and_then(|found| found.map_err(|e| e.to_string()))
                 }
             };
             ((store, name), found)
@@ -117,7 +120,7 @@ impl Builder<'_> {
         let Some(Ok(offer)) = self.offers.get(&component.type_name) else { return Ok(None) };
         let mut settings = settings.clone();
         if Block::of(&component.type_name) == Some(Block::Pubsub) {
-            // Dapr names the group of the app in this way.
+            // As in Dapr, the consumer group defaults to the app id.
             let group = settings.entry("consumerID".to_owned()).or_default();
             if group.trim().is_empty() {
                 group.clone_from(&self.app.id);

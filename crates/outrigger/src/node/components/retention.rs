@@ -11,7 +11,7 @@ pub(super) fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, 
     let messages = messages.and_then(|count| u64::try_from(count).ok());
     let bytes = settings.text("keepHandledSize").map(spellings::size).transpose();
     let bytes = bytes.map_err(|_| settings.malformed("keepHandledSize", "a size such as 1Gi"))?;
-    // A number alone keeps as many, however old they are.
+    // With only a count or size limit, messages are kept whatever their age.
     let is_bounded = messages.is_some() || bytes.is_some();
     let forever = if is_bounded { Duration::MAX } else { Duration::ZERO };
     let topics = settings.text("keepNewest").unwrap_or_default().split(',').map(str::trim);

@@ -1,9 +1,9 @@
 //! Records which components were served by an external system: a file in the data folder with a line for each.
 //!
-//! Where nothing listens at a loopback address, a component is served from the embedded store. That must not happen to one
-//! whose data is in a Redis that is merely away.
+//! If nothing listens at a loopback address, a component is served from the embedded store. That must not happen to a
+//! component whose data is in a Redis that is only temporarily down.
 
-use crate::settings::node::DataPlace;
+use crate::settings::node::DataLocation;
 use std::{
     collections::BTreeSet,
     fs::{self, OpenOptions},
@@ -14,26 +14,26 @@ use std::{
 
 const FILE: &str = "served-outside.txt";
 
-/// The names of these components.
+/// The names of the components that were served externally.
 #[derive(Debug, Default)]
 pub(crate) struct ServedExternally {
-    /// `None` where nothing is kept.
+    /// `None` if the data is in memory.
     file: Option<PathBuf>,
     here: Mutex<BTreeSet<String>>,
 }
 
 impl ServedExternally {
-    pub(crate) fn of(place: &DataPlace) -> Self {
-        let file = match place {
-            DataPlace::Folder(folder) => Some(folder.join(FILE)),
-            DataPlace::Host(host) => Some(host.folder.join(FILE)),
-            DataPlace::Database(database) => Some(database.folder.join(FILE)),
-            DataPlace::Memory => None,
+    pub(crate) fn of(location: &DataLocation) -> Self {
+        let file = match location {
+            DataLocation::Folder(folder) => Some(folder.join(FILE)),
+            DataLocation::Host(host) => Some(host.folder.join(FILE)),
+            DataLocation::Database(database) => Some(database.folder.join(FILE)),
+            DataLocation::Memory => None,
         };
         Self { file, here: Mutex::default() }
     }
 
-    /// Whether the component `name` was served outside, by this process or by one before it.
+    /// Whether the component `name` was served externally, by this process or an earlier one.
     pub(crate) fn knows(&self, name: &str) -> bool {
         let here = self.here.lock().unwrap_or_else(PoisonError::into_inner);
         here.contains(name) || self.read().lines().any(|line| line == name)
@@ -62,18 +62,18 @@ impl ServedExternally {
 #[cfg(test)]
 mod tests {
     use super::ServedExternally;
-    use crate::settings::node::DataPlace;
+    use crate::settings::node::DataLocation;
 
     #[test]
-    fn outlives_the_process() {
+    fn the_record_outlives_the_process() {
         let folder = tempfile::tempdir().unwrap();
-        let place = DataPlace::Folder(folder.path().to_owned());
-        let first = ServedExternally::of(&place);
+        let location = DataLocation::Folder(folder.path().to_owned());
+        let first = ServedExternally::of(&location);
         assert!(!first.knows("shop"));
         first.remember("shop");
         first.remember("shop");
         first.remember("cart");
-        let next = ServedExternally::of(&place);
+        let next = ServedExternally::of(&location);
         assert!(next.knows("shop") && next.knows("cart") && !next.knows("sho"));
         assert_eq!(next.read(), "shop\ncart\n");
     }

@@ -6,7 +6,7 @@
 //! | `tls.key` | its key, PKCS#8 or SEC1 |
 //! | `ca.crt` | the roots to trust |
 //!
-//! A folder with the app's id in the folder counts before the folder itself.
+//! If the folder has a subfolder named after the app's id, that subfolder is used instead.
 
 use outrigger_identity::Credentials;
 use std::{
@@ -18,15 +18,15 @@ use std::{
 };
 use tempfile::NamedTempFile;
 
-/// The largest of the files.
+/// Maximum size of each file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// What the files of one app say.
+/// The contents of an app's files: key, certificate chain and roots.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct PemFiles([Vec<u8>; 3]);
 
-/// Where the files of the app `app_id` are.
-pub(super) fn place(folder: &Path, app_id: &str) -> PathBuf {
+/// The folder with the files of the app `app_id`.
+pub(super) fn folder_of_app(folder: &Path, app_id: &str) -> PathBuf {
     let own = folder.join(app_id);
     if own.is_dir() { own } else { folder.to_owned() }
 }
@@ -44,12 +44,12 @@ pub(crate) fn read(folder: &Path) -> Result<PemFiles, String> {
     Ok(PemFiles([read("tls.key")?, read("tls.crt")?, read("ca.crt")?]))
 }
 
-/// Writes the files that [`read`] reads, for their user only.
+/// Writes the files that [`read`] reads, accessible only to the current user.
 pub(crate) fn write(folder: &Path, credentials: &Credentials) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let [key, chain, bundle] = credentials.to_pem();
     for (name, text) in [("tls.key", key), ("tls.crt", chain), ("ca.crt", bundle)] {
-        // In place of a file from before at once.
+        // Replace any existing file atomically.
         let mut file = NamedTempFile::new_in(folder)?;
         file.write_all(text.as_bytes())?;
         file.as_file().sync_all()?;

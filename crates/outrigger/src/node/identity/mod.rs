@@ -1,4 +1,4 @@
-//! The identities of the apps of this process for other hosts, and the port through which those call them.
+//! The identities (certificates) of this process's apps, and the port on which other hosts call them.
 //!
 //! ```text
 //!   start -> a certificate for every app (the authority here, one elsewhere, or files) -> port open -> channels to peers
@@ -8,7 +8,7 @@
 //! | file | what |
 //! |---|---|
 //! | `source.rs` | where certificates come from |
-//! | `joining.rs` | asking an authority on another host |
+//! | `joining.rs` | requests to an authority on another host |
 //! | `files.rs` | certificates of another authority |
 //! | `renewal.rs` | certificate renewal |
 //! | `peers.rs` | TLS with other hosts: server names, and channels to their apps |
@@ -29,7 +29,7 @@ use super::{Node, Notice, Sidecar, components::backend::Backend};
 use crate::{
     failure::{Exit, Failure},
     ports::{WhenTaken, bind},
-    settings::node::{DataPlace, IdentitySource},
+    settings::node::{DataLocation, IdentitySource},
 };
 use arc_swap::ArcSwap;
 use outrigger_api::{HostStatus, Listener, StoreRequests, serve_hosts};
@@ -50,7 +50,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub(crate) struct Identities {
     source: Source,
     hosted: ArcSwap<Vec<Hosted>>,
-    /// What answers runtimes of other hosts that use the store of this one, and as whom.
+    /// The identity and the handler for runtimes of other hosts that use this host's store.
     store: OnceLock<(Hosted, StoreRequests)>,
     authority_tls: tokio::sync::Mutex<Option<peers::AuthorityTls>>,
     stop: CancellationToken,
@@ -60,19 +60,19 @@ pub(crate) struct Identities {
 }
 
 impl Identities {
-    /// The app `app_id` of `namespace`, if it has an identity.
+    /// The identity of the app `app_id` in `namespace`, if it has one.
     fn of(&self, namespace: &str, app_id: &str) -> Option<Arc<Workload>> {
         let hosted = self.hosted.load();
         let own = hosted.iter().find(|one| one.workload.identity().is_app(namespace, app_id));
         own.map(|one| Arc::clone(&one.workload))
     }
 
-    /// The hosts whose apps are called from here.
+    /// The status of the hosts whose apps are called from here.
     pub(super) fn statuses(&self) -> Vec<HostStatus> {
         self.hosts.statuses(self.world.mono())
     }
 
-    /// Does `work` until it is done or everything stops.
+    /// Spawns `work`, which is cancelled at shutdown.
     fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.spawn_server(name, async move {
@@ -80,12 +80,12 @@ impl Identities {
         });
     }
 
-    /// The same for `work` that looks after its own end.
+    /// Spawns `work` that handles shutdown itself; `close` waits for it.
     fn spawn_server(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
         drop(self.world.spawn(name, Box::pin(self.serving.track_future(work))));
     }
 
-    /// Takes no connections any more, and waits for those there are.
+    /// Stops accepting connections, and waits for the open ones.
     pub(super) async fn close(&self) {
         self.stop.cancel();
         self.serving.close();
@@ -100,7 +100,7 @@ impl fmt::Debug for Identities {
 }
 
 impl Node {
-    /// Gives the apps of this process their identities, and serves other hosts; does nothing unless it was asked for.
+    /// Obtains the identities of this process's apps, and serves other hosts. Does nothing if identities are disabled.
     ///
     /// # Errors
     /// When an app gets no certificate, or the port is taken.
@@ -133,7 +133,7 @@ impl Node {
         let mut hosted = Vec::new();
         for sidecar in sidecars {
             let (id, namespace) = (&sidecar.settings().id, &sidecar.settings().namespace);
-            let workload = identities.first(namespace, id).await.map_err(|reason| {
+            let workload = identities.first_certificate(namespace, id).await.map_err(|reason| {
                 let what = format!("the app {id} has no identity");
                 Failure::new("OUTR-0033", Exit::Failed, what).why(reason).help(
                     "see docs/reference/identity.md; without identities: leave out --enable-mtls, --ca and --identity-dir",
@@ -147,7 +147,8 @@ impl Node {
         if let (Source::Local(_), Some(folder), Some(peers)) =
             (&identities.source, self.engines.shared_folder(), self.engines.peers())
         {
-            let workload = identities.first(STORE.0, STORE.1).await.map_err(Failure::internal)?;
+            let workload =
+                identities.first_certificate(STORE.0, STORE.1).await.map_err(Failure::internal)?;
             let requests = peers.serve_hosts(folder, identities.stop.clone());
             let hosted = Hosted::new(workload).map_err(Failure::internal)?;
             drop(identities.store.set((hosted, requests)));
@@ -171,22 +172,22 @@ impl Node {
         Ok(())
     }
 
-    /// Where certificates come from; `None` where there are to be none.
+    /// The source of certificates; `None` if identities are disabled.
     async fn identity_source(&self) -> Result<Option<Source>, Failure> {
         let settings = &self.settings.identity;
-        let said = |sidecar: &Arc<Sidecar>| sidecar.host().configuration.load().mtls.clone();
-        let said: Vec<_> = self.sidecars().iter().map(said).collect();
-        let on = said.iter().any(|mtls| mtls.enabled == Some(true));
-        let chosen = settings.source != IdentitySource::Unsaid;
+        let configured = |sidecar: &Arc<Sidecar>| sidecar.host().configuration.load().mtls.clone();
+        let configured: Vec<_> = self.sidecars().iter().map(configured).collect();
+        let on = configured.iter().any(|mtls| mtls.enabled == Some(true));
+        let chosen = settings.source != IdentitySource::Unset;
         if !settings.enabled.unwrap_or(on || chosen) {
             return Ok(None);
         }
-        let first = |chosen: (Duration, bool), said: Option<Duration>| match chosen {
+        let first = |chosen: (Duration, bool), configured: Option<Duration>| match chosen {
             (time, true) => time,
-            (time, false) => said.filter(|time| !time.is_zero()).unwrap_or(time),
+            (time, false) => configured.filter(|time| !time.is_zero()).unwrap_or(time),
         };
-        let ttl = said.iter().find_map(|mtls| mtls.workload_cert_ttl);
-        let skew = said.iter().find_map(|mtls| mtls.allowed_clock_skew);
+        let ttl = configured.iter().find_map(|mtls| mtls.workload_cert_ttl);
+        let skew = configured.iter().find_map(|mtls| mtls.allowed_clock_skew);
         let authority = AuthoritySettings {
             leaf_ttl: first(settings.ttl, ttl),
             skew: first(settings.skew, skew),
@@ -196,14 +197,14 @@ impl Node {
         Source::open(settings, authority, space, seal).await.map(Some)
     }
 
-    /// The store of roots and of what was got from elsewhere, with its seal.
+    /// The key space that holds roots and enrolments, and the key that seals them.
     fn identity_store(&self) -> Result<(Space, SealKey), Failure> {
         let space = self.engines.space(Backend::Engine)?;
         let seal = match &self.settings.data {
-            DataPlace::Folder(folder) => seal_file::of(folder)?,
-            DataPlace::Host(host) => seal_file::of(&host.folder)?,
-            DataPlace::Database(database) => seal_file::of(&database.folder)?,
-            DataPlace::Memory => {
+            DataLocation::Folder(folder) => seal_file::load_or_create(folder)?,
+            DataLocation::Host(host) => seal_file::load_or_create(&host.folder)?,
+            DataLocation::Database(database) => seal_file::load_or_create(&database.folder)?,
+            DataLocation::Memory => {
                 SealKey::new().map_err(|refused| Failure::internal(refused.to_string()))?
             }
         };

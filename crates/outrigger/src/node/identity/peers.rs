@@ -34,7 +34,7 @@ impl fmt::Debug for Hosted {
     }
 }
 
-/// The TLS settings of the authority, as long as its certificate is fresh.
+/// The cached TLS configuration of the authority, valid until `stale` or until the roots change.
 pub(super) struct AuthorityTls {
     tls: Arc<ServerConfig>,
     roots: Vec<String>,
@@ -121,18 +121,18 @@ impl PeerChannels {
         let proof = Arc::clone(&self.0) as Arc<dyn PeerCredentials>;
         let app = (namespace, app_id);
         let channel = AppChannel::to_remote_peer(AppProtocol::H2c, endpoint, app, proof, world);
-        let asks = self.0.hosted.load().first().map(|hosted| hosted.workload.identity());
-        let asks = asks.ok_or_else(|| CallError::NoRouteToPeer {
+        let identity = self.0.hosted.load().first().map(|hosted| hosted.workload.identity());
+        let identity = identity.ok_or_else(|| CallError::NoRouteToPeer {
             app: app_id.to_owned(),
             endpoint: at.clone(),
             reason: "no app of this process has an identity".to_owned(),
         })?;
         let caller = Caller {
-            app_id: asks.app_id().to_owned(),
-            namespace: asks.namespace().to_owned(),
-            trust_domain: asks.trust_domain().to_owned(),
+            app_id: identity.app_id().to_owned(),
+            namespace: identity.namespace().to_owned(),
+            trust_domain: identity.trust_domain().to_owned(),
         };
-        self.0.watch_host(at, &channel, caller).await?;
+        self.0.probe_host(at, &channel, caller).await?;
         Ok(channel)
     }
 }

@@ -5,22 +5,22 @@
 use super::{
     Identities, files,
     joining::{self, AuthorityAddress, address},
-    source::{Source, named},
+    source::{Source, credentials_of_app},
 };
 use outrigger_identity::{Authority, AuthorityError, Enrolled, Enrolments, Workload};
 use std::{path::Path, sync::Arc, time::Duration};
 
-/// How often the authority here looks after its roots.
+/// Interval between maintenance runs of the local authority's roots.
 const MAINTAIN_EVERY: Duration = Duration::from_secs(60 * 60);
-/// How often files are looked at.
+/// Interval between checks of the certificate files.
 const FILES_EVERY: Duration = Duration::from_secs(5);
 /// The shortest time between two renewals.
-const SOONEST: Duration = Duration::from_secs(1);
-/// The pauses after a renewal that failed: the first, and the longest.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5 * 60));
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// Initial and maximum backoff after a failed renewal.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5 * 60));
 
 impl Identities {
-    /// Keeps every certificate fresh until the end.
+    /// Renews every certificate until shutdown.
     pub(super) fn keep_renewed(self: &Arc<Self>) {
         if let Source::Local(authority) = &self.source {
             let (identities, authority) = (Arc::clone(self), authority.clone());
@@ -31,9 +31,13 @@ impl Identities {
             let (identities, workload) = (Arc::clone(self), Arc::clone(&hosted.workload));
             self.spawn("identity", async move {
                 match &identities.source {
-                    Source::Local(authority) => identities.follow(authority, &workload).await,
-                    Source::Joined { at, token, kept } => {
-                        identities.renew_elsewhere(at, token.as_deref(), kept, &workload).await;
+                    Source::Local(authority) => {
+                        identities.renew_locally(authority, &workload).await
+                    }
+                    Source::Joined { at, token, enrolments } => {
+                        identities
+                            .renew_remotely(at, token.as_deref(), enrolments, &workload)
+                            .await;
                     }
                     Source::Files { folder, skew } => {
                         identities.reread(folder, *skew, &workload).await;
@@ -56,22 +60,22 @@ impl Identities {
         }
     }
 
-    /// How long until `workload` should be renewed; a little earlier than another one would, so that not all ask at once.
+    /// The time until `workload` should be renewed, shortened by jitter so that renewals are spread out.
     fn until_due(&self, workload: &Workload) -> Duration {
         let now = self.world.wall();
         let left = workload.renew_at().since(now);
         let step = u32::try_from(self.world.random() % 1_000).unwrap_or(0);
         let early = left / 20 * step / 1_000;
-        // Also where the clocks of two hosts differ so much that it is due when it comes.
-        let least = (workload.expires().since(now) / 4).max(SOONEST);
+        // A minimum, in case clock skew makes a certificate due as soon as it is issued.
+        let least = (workload.expires().since(now) / 4).max(RENEWAL_INTERVAL_MIN);
         left.saturating_sub(early).max(least)
     }
 
-    /// Renews with the authority here, also when its roots change.
-    async fn follow(&self, authority: &Authority, workload: &Workload) {
+    /// Renews with the local authority, when due and when its roots change.
+    async fn renew_locally(&self, authority: &Authority, workload: &Workload) {
         let mut watch = authority.watch();
         let mut roots = roots_of(authority).await;
-        let mut pause = PAUSES.0;
+        let mut pause = BACKOFF.0;
         loop {
             let due = self.until_due(workload);
             tokio::select! {
@@ -89,30 +93,30 @@ impl Identities {
                 let issued = authority.issue(identity.namespace(), identity.app_id()).await;
                 let replaced = issued.and_then(|new| Ok(workload.replace(new)?));
                 let Err(error) = replaced else {
-                    pause = PAUSES.0;
+                    pause = BACKOFF.0;
                     log_certificate(workload);
                     break;
                 };
-                self.complain(workload, &error, &mut pause).await;
+                self.log_and_back_off(workload, &error, &mut pause).await;
             }
         }
     }
 
     /// Renews with the authority of another host.
-    async fn renew_elsewhere(
+    async fn renew_remotely(
         &self,
         at: &AuthorityAddress,
         token: Option<&str>,
-        kept: &Enrolments,
+        enrolments: &Enrolments,
         workload: &Arc<Workload>,
     ) {
-        let (mut pause, mut due) = (PAUSES.0, SOONEST);
+        let (mut pause, mut due) = (BACKOFF.0, RENEWAL_INTERVAL_MIN);
         loop {
             self.world.sleep(due).await;
             loop {
                 let mut renewed = joining::renew(at, workload, &self.world).await;
                 if let (Err(error), Some(token)) = (&renewed, token) {
-                    // The root that it was known by may be retired, and the token the way to come back.
+                    // The root of the old certificate may be retired; the token allows joining again.
                     tracing::debug!(%error, "joining anew");
                     let identity = workload.identity();
                     let app = (identity.namespace(), identity.app_id());
@@ -125,9 +129,9 @@ impl Identities {
                 });
                 match replaced {
                     Ok(credentials) => {
-                        pause = PAUSES.0;
+                        pause = BACKOFF.0;
                         let enrolled = Enrolled { authority: address(at), credentials };
-                        if let Err(error) = kept.put(&enrolled).await {
+                        if let Err(error) = enrolments.put(&enrolled).await {
                             tracing::warn!(
                                 error,
                                 "a new certificate was not kept for the next start"
@@ -137,13 +141,13 @@ impl Identities {
                         due = self.until_due(workload);
                         break;
                     }
-                    Err(error) => self.complain(workload, &error, &mut pause).await,
+                    Err(error) => self.log_and_back_off(workload, &error, &mut pause).await,
                 }
             }
         }
     }
 
-    async fn complain(
+    async fn log_and_back_off(
         &self,
         workload: &Workload,
         error: &(dyn std::fmt::Display + Sync),
@@ -154,13 +158,13 @@ impl Identities {
         tracing::warn!(%error, "the certificate of {app}, which holds for {left} s more, was not renewed");
         let jitter = u32::try_from(self.world.random() % 500).unwrap_or(0);
         self.world.sleep(*pause + *pause * jitter / 1_000).await;
-        *pause = (*pause * 2).min(PAUSES.1);
+        *pause = (*pause * 2).min(BACKOFF.1);
     }
 
-    /// Follows the files that it comes from.
+    /// Reloads the certificate of `workload` when its files change.
     async fn reread(&self, folder: &Path, skew: Duration, workload: &Workload) {
         let identity = workload.identity();
-        let place = files::place(folder, identity.app_id());
+        let place = files::folder_of_app(folder, identity.app_id());
         let (mut used, mut reported) = (files::read(&place).ok(), None);
         loop {
             self.world.sleep(FILES_EVERY).await;
@@ -175,8 +179,8 @@ impl Identities {
                 }
                 continue;
             }
-            let new = named(&read, skew, identity.namespace(), identity.app_id());
-            // Key and certificate may be written one after the other, and clocks differ: they are tried again.
+            let new = credentials_of_app(&read, skew, identity.namespace(), identity.app_id());
+            // Rejected files are retried: key and certificate may be written one after the other, and clocks differ.
             match new.and_then(|new| workload.replace(new).map_err(|refused| refused.to_string())) {
                 Ok(()) => {
                     used = Some(read);

@@ -15,11 +15,11 @@ use std::{
 };
 use tempfile::NamedTempFile;
 
-/// Its name.
+/// The name of the file.
 pub(crate) const NAME: &str = "identity.seal";
 
-/// The seal of the data folder `folder`; made, if it has none.
-pub(crate) fn of(folder: &Path) -> Result<SealKey, Failure> {
+/// The seal key of the data folder `folder`; created if it is missing.
+pub(crate) fn load_or_create(folder: &Path) -> Result<SealKey, Failure> {
     let path = folder.join(NAME);
     let failed = |error: io::Error| {
         Failure::new("OUTR-0034", Exit::Failed, format!("{} cannot be used", path.display()))
@@ -33,7 +33,7 @@ pub(crate) fn of(folder: &Path) -> Result<SealKey, Failure> {
     match fs::read_to_string(&path) {
         Ok(text) => read(&text).ok_or_else(|| failed(io::ErrorKind::InvalidData.into())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            make(folder, &path).map_err(failed)?;
+            create(folder, &path).map_err(failed)?;
             let text = fs::read_to_string(&path).map_err(failed)?;
             read(&text).ok_or_else(|| failed(io::ErrorKind::InvalidData.into()))
         }
@@ -41,8 +41,8 @@ pub(crate) fn of(folder: &Path) -> Result<SealKey, Failure> {
     }
 }
 
-/// Of several processes that make one at once, one wins, and all read that.
-fn make(folder: &Path, path: &Path) -> io::Result<()> {
+/// Creates the file. If several processes do so at once, one wins and all read its key.
+fn create(folder: &Path, path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let key = match ClusterFile::read(folder)? {
         // The nodes of a cluster share one store, so they need one key.
@@ -73,23 +73,23 @@ fn read(text: &str) -> Option<SealKey> {
 
 #[cfg(test)]
 mod tests {
-    use super::{NAME, of};
+    use super::{NAME, load_or_create};
     use std::{fs, os::unix::fs::PermissionsExt};
 
     #[test]
-    fn there_is_one_and_it_is_private() {
+    fn the_key_is_created_once_and_must_be_private() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
-        let made = of(&data).unwrap();
-        assert_eq!(of(&data).unwrap().bytes(), made.bytes());
+        let made = load_or_create(&data).unwrap();
+        assert_eq!(load_or_create(&data).unwrap().bytes(), made.bytes());
         let mode = fs::metadata(data.join(NAME)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
         fs::write(data.join(NAME), "short").unwrap();
-        assert_eq!(of(&data).unwrap_err().code(), "OUTR-0034");
+        assert_eq!(load_or_create(&data).unwrap_err().code(), "OUTR-0034");
         fs::write(data.join(NAME), "0".repeat(64)).unwrap();
-        assert!(of(&data).is_ok());
+        assert!(load_or_create(&data).is_ok());
         fs::set_permissions(data.join(NAME), fs::Permissions::from_mode(0o640)).unwrap();
-        assert_eq!(of(&data).unwrap_err().code(), "OUTR-0034");
+        assert_eq!(load_or_create(&data).unwrap_err().code(), "OUTR-0034");
     }
 }

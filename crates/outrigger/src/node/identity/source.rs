@@ -3,7 +3,7 @@
 use super::{
     Identities,
     files::{self, PemFiles},
-    joining::{self, AuthorityAddress, NotJoined, address},
+    joining::{self, AuthorityAddress, JoinError, address},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -17,17 +17,17 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::Space;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-/// How long the start waits for an authority on another host that does not answer.
-const AUTHORITY_WITHIN: Duration = Duration::from_secs(30);
-/// The pause before it is asked again.
+/// How long startup waits for an unreachable authority on another host.
+const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Delay between attempts to reach the authority.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Where certificates come from.
 pub(super) enum Source {
     /// The authority in the data folder.
     Local(Authority),
-    /// One on another host.
-    Joined { at: AuthorityAddress, token: Option<String>, kept: Enrolments },
+    /// An authority on another host.
+    Joined { at: AuthorityAddress, token: Option<String>, enrolments: Enrolments },
     /// Files.
     Files { folder: PathBuf, skew: Duration },
 }
@@ -44,10 +44,10 @@ impl Source {
                 Ok(Self::Files { folder: folder.clone(), skew: authority.skew })
             }
             IdentitySource::Joined { at, token } => {
-                let kept = Enrolments::new(space, seal);
-                Ok(Self::Joined { at: at.clone(), token: token.clone(), kept })
+                let enrolments = Enrolments::new(space, seal);
+                Ok(Self::Joined { at: at.clone(), token: token.clone(), enrolments })
             }
-            IdentitySource::Unsaid | IdentitySource::Local => {
+            IdentitySource::Unset | IdentitySource::Local => {
                 let authority = Authority::new(space, seal, authority);
                 let made = authority.init(&settings.trust_domain).await.map_err(failed)?;
                 if made {
@@ -60,7 +60,7 @@ impl Source {
     }
 }
 
-/// An authority that does not do it, as a failure.
+/// Converts an error of the authority into a failure.
 pub(crate) fn failed(error: AuthorityError) -> Failure {
     let exit = match &error {
         AuthorityError::Refused(_) => Exit::Usage,
@@ -79,8 +79,8 @@ pub(crate) fn failed(error: AuthorityError) -> Failure {
 }
 
 impl Identities {
-    /// The first certificate of an app.
-    pub(super) async fn first(
+    /// Obtains the first certificate of an app.
+    pub(super) async fn first_certificate(
         &self,
         namespace: &str,
         app_id: &str,
@@ -90,47 +90,47 @@ impl Identities {
                 authority.issue(namespace, app_id).await.map_err(|error| error.to_string())?
             }
             Source::Files { folder, skew } => {
-                let read = files::read(&files::place(folder, app_id))?;
-                named(&read, *skew, namespace, app_id)?
+                let read = files::read(&files::folder_of_app(folder, app_id))?;
+                credentials_of_app(&read, *skew, namespace, app_id)?
             }
-            Source::Joined { at, token, kept } => {
-                self.joined(at, token.as_deref(), kept, (namespace, app_id)).await?
+            Source::Joined { at, token, enrolments } => {
+                self.joined(at, token.as_deref(), enrolments, (namespace, app_id)).await?
             }
         };
         Workload::new(credentials, Arc::clone(&self.world))
             .map_err(|refused| format!("{refused} ({}); {}", refused.code(), refused.remedy()))
     }
 
-    /// What was got before and still holds, or what a token leads to.
+    /// The stored credentials if they are still valid, else new ones obtained with the token.
     async fn joined(
         &self,
         at: &AuthorityAddress,
         token: Option<&str>,
-        kept: &Enrolments,
+        enrolments: &Enrolments,
         app: (&str, &str),
     ) -> Result<Credentials, String> {
-        let before = kept.get(app.0, app.1).await?;
-        let holds = |enrolled: &Enrolled| {
+        let before = enrolments.get(app.0, app.1).await?;
+        let is_valid = |enrolled: &Enrolled| {
             let made = Workload::new(enrolled.credentials.clone(), Arc::clone(&self.world));
             enrolled.authority == address(at) && made.is_ok()
         };
-        if let Some(enrolled) = before.filter(holds) {
+        if let Some(enrolled) = before.filter(is_valid) {
             return Ok(enrolled.credentials);
         }
         let token = token.ok_or(
             "this host has not joined that authority yet, or its certificate has expired: pass --join-token with what \
              `outrigger ca token` prints there",
         )?;
-        let deadline = Deadline::after(&*self.world, AUTHORITY_WITHIN);
+        let deadline = Deadline::after(&*self.world, AUTHORITY_TIMEOUT);
         let key = KeyRequest::new().map_err(|refused| refused.to_string())?;
         loop {
             match joining::join(at, token, key.clone(), app, &self.world).await {
                 Ok(credentials) => {
                     let enrolled = Enrolled { authority: address(at), credentials };
-                    kept.put(&enrolled).await?;
+                    enrolments.put(&enrolled).await?;
                     return Ok(enrolled.credentials);
                 }
-                Err(NotJoined::Away(_)) if !deadline.expired(self.world.mono()) => {
+                Err(JoinError::Unreachable(_)) if !deadline.expired(self.world.mono()) => {
                     self.world.sleep(PAUSE).await;
                 }
                 Err(error) => return Err(error.to_string()),
@@ -139,8 +139,8 @@ impl Identities {
     }
 }
 
-/// What files say, if they are those of the app.
-pub(super) fn named(
+/// Parses the credentials in `texts`, and checks that they belong to the app.
+pub(super) fn credentials_of_app(
     texts: &PemFiles,
     skew: Duration,
     namespace: &str,

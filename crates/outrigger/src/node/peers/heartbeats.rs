@@ -3,7 +3,7 @@
 //! ```text
 //!   Members --which are there--> Heartbeats --message--> the others' <process>-beat.sock
 //!                               |  <--message--- own socket
-//!                               +--> suspected: calls go to other instances | heard again: they come back
+//!                               +--> suspected: calls go to other instances | recovered: they come back
 //! ```
 //!
 //! A message to a Unix socket costs a few microseconds, no disk and no connection; the kernel keeps a few for a process that is
@@ -11,9 +11,8 @@
 //! request over the calls' socket ten times as much. A process that is alone sends nothing and sets no timer.
 
 use super::{
-    App, Instance, Node, PeerSockets,
-    members::{Unanswered, finished},
-    own_instance,
+    App, Instance, Node, PeerSockets, local_instance,
+    members::{RefusedSockets, finished},
 };
 use outrigger_api::{RegisteredNode, metrics::NodesReport};
 use outrigger_coordination::{
@@ -35,21 +34,22 @@ use std::{
 use tokio::{net::UnixDatagram, sync::Notify};
 use tokio_util::sync::CancellationToken;
 
-/// What this process hears of the others.
+/// Sends heartbeats to the other processes, and detects their failures.
 pub(crate) struct Heartbeats {
     sockets: Arc<PeerSockets>,
     world: Arc<dyn World>,
     own: Instance,
     membership: Mutex<Membership>,
-    /// The others, as they said last.
+    /// The other processes, as last read from the registry.
     others: Mutex<Vec<RegisteredProcess>>,
-    /// By process: whether calls are to pass it over.
+    /// By process: whether it is suspected, so that calls avoid it.
     suspicions: Mutex<HashMap<String, Arc<AtomicBool>>>,
-    /// Those whose sockets refuse.
-    unanswered: Arc<Unanswered>,
-    /// Notified when there are others from now on.
-    company: Notify,
-    /// Told when a process falls silent or is heard again, and when this one begins to doubt itself.
+    /// The processes whose sockets refuse connections.
+    refused_sockets: Arc<RefusedSockets>,
+    /// Notified when there are other processes.
+    has_peers: Notify,
+    /// Informed when a process becomes suspected or recovers, and when this process detects its own pause or clock
+    /// jump.
     node: OnceLock<Weak<Node>>,
 }
 
@@ -61,24 +61,24 @@ impl Heartbeats {
     ) -> Arc<Self> {
         let membership = Membership::new(sockets.own(), heartbeat_settings);
         Arc::new(Self {
-            own: own_instance(sockets.own(), &*world),
+            own: local_instance(sockets.own(), &*world),
             sockets,
             world,
             membership: Mutex::new(membership),
             others: Mutex::default(),
             node: OnceLock::new(),
             suspicions: Mutex::default(),
-            unanswered: Arc::default(),
-            company: Notify::new(),
+            refused_sockets: Arc::default(),
+            has_peers: Notify::new(),
         })
     }
 
-    /// This process, as the others read of it.
+    /// The registry entry of this process.
     pub(super) fn own(&self) -> &Instance {
         &self.own
     }
 
-    /// Tells `node` from now on.
+    /// Sets the node that is informed of changes.
     pub(super) fn set_node(&self, node: &Arc<Node>) {
         drop(self.node.set(Arc::downgrade(node)));
     }
@@ -87,7 +87,7 @@ impl Heartbeats {
         self.node.get()?.upgrade()
     }
 
-    /// All: this process, which hosts `apps`, and the others.
+    /// All registered processes: this one, which hosts `apps`, and the others.
     pub(crate) fn registered(&self, apps: Vec<App>) -> Vec<RegisteredNode> {
         let membership = self.membership();
         let mut statuses = membership.nodes(self.world.mono());
@@ -104,7 +104,7 @@ impl Heartbeats {
         all
     }
 
-    /// What metrics say of it.
+    /// The membership status, for metrics.
     pub(crate) fn report(&self) -> NodesReport {
         let membership = self.membership();
         let statuses = membership.nodes(self.world.mono());
@@ -120,24 +120,24 @@ impl Heartbeats {
         }
     }
 
-    /// Those whose sockets refuse.
-    pub(super) fn unanswered(&self) -> &Arc<Unanswered> {
-        &self.unanswered
+    /// The processes whose sockets refuse connections.
+    pub(super) fn refused_sockets(&self) -> &Arc<RefusedSockets> {
+        &self.refused_sockets
     }
 
-    /// Whether calls are to pass `process` over, from now on.
+    /// The shared flag that is set while `process` is suspected.
     pub(super) fn suspicion_of(&self, process: &str) -> Arc<AtomicBool> {
         Arc::clone(self.suspicions().entry(process.to_owned()).or_default())
     }
 
-    /// Which are there: this process in its life `own`, and the others.
+    /// Updates the membership: this process with the incarnation `own`, and the `others`.
     pub(super) fn follow(&self, own: u64, others: &[RegisteredProcess]) {
         *self.others.lock().unwrap_or_else(PoisonError::into_inner) = others.to_vec();
         let others = others.iter().map(|other| (&*other.instance.id, other.incarnation));
         let mut membership = self.membership();
         membership.follow(others.chain([(self.sockets.own(), own)]), self.world.mono());
         let statuses = membership.nodes(self.world.mono());
-        let company = !membership.is_alone();
+        let has_peers = !membership.is_alone();
         drop(membership);
         let mut suspicions = self.suspicions();
         suspicions.retain(|process, _| statuses.iter().any(|status| status.id == *process));
@@ -146,12 +146,12 @@ impl Heartbeats {
             suspicion.store(status.suspected, Ordering::Relaxed);
         }
         drop(suspicions);
-        if company {
-            self.company.notify_one();
+        if has_peers {
+            self.has_peers.notify_one();
         }
     }
 
-    /// Hears and is heard until `stop`.
+    /// Sends and receives heartbeats until `stop`.
     pub(super) async fn listen(self: Arc<Self>, socket: UnixDatagram, stop: CancellationToken) {
         let sender = Sender::unbound().and_then(|sender| {
             sender.set_nonblocking(true)?;
@@ -163,41 +163,41 @@ impl Heartbeats {
             );
         };
         let mut bytes = [0; HEARTBEAT_BYTES_MAX + 1];
-        let mut look: Option<BoxFuture<'static, ()>> = None;
+        let mut timer: Option<BoxFuture<'static, ()>> = None;
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                heard = socket.recv(&mut bytes) => match heard {
-                    Ok(length) => self.hear(&bytes[..length]),
+                received = socket.recv(&mut bytes) => match received {
+                    Ok(length) => self.receive(&bytes[..length]),
                     Err(_) => self.world.sleep(Duration::from_millis(50)).await,
                 },
-                () = finished(&mut look) => {
-                    self.look(&sender);
-                    look = self.next_look();
+                () = finished(&mut timer) => {
+                    self.tick(&sender);
+                    timer = self.next_tick();
                 }
-                () = self.company.notified(), if look.is_none() => {
-                    // At once: a new process does not know the others yet.
-                    self.look(&sender);
-                    look = self.next_look();
+                () = self.has_peers.notified(), if timer.is_none() => {
+                    // Send at once: a new process does not know the others yet.
+                    self.tick(&sender);
+                    timer = self.next_tick();
                 }
             }
         }
     }
 
-    fn next_look(&self) -> Option<BoxFuture<'static, ()>> {
+    fn next_tick(&self) -> Option<BoxFuture<'static, ()>> {
         let membership = self.membership();
         let next = membership.next_look(self.world.mono());
         (!membership.is_alone()).then(|| self.world.sleep(next))
     }
 
-    fn hear(&self, bytes: &[u8]) {
+    fn receive(&self, bytes: &[u8]) {
         let Some(heartbeat) = Heartbeat::read(bytes) else { return };
         let change = self.membership().hear(&heartbeat, self.world.wall(), self.world.mono());
         change.iter().for_each(|change| self.log_change(change));
     }
 
-    /// Judges the others, and is heard by them.
-    fn look(&self, sender: &Sender) {
+    /// Runs failure detection on the other processes, and sends them heartbeats.
+    fn tick(&self, sender: &Sender) {
         let (wall, now) = (self.world.wall(), self.world.mono());
         let mut membership = self.membership();
         let before = membership.faults();
@@ -211,16 +211,16 @@ impl Heartbeats {
                 "this runtime was away or its clock was set: {doubt:?}"
             );
             if let Some(node) = self.node() {
-                node.doubt();
+                node.suspect_sessions();
             }
         }
         changes.iter().for_each(|change| self.log_change(change));
         for (process, heartbeat) in heartbeats {
             let Ok(path) = self.sockets.heartbeats_of(&process) else { continue };
-            // One that does not read misses it, which is what there is to learn. A socket that refuses has no process.
+            // A process that does not read just misses the heartbeat. A socket that refuses it has no process.
             let sent = sender.send_to(&heartbeat.write(), path);
             if sent.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
-                self.unanswered.add(&process);
+                self.refused_sockets.add(&process);
             }
         }
     }

@@ -17,20 +17,20 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// The pauses after a registry that could not be read: the first, and the longest.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Initial and maximum backoff after a registry error.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// How many sockets are tried at once.
-const TRIED_AT_ONCE: usize = 32;
+/// Maximum number of sockets probed concurrently.
+const CONCURRENT_PROBES_MAX: usize = 32;
 
 /// Processes whose socket refused a call or a heartbeat.
 #[derive(Debug, Default)]
-pub(super) struct Unanswered {
+pub(super) struct RefusedSockets {
     processes: Mutex<BTreeSet<String>>,
     notify: Notify,
 }
 
-impl Unanswered {
+impl RefusedSockets {
     pub(super) fn add(&self, process: &str) {
         self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(process.to_owned());
         self.notify.notify_one();
@@ -44,7 +44,7 @@ impl Unanswered {
 /// Process, namespace, app, protocol.
 type ChannelKey = (String, String, String, String);
 
-/// What this process knows of the others.
+/// This process's view of the other processes.
 pub(super) struct Members {
     sockets: Arc<PeerSockets>,
     registry: Registry,
@@ -52,16 +52,16 @@ pub(super) struct Members {
     directory: Arc<Directory>,
     world: Arc<dyn World>,
     changed: Arc<Notify>,
-    unanswered: Arc<Unanswered>,
+    refused_sockets: Arc<RefusedSockets>,
     heartbeats: Arc<Heartbeats>,
     own: Instance,
     channels: HashMap<ChannelKey, Arc<AppChannel>>,
-    /// Whether the sockets of all are to be tried: at the start, when nothing is known, and when a process is gone.
-    try_all: bool,
+    /// Whether to probe all sockets: set at startup and when a process has left.
+    probe_all: bool,
 }
 
-/// A process that is ending may lose the store before it closes its socket: all are tried again after this.
-const ENDED_BY: Duration = Duration::from_secs(1);
+/// Delay before all sockets are probed again, since an exiting process may leave the store before it closes its socket.
+const REPROBE_DELAY: Duration = Duration::from_secs(1);
 
 impl Members {
     pub(super) fn new(peers: &PeerProcesses, registry: Registry, node: Weak<Node>) -> Self {
@@ -73,26 +73,27 @@ impl Members {
             directory,
             world: Arc::clone(&peers.world),
             changed: peers.apps_changed(),
-            unanswered: Arc::clone(peers.heartbeats.unanswered()),
+            refused_sockets: Arc::clone(peers.heartbeats.refused_sockets()),
             heartbeats: Arc::clone(&peers.heartbeats),
             own: peers.heartbeats.own().clone(),
             channels: HashMap::new(),
-            try_all: true,
+            probe_all: true,
         }
     }
 
-    /// Looks again whenever there is a reason to, until `stop`.
+    /// Reconciles after every change, until `stop`.
     pub(super) async fn follow(mut self, stop: CancellationToken) {
         let mut watch = self.registry.watch();
-        let (changed, unanswered) = (Arc::clone(&self.changed), Arc::clone(&self.unanswered));
-        let mut pause = PAUSES.0;
+        let (changed, refused_sockets) =
+            (Arc::clone(&self.changed), Arc::clone(&self.refused_sockets));
+        let mut pause = BACKOFF.0;
         let mut changes = self.node.upgrade().and_then(|node| node.engines.changes());
         let mut once_more: Option<BoxFuture<'static, ()>> = None;
-        // What changed between the first look and the watch.
-        let mut looked = self.look().await;
+        // Catch up on changes between the first reconciliation and the start of the watch.
+        let mut result = self.reconcile().await;
         loop {
             let again = async {
-                match &looked {
+                match &result {
                     Ok(()) => std::future::pending().await,
                     Err(_) => self.world.sleep(pause).await,
                 }
@@ -101,41 +102,42 @@ impl Members {
                 () = stop.cancelled() => return,
                 _ = watch.changed() => {}
                 () = changed.notified() => {}
-                () = unanswered.notify.notified() => {}
+                () = refused_sockets.notify.notified() => {}
                 change = next(&mut changes) => {
-                    if !self.is_for_us(change) {
+                    if !self.must_probe(change) {
                         continue;
                     }
-                    self.try_all = true;
-                    once_more = Some(self.world.sleep(ENDED_BY));
+                    self.probe_all = true;
+                    once_more = Some(self.world.sleep(REPROBE_DELAY));
                 }
-                () = finished(&mut once_more) => self.try_all = true,
-                () = again => pause = (pause * 2).min(PAUSES.1),
+                () = finished(&mut once_more) => self.probe_all = true,
+                () = again => pause = (pause * 2).min(BACKOFF.1),
             }
-            looked = tokio::select! {
+            result = tokio::select! {
                 () = stop.cancelled() => return,
-                looked = self.look() => looked,
+                result = self.reconcile() => result,
             };
-            match &looked {
-                Ok(()) => pause = PAUSES.0,
+            match &result {
+                Ok(()) => pause = BACKOFF.0,
                 Err(error) => tracing::debug!(%error, "the registry could not be read or written"),
             }
         }
     }
 
-    /// Whether it is for this process to find out which are gone: the one that holds the folder does, for all.
-    fn is_for_us(&self, change: Change) -> bool {
-        let holds =
-            || self.node.upgrade().is_some_and(|node| node.hold() == Some(FolderRole::Holds));
+    /// Whether this process must probe for dead processes after `change`. The holder of the folder does so for all.
+    fn must_probe(&self, change: Change) -> bool {
+        let holds = || {
+            self.node.upgrade().is_some_and(|node| node.folder_role() == Some(FolderRole::Holds))
+        };
         match change {
             Change::Departure => true,
-            // The one before is gone, and could not tell.
+            // The previous holder is gone, and could not report its own departure.
             Change::Holder => holds(),
         }
     }
 
-    /// Says what this process hosts, learns what the others do, and takes out those that are gone.
-    pub(super) async fn look(&mut self) -> Result<(), RegistryError> {
+    /// Announces this process's apps, reads those of the other processes, and removes dead processes.
+    pub(super) async fn reconcile(&mut self) -> Result<(), RegistryError> {
         let Some(apps) = self.node.upgrade().map(|node| node.hosted_apps()) else { return Ok(()) };
         self.registry.announce(&self.own, &apps).await?;
         let mut processes = self.registry.processes().await?;
@@ -146,20 +148,20 @@ impl Members {
             .for_each(|peers| peers.reach_cluster());
         let own = processes.extract_if(.., |process| process.instance.id == self.own.id);
         let own = own.map(|process| process.incarnation).max().unwrap_or_default();
-        let mut unanswered = self.unanswered.take();
-        // A way that was found closed and is open again is a new way.
-        self.channels.retain(|(process, ..), _| !unanswered.contains(process));
-        if self.try_all {
-            unanswered.extend(processes.iter().map(|process| process.instance.id.clone()));
-            unanswered.extend(self.sockets.all());
-            unanswered.remove(&self.own.id);
+        let mut refused_sockets = self.refused_sockets.take();
+        // Drop the channels to sockets that refused; a reopened socket gets a new channel.
+        self.channels.retain(|(process, ..), _| !refused_sockets.contains(process));
+        if self.probe_all {
+            refused_sockets.extend(processes.iter().map(|process| process.instance.id.clone()));
+            refused_sockets.extend(self.sockets.all());
+            refused_sockets.remove(&self.own.id);
         }
-        // Several at once: each may wait for a host that does not answer.
+        // Probe concurrently: each probe may wait for an unreachable host.
         let sockets = &self.sockets;
-        let tried = stream::iter(unanswered)
+        let tried = stream::iter(refused_sockets)
             .map(|process| async move { sockets.is_gone(&process).await.then_some(process) });
         let gone: BTreeSet<String> =
-            tried.buffer_unordered(TRIED_AT_ONCE).filter_map(ready).collect().await;
+            tried.buffer_unordered(CONCURRENT_PROBES_MAX).filter_map(ready).collect().await;
         processes.retain(|process| !gone.contains(&process.instance.id));
         self.heartbeats.follow(own, &processes);
         self.publish(&processes);
@@ -167,11 +169,11 @@ impl Members {
             node.registry_changed();
         }
         self.remove_gone(gone).await?;
-        self.try_all = false;
+        self.probe_all = false;
         Ok(())
     }
 
-    /// Takes those out whose sockets refuse.
+    /// Removes the processes in `gone` from the registry, and deletes their sockets.
     async fn remove_gone(&self, gone: BTreeSet<String>) -> Result<(), RegistryError> {
         if gone.is_empty() {
             return Ok(());
@@ -186,7 +188,7 @@ impl Members {
         Ok(())
     }
 
-    /// Makes the apps of the others callable here.
+    /// Makes the apps of the other processes callable here.
     fn publish(&mut self, processes: &[RegisteredProcess]) {
         let mut channels = HashMap::new();
         let mut apps = Vec::new();
@@ -197,9 +199,9 @@ impl Members {
                         (instance.id.clone(), namespace.clone(), id.clone(), protocol.clone());
                     let channel = match self.channels.get(&known) {
                         Some(channel) => Arc::clone(channel),
-                        None => self.lead_to(&known)?,
+                        None => self.open_channel(&known)?,
                     };
-                    // What it takes and how it is, it says itself.
+                    // The other process reports the readiness of its app.
                     channel.set_ready(profile.ready);
                     channel.set_unready(&profile.unready);
                     channels.insert(known, Arc::clone(&channel));
@@ -218,11 +220,14 @@ impl Members {
         self.directory.set_peer_instances(apps);
     }
 
-    fn lead_to(&self, (process, namespace, app, protocol): &ChannelKey) -> Option<Arc<AppChannel>> {
+    fn open_channel(
+        &self,
+        (process, namespace, app, protocol): &ChannelKey,
+    ) -> Option<Arc<AppChannel>> {
         let protocol = protocol.parse().ok()?;
         let socket = self.sockets.http_of(process).ok()?;
-        let (unanswered, name) = (Arc::clone(&self.unanswered), process.clone());
-        let peer = PeerApp::new(app, namespace, move || unanswered.add(&name))
+        let (refused_sockets, name) = (Arc::clone(&self.refused_sockets), process.clone());
+        let peer = PeerApp::new(app, namespace, move || refused_sockets.add(&name))
             .suspected_by(self.heartbeats.suspicion_of(process));
         Some(AppChannel::to_local_peer(protocol, socket, peer, Arc::clone(&self.world)))
     }
@@ -235,7 +240,7 @@ async fn next(changes: &mut Option<Changes>) -> Change {
     }
 }
 
-/// The end of `timer`, which is taken away then; never, where there is none.
+/// Waits for `timer` and clears it; never returns if there is no timer.
 pub(super) async fn finished(timer: &mut Option<BoxFuture<'static, ()>>) {
     match timer {
         Some(running) => running.await,

@@ -2,15 +2,15 @@
 //!
 //! ```text
 //!   start -> sockets open -> announced in the registry -> apps of all callable everywhere
-//!            the registry changes, a call finds a socket closed --> one look: which are there, which are gone
-//!            a process leaves the data folder --> its holder tries the sockets of all
+//!            the registry changes, a call finds a socket closed --> reconcile: find new and dead processes
+//!            a process leaves the data folder --> its holder probes all sockets
 //!   drain -> withdrawn -> calls under way end -> sockets closed
 //! ```
 //!
-//! The registry says which processes were there. Whether one still is, its socket says, and a process that finds it closed
-//! removes the row. Nothing is written while nothing happens, and nothing is sent while a process is alone; with others, each
-//! hears of each once a second (`heartbeats.rs`), so that calls pass over one that is silent. A socket that was removed is
-//! put back.
+//! The registry lists the processes that have started. A process is alive as long as its socket is open; a process that
+//! finds the socket closed removes the row. Nothing is written while nothing changes, and a process that is alone sends
+//! nothing. Otherwise all exchange heartbeats once a second (`heartbeats.rs`), so that calls avoid a silent process. A
+//! deleted socket is recreated.
 
 mod heartbeats;
 mod members;
@@ -45,22 +45,22 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How long the registry may keep the start waiting. It is announced later then.
-const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);
-/// How long leaving the registry may take. Others find out by themselves.
-const WITHDRAWN_WITHIN: Duration = Duration::from_secs(1);
-/// The pause after sockets that could not be put back.
+/// How long startup waits for the registry. After that, the process is announced in the background.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for leaving the registry. After that, the other processes detect the exit themselves.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay after a failed attempt to recreate the sockets.
 const REOPEN_PAUSE: Duration = Duration::from_secs(2);
-/// Upgraded connections at once: more than a machine can have processes and subscriptions.
+/// Maximum number of upgraded connections: more than a machine can have processes and subscriptions.
 const UPGRADED_MAX: usize = 4_096;
 
-/// The way to the other processes of a data folder.
+/// The connection of this process to the other processes of its data folder.
 pub(crate) struct PeerProcesses {
     data: PathBuf,
     sockets: Arc<PeerSockets>,
-    /// Listening since the engine was opened; served once the node is there.
+    /// The sockets: bound when the engine is opened, served once the node exists.
     open: Mutex<Option<Open>>,
-    /// Notified when this process hosts something else than before.
+    /// Notified when the apps of this process change.
     changed: Arc<Notify>,
     heartbeats: Arc<Heartbeats>,
     stop: CancellationToken,
@@ -94,10 +94,10 @@ impl PeerProcesses {
         })
     }
 
-    /// Opens the sockets. Before anything in the store names this process: one whose socket is closed counts as gone.
+    /// Opens the sockets. Call it before the store names this process, since a process without a socket counts as dead.
     ///
-    /// Where no socket can be made (some file systems of other machines have none), this process is alone, and so is
-    /// every other one with this folder.
+    /// If the file system does not support sockets (some network file systems), every process with this folder runs
+    /// alone.
     pub(super) fn open_sockets(&self) {
         let opened = self.sockets.open();
         if let Err(error) = &opened {
@@ -106,42 +106,43 @@ impl PeerProcesses {
         *self.open.lock().unwrap_or_else(PoisonError::into_inner) = opened.ok();
     }
 
-    /// Takes part in the data folder of another host; the sockets are open.
+    /// Joins the data folder of another host. The sockets must be open.
     pub(super) async fn join_host(&self, host: &StoreHost) -> io::Result<()> {
-        let (unanswered, world) =
-            (Arc::clone(self.heartbeats.unanswered()), Arc::clone(&self.world));
+        let (refused_sockets, world) =
+            (Arc::clone(self.heartbeats.refused_sockets()), Arc::clone(&self.world));
         let store =
-            Box::pin(RemoteStore::open(host, &self.data, &self.sockets, unanswered, world)).await?;
-        self.sockets.lead_through(store);
+            Box::pin(RemoteStore::open(host, &self.data, &self.sockets, refused_sockets, world))
+                .await?;
+        self.sockets.route_through(store);
         Ok(())
     }
 
-    /// Reaches the processes of the other nodes from now on, if the data folder is a node of a cluster, or has become one.
+    /// Starts routing to the processes of the other nodes, if the data folder is a cluster node or has become one.
     pub(super) fn reach_cluster(&self) {
         if self.sockets.remote().is_none()
             && let Ok(Some(file)) = ClusterFile::read(&self.data)
         {
-            let (unanswered, world) =
-                (Arc::clone(self.heartbeats.unanswered()), Arc::clone(&self.world));
-            match RemoteStore::of_node(&file, self.sockets.proxies(), unanswered, world) {
-                Ok(store) => self.sockets.lead_through(store),
+            let (refused_sockets, world) =
+                (Arc::clone(self.heartbeats.refused_sockets()), Arc::clone(&self.world));
+            match RemoteStore::of_node(&file, self.sockets.proxies(), refused_sockets, world) {
+                Ok(store) => self.sockets.route_through(store),
                 Err(error) => tracing::warn!(%error, "runtimes of other nodes cannot be reached"),
             }
         }
     }
 
-    /// Lets go of other hosts; the last thing that is done with the folder.
+    /// Disconnects from other hosts. The last step in closing the folder.
     pub(super) fn leave_host(&self) {
         self.sockets.remote().iter().for_each(|store| store.close());
     }
 
-    /// Answers runtimes of other hosts that use the data folder `folder`, until `stop`.
+    /// The handler for runtimes of other hosts that use the data folder `folder`; serves until `stop`.
     pub(super) fn serve_hosts(&self, folder: &Path, stop: CancellationToken) -> StoreRequests {
         let server = StoreServer::new(folder, None, Arc::clone(&self.world), stop);
-        StoreRequests::new(move |request| Box::pin(Arc::clone(&server).answer(request)))
+        StoreRequests::new(move |request| Box::pin(Arc::clone(&server).handle(request)))
     }
 
-    /// How brokers reach those of other processes; `None` where they could not reach this one.
+    /// The transport between brokers of different processes; `None` if this process has no sockets.
     pub(super) fn for_brokers(&self) -> Option<Arc<dyn Peers>> {
         self.sockets.are_open().then(|| Arc::clone(&self.sockets) as _)
     }
@@ -151,7 +152,7 @@ impl PeerProcesses {
         self.sockets.own()
     }
 
-    /// Where this process takes HTTP; `None` where it could make no socket.
+    /// The path of this process's HTTP socket; `None` if it could not be opened.
     pub(crate) fn socket(&self) -> Option<PathBuf> {
         self.sockets.are_open().then(|| self.sockets.http())
     }
@@ -161,7 +162,7 @@ impl PeerProcesses {
         name != self.sockets.own() && self.sockets.is_gone(name).await
     }
 
-    /// What is heard of the others.
+    /// The heartbeats with the other processes.
     pub(super) fn heartbeats(&self) -> &Arc<Heartbeats> {
         &self.heartbeats
     }
@@ -171,7 +172,7 @@ impl PeerProcesses {
         Arc::clone(&self.changed)
     }
 
-    /// Lets others in, announces the apps of `node`, and follows the others from now on.
+    /// Serves the sockets, announces the apps of `node`, and starts tracking the other processes.
     pub(super) async fn begin(self: &Arc<Self>, node: &Arc<Node>, space: Space) {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(open) = open else { return };
@@ -181,14 +182,14 @@ impl PeerProcesses {
         let registry = Registry::new(space);
         *self.registry.lock().unwrap_or_else(PoisonError::into_inner) = Some(registry.clone());
         let mut members = Members::new(self, registry, Arc::downgrade(node));
-        let deadline = Deadline::after(&*self.world, ANNOUNCED_WITHIN);
-        if within(&*self.world, deadline, members.look()).await.is_err() {
+        let deadline = Deadline::after(&*self.world, ANNOUNCE_TIMEOUT);
+        if within(&*self.world, deadline, members.reconcile()).await.is_err() {
             tracing::warn!("the registry of this machine's apps does not answer yet");
         }
         self.spawn("peer members", members.follow(self.stop.clone()));
     }
 
-    /// Serves what comes through `open`, until the answer is cancelled or everything stops.
+    /// Serves the open sockets, until the returned token is cancelled or the node stops.
     fn serve(&self, node: &Arc<Node>, Open { http, heartbeats }: Open) -> CancellationToken {
         let stop = self.stop.child_token();
         self.spawn("heartbeats", Arc::clone(&self.heartbeats).listen(heartbeats, stop.clone()));
@@ -196,12 +197,12 @@ impl PeerProcesses {
         stop
     }
 
-    /// Puts sockets back that are gone. The old ones are not found any more; what came through them goes on.
+    /// Recreates sockets whose files were deleted. Existing connections keep working.
     async fn keep_open(self: Arc<Self>, node: Weak<Node>, mut open: CancellationToken) {
         let mut reported = false;
         loop {
             tokio::select! {
-                // First: what stops this closes the sockets next, and they are to stay closed.
+                // Checked first: shutdown closes the sockets next, and they must not be recreated.
                 biased;
                 () = self.stop.cancelled() => return,
                 () = self.sockets.lost(&*self.world) => {}
@@ -233,7 +234,7 @@ impl PeerProcesses {
     pub(super) async fn withdraw(&self) {
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(registry) = registry else { return };
-        let deadline = Deadline::after(&*self.world, WITHDRAWN_WITHIN);
+        let deadline = Deadline::after(&*self.world, WITHDRAW_TIMEOUT);
         match within(&*self.world, deadline, registry.withdraw(self.sockets.own())).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "not taken out of the registry"),
@@ -241,7 +242,7 @@ impl PeerProcesses {
         }
     }
 
-    /// Takes no new connections, and waits for those that are open.
+    /// Stops accepting connections, and waits for the open ones.
     pub(super) async fn close(&self) {
         self.stop.cancel();
         self.sockets.close();
@@ -263,8 +264,8 @@ impl std::fmt::Debug for PeerProcesses {
     }
 }
 
-/// This process, as the others read of it.
-pub(super) fn own_instance(id: &str, world: &dyn World) -> Instance {
+/// The registry entry of this process.
+pub(super) fn local_instance(id: &str, world: &dyn World) -> Instance {
     Instance {
         id: id.to_owned(),
         pid: std::process::id(),
@@ -274,8 +275,8 @@ pub(super) fn own_instance(id: &str, world: &dyn World) -> Instance {
     }
 }
 
-/// Serves other processes at a socket of this one until `closed`: calls to its apps, and the connections that are upgraded
-/// ([`sockets::connect`]), which go on until `stop`.
+/// Serves other processes on `listener` until `closed`: calls to this process's apps, and upgraded connections
+/// ([`sockets::connect`]), which continue until `stop`.
 pub(crate) fn serve_http(
     node: &Arc<Node>,
     listener: UnixListener,

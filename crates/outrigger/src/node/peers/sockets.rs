@@ -6,9 +6,9 @@
 //! | `<process>-beat.sock` | heartbeats: one message each |
 //! | `<process>/peers/` | the same two for each process of another host, as that process here reaches them |
 //!
-//! The folder is its user's alone, and so are the sockets. A process is there exactly as long as its sockets are answered:
-//! the kernel refuses a connection to a socket whose process is gone, at once and without fail, which no file and no
-//! timer could say so well.
+//! Only the folder's user can access the folder and the sockets. A process is alive exactly as long as its sockets are
+//! open: the kernel refuses a connection to the socket of a dead process at once, which is more reliable than a file or
+//! a timeout.
 
 use super::remote::{RemoteStore, is_process};
 use http::{Request, StatusCode, header};
@@ -36,29 +36,29 @@ use std::{
 };
 use tokio::net::{UnixDatagram, UnixListener, UnixStream};
 
-/// The longest name of a socket.
+/// Maximum length of a socket path.
 const NAME_BYTES_MAX: usize = 107;
-/// How a socket's file ends.
+/// Suffixes of the socket files.
 const HTTP: &str = ".sock";
 const HEARTBEATS: &str = "-beat.sock";
 
-/// What a connection is upgraded to that carries a subscription to a group of another process. Another number for every
-/// change that older processes do not understand.
+/// The upgrade protocol for a subscription to a group of another process. Increase the number for every incompatible
+/// change.
 pub(crate) const EVENTS: &str = "outrigger-events-2";
 
-/// The sockets of this process, and the way to the others'.
+/// The sockets of this process, and the paths to those of the other processes.
 #[derive(Debug)]
 pub(super) struct PeerSockets {
     pub(super) own: String,
     folder: PathBuf,
     opened: AtomicBool,
-    /// Keeps a short name of a folder good whose own name is too long.
+    /// An open handle of the folder, which gives it a short path under `/proc` if its own is too long.
     handle: OnceLock<File>,
     /// Set where there are processes on other hosts.
     remote: OnceLock<Arc<RemoteStore>>,
 }
 
-/// What this process listens on.
+/// The open sockets of this process.
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) http: UnixListener,
@@ -78,9 +78,9 @@ impl PeerSockets {
         }
     }
 
-    /// Listens from now on; in place of the sockets from before, where there are some.
+    /// Opens the sockets, replacing any earlier ones.
     pub(super) fn open(&self) -> io::Result<Open> {
-        // The data folder too, where it is new: its user's alone from the first moment on.
+        // Also creates a missing data folder, private to the user from the start.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         fs::set_permissions(&self.folder, Permissions::from_mode(0o700))?;
         let [http, heartbeats] = self.paths();
@@ -89,13 +89,13 @@ impl PeerSockets {
         Ok(open)
     }
 
-    /// Processes that have no socket here are looked for through `store` from now on.
-    pub(super) fn lead_through(&self, store: Arc<RemoteStore>) {
+    /// Routes to processes that have no local socket through `store`.
+    pub(super) fn route_through(&self, store: Arc<RemoteStore>) {
         // A data folder is opened once.
         drop(self.remote.set(store));
     }
 
-    /// The folder for this process's sockets that lead to other hosts.
+    /// The folder for this process's proxy sockets to other hosts.
     pub(super) fn proxies(&self) -> PathBuf {
         self.folder.join(&self.own)
     }
@@ -114,7 +114,7 @@ impl PeerSockets {
         self.opened.load(Ordering::Acquire)
     }
 
-    /// Waits until a socket is gone that this process has opened.
+    /// Waits until the file of one of this process's sockets is deleted.
     pub(super) async fn lost(&self, world: &dyn World) {
         let paths = self.paths();
         SocketPath::removed(&paths.each_ref(), world).await;
@@ -125,12 +125,12 @@ impl PeerSockets {
             .map(|ending| SocketPath::new(&self.folder.join(format!("{}{ending}", self.own))))
     }
 
-    /// Removes the names of this process.
+    /// Removes the socket files of this process.
     pub(super) fn close(&self) {
         self.remove(&self.own);
     }
 
-    /// Removes the names of a process that is gone.
+    /// Removes the socket files and proxies of a dead process.
     pub(super) fn remove(&self, process: &str) {
         self.remote().iter().for_each(|remote| remote.forget(process));
         if is_process(process) {
@@ -141,17 +141,17 @@ impl PeerSockets {
 
     fn remove_sockets(&self, process: &str) {
         for ending in [HTTP, HEARTBEATS] {
-            // What stays behind is removed by the next process that looks.
+            // A leftover file is removed by the next process that probes it.
             drop(fs::remove_file(self.folder.join(format!("{process}{ending}"))));
         }
     }
 
-    /// The processes that have sockets, answered or not.
+    /// The processes that have socket files, whether alive or not.
     pub(super) fn all(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let processes = names.filter_map(|name| {
-            // The shorter ending last: it is the end of the other too.
+            // Try the longer suffix first, since it ends with the shorter one.
             let process = name.strip_suffix(HEARTBEATS).or_else(|| name.strip_suffix(HTTP))?;
             Some(process.to_owned())
         });
@@ -161,8 +161,8 @@ impl PeerSockets {
         processes
     }
 
-    /// Whether a process is gone for certain: there is no socket, or it refuses. Anything else (no descriptors left, a
-    /// queue that is full) proves nothing.
+    /// Whether a process is certainly dead: its socket is missing or refuses connections. Other errors (no descriptors
+    /// left, a full backlog) prove nothing.
     pub(super) async fn is_gone(&self, process: &str) -> bool {
         let connected =
             async { UnixStream::connect(self.short(&format!("{process}{HTTP}"))?).await };
@@ -170,7 +170,7 @@ impl PeerSockets {
             (Err(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused), None) => true,
             (Err(io::ErrorKind::NotFound), Some(remote)) => remote.is_gone(process).await,
             (Err(io::ErrorKind::ConnectionRefused), Some(remote)) => {
-                // It may have been attached to this node, and be at another by now.
+                // The process may have been attached to this node, and have moved to another one.
                 self.remove_sockets(process);
                 remote.is_gone(process).await
             }
@@ -178,29 +178,29 @@ impl PeerSockets {
         }
     }
 
-    /// Where `process` takes HTTP.
+    /// The path of the HTTP socket of `process`.
     pub(super) fn http_of(&self, process: &str) -> io::Result<PathBuf> {
-        self.reach(process, HTTP)
+        self.socket_path(process, HTTP)
     }
 
-    /// Where heartbeats for `process` go.
+    /// The path of the heartbeat socket of `process`.
     pub(super) fn heartbeats_of(&self, process: &str) -> io::Result<PathBuf> {
-        self.reach(process, HEARTBEATS)
+        self.socket_path(process, HEARTBEATS)
     }
 
-    /// A socket of `process`; if it has none in this folder, one that leads to its host.
-    fn reach(&self, process: &str, ending: &str) -> io::Result<PathBuf> {
+    /// The path of a socket of `process`, or of a proxy to its host if it has none in this folder.
+    fn socket_path(&self, process: &str, ending: &str) -> io::Result<PathBuf> {
         let name = format!("{process}{ending}");
         match self.remote() {
             Some(remote) if process != self.own && !self.folder.join(&name).exists() => {
-                remote.lead_to(process)?;
+                remote.open_proxies(process)?;
                 self.short(&format!("{}/peers/{name}", self.own))
             }
             _ => self.short(&name),
         }
     }
 
-    /// A name of the file `name` that is short enough for a socket.
+    /// A path to the file `name` that is short enough for a socket.
     fn short(&self, name: &str) -> io::Result<PathBuf> {
         let path = self.folder.join(name);
         if path.as_os_str().as_bytes().len() <= NAME_BYTES_MAX {
@@ -226,7 +226,7 @@ impl Peers for PeerSockets {
         Box::pin(async move {
             match connect(&self.http_of(name)?, EVENTS).await {
                 Ok(upgraded) => Ok(Box::new(upgraded) as Box<dyn Connection>),
-                // The socket that leads to another host is there for longer than the process it leads to.
+                // A proxy socket outlives its remote process.
                 Err(_) if self.remote().is_some() && self.is_gone(name).await => {
                     Err(io::ErrorKind::ConnectionRefused.into())
                 }
@@ -236,8 +236,8 @@ impl Peers for PeerSockets {
     }
 }
 
-/// Connects to the process that listens at `socket`, and has the connection upgraded to `protocol`. A process that does not
-/// know it, because it is of another version, says so.
+/// Connects to `socket` and upgrades the connection to `protocol`. Fails with `Unsupported` if the other process
+/// rejects the upgrade, as one of another version does.
 pub(crate) async fn connect(
     socket: &Path,
     protocol: &'static str,
@@ -251,12 +251,12 @@ pub(crate) async fn connect(
         .body(Empty::<Bytes>::new())
         .map_err(io::Error::other)?;
     let upgraded = async move {
-        let answer = sender.send_request(request).await.map_err(io::Error::other)?;
-        if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+        let response = sender.send_request(request).await.map_err(io::Error::other)?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             let reason = "the other process runs another version of Outrigger; stop one of them";
             return Err(io::Error::new(io::ErrorKind::Unsupported, reason));
         }
-        hyper::upgrade::on(answer).await.map_err(io::Error::other)
+        hyper::upgrade::on(response).await.map_err(io::Error::other)
     };
     let (upgraded, _) = tokio::join!(upgraded, connection.with_upgrades());
     upgraded.map(TokioIo::new)
@@ -268,7 +268,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[tokio::test]
-    async fn a_process_is_there_while_its_sockets_are_answered() {
+    async fn a_process_is_alive_while_its_sockets_are_open() {
         for depth in [0, 20] {
             let data = tempfile::tempdir().unwrap();
             let mut folder = data.path().to_owned();

@@ -11,13 +11,13 @@ use std::{ops::RangeInclusive, time::Duration};
 
 pub(super) fn cache(settings: &HttpCacheSettings) -> String {
     let cache = &settings.cache;
-    let mut says = format!(
+    let mut description = format!(
         "answers to GET by their own headers (RFC 9111), {} of them and {} bytes at most, {} each",
         cache.bounds.entries_max, cache.bounds.bytes_max, cache.body_max
     );
     let mut add = |text: String| {
-        says.push_str("; ");
-        says.push_str(&text);
+        description.push_str("; ");
+        description.push_str(&text);
     };
     let given = |time: Duration| (!time.is_zero()).then_some(time);
     if let Some(time) = given(cache.fresh_for) {
@@ -38,7 +38,7 @@ pub(super) fn cache(settings: &HttpCacheSettings) -> String {
     }
     let all = if settings.coalesce_any { "also if it is not kept" } else { "if it may be kept" };
     add(format!("one call for all who ask at once, {all}"));
-    says
+    description
 }
 
 fn by(by: &LimitKey) -> String {
@@ -67,23 +67,23 @@ pub(super) fn caller_bulkhead(bulkhead: &CallerBulkhead) -> String {
 }
 
 pub(super) fn fallback(settings: &FallbackSettings) -> String {
-    let mut says = Vec::new();
+    let mut description = Vec::new();
     if let Some(flag) = &settings.flag {
-        says.push(format!("at once while the feature flag {flag} is on, else"));
+        description.push(format!("at once while the feature flag {flag} is on, else"));
     }
     let methods = if settings.all_methods { "all methods" } else { "safe methods" };
     if !settings.steps.is_empty() {
         let (codes, steps) = (ranges(&settings.statuses), steps(&settings.steps));
-        says.push(format!("after no answer or HTTP {codes}, of {methods}: {steps}"));
+        description.push(format!("after no answer or HTTP {codes}, of {methods}: {steps}"));
     }
     let GrpcFallback { steps: grpc_steps, statuses, safe } = &settings.grpc;
     let methods = if settings.all_methods { "all methods".to_owned() } else { safe.join(", ") };
     if !grpc_steps.is_empty() && !methods.is_empty() {
         let and = if settings.steps.is_empty() { "" } else { "and " };
         let (codes, steps) = (ranges(statuses), steps(grpc_steps));
-        says.push(format!("{and}after no answer or gRPC {codes}, of {methods}: {steps}"));
+        description.push(format!("{and}after no answer or gRPC {codes}, of {methods}: {steps}"));
     }
-    says.join(" ")
+    description.join(" ")
 }
 
 fn ranges(statuses: &[RangeInclusive<u16>]) -> String {

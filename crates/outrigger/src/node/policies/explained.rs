@@ -1,19 +1,19 @@
 //! The output of `policy explain`: each policy of a target in the order in which a call meets it, with its origin.
 
-use super::{Effective, Policies, RECONNECT, describe};
+use super::{EffectivePolicy, Policies, RECONNECT, describe};
 use crate::failure::Failure;
 use outrigger_calls::StickyBy;
 use outrigger_kernel::Mono;
 use outrigger_resilience::{BalanceSettings, BudgetSettings, Policy, Retry, Strategy};
 use outrigger_resources::PolicyKind;
 
-/// A part of what applies to a target.
+/// One part of a target's policy, as `policy explain` shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Explained {
+pub(crate) struct PolicyPart {
     /// Its name.
     pub(crate) part: &'static str,
     /// What it does.
-    pub(crate) says: String,
+    pub(crate) description: String,
     /// The policy and its place in a file, or the default.
     pub(crate) from: String,
 }
@@ -39,23 +39,25 @@ const ORDER: [&str; 15] = [
     "fault",
 ];
 
-impl Effective<'_> {
+impl EffectivePolicy<'_> {
     /// The parts in order.
-    pub(crate) fn explained(&self) -> Vec<Explained> {
+    pub(crate) fn explained(&self) -> Vec<PolicyPart> {
         let balance = self.balance.as_ref();
         let more = [
             ("fallback", self.fallback.as_ref().map(|(_, settings)| describe::fallback(settings))),
             ("cache", self.cache.as_ref().map(|(_, settings)| describe::cache(settings))),
             ("rate", self.limit.as_ref().map(describe::limit)),
             ("bulkhead", self.caller_bulkhead.as_ref().map(describe::caller_bulkhead)),
-            ("balance", balance.map(|balance| in_words(balance, self.sticky.as_ref()))),
+            ("balance", balance.map(|balance| describe_balance(balance, self.sticky.as_ref()))),
             ("fault", self.faults.as_ref().map(describe::faults)),
         ];
         let mut parts = self.policy.explain();
-        parts.extend(more.into_iter().filter_map(|(part, says)| Some((part, says?))));
+        parts.extend(more.into_iter().filter_map(|(part, description)| Some((part, description?))));
         parts.sort_by_key(|(part, _)| ORDER.iter().position(|known| known == part));
         let parts = parts.into_iter();
-        parts.map(|(part, says)| Explained { part, says, from: self.origin(part) }).collect()
+        parts
+            .map(|(part, description)| PolicyPart { part, description, from: self.origin(part) })
+            .collect()
     }
 
     fn origin(&self, part: &str) -> String {
@@ -81,7 +83,7 @@ impl Effective<'_> {
     }
 }
 
-fn in_words(balance: &BalanceSettings, sticky: Option<&StickyBy>) -> String {
+fn describe_balance(balance: &BalanceSettings, sticky: Option<&StickyBy>) -> String {
     let by = match sticky {
         Some(StickyBy::Header(name)) => format!("the header {name}"),
         Some(StickyBy::Cookie(name)) => format!("the cookie {name}"),
@@ -112,18 +114,18 @@ fn in_words(balance: &BalanceSettings, sticky: Option<&StickyBy>) -> String {
 }
 
 impl Policies<'_> {
-    /// How an app that cannot be reached is waited for, where no retry of its own takes the place of that.
-    pub(crate) fn reconnect_explained(&self) -> Result<Explained, Failure> {
+    /// Describes the built-in retries for an unreachable app, which apply if the target has no retry policy.
+    pub(crate) fn reconnect_explained(&self) -> Result<PolicyPart, Failure> {
         let retry = self.calls(0, Mono(0))?.reconnect();
         let waits = Policy { retry: Some(Retry::clone(&retry)), ..Policy::default() };
-        let says = waits.explain().into_iter().find(|(part, _)| *part == "retry");
-        let says = says.map(|(_, says)| says).unwrap_or_default();
-        let says = says.split(", after").next().unwrap_or_default();
+        let description = waits.explain().into_iter().find(|(part, _)| *part == "retry");
+        let description = description.map(|(_, description)| description).unwrap_or_default();
+        let description = description.split(", after").next().unwrap_or_default();
         let from = self.reconnect().map_or(BUILT_IN.to_owned(), |policy| {
             format!("retries.{RECONNECT} at {}", policy.origin)
         });
-        let says = format!("when no connection comes up: {says}");
-        Ok(Explained { part: "reconnect", says, from })
+        let description = format!("when no connection comes up: {description}");
+        Ok(PolicyPart { part: "reconnect", description, from })
     }
 }
 
@@ -154,7 +156,7 @@ spec:
 ";
 
     #[test]
-    fn every_part_says_where_it_comes_from() {
+    fn every_part_names_its_origin() {
         let (found, issues) = outrigger_resources::parse(Path::new("r.yaml"), FILE.as_bytes());
         assert!(issues.is_empty(), "{issues:?}");
         let Body::Resiliency(resource) = &found[0].body else { panic!("{found:?}") };
@@ -164,7 +166,7 @@ spec:
             .unwrap()
             .explained()
             .into_iter()
-            .map(|part| format!("{}: {} [{}]", part.part, part.says, part.from))
+            .map(|part| format!("{}: {} [{}]", part.part, part.description, part.from))
             .collect();
         assert_eq!(
             lines,
@@ -184,7 +186,7 @@ spec:
         assert_eq!(
             others
                 .iter()
-                .map(|part| format!("{}: {} [{}]", part.part, part.says, part.from))
+                .map(|part| format!("{}: {} [{}]", part.part, part.description, part.from))
                 .collect::<Vec<_>>(),
             [
                 "bulkhead: 10 at once; 0 may wait, 50ms at most [bulkheads.DefaultAppBulkheadPolicy at r.yaml:12:7]"
@@ -192,7 +194,10 @@ spec:
             "a default is for targets that name nothing"
         );
         let reconnect = policies.reconnect_explained().unwrap();
-        assert_eq!(reconnect.says, "when no connection comes up: up to 5 times, waits of 2s");
+        assert_eq!(
+            reconnect.description,
+            "when no connection comes up: up to 5 times, waits of 2s"
+        );
         assert_eq!(reconnect.from, format!("retries.{RECONNECT} at r.yaml:10:7"));
     }
 }

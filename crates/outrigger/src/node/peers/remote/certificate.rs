@@ -1,10 +1,11 @@
-//! The certificate with which a runtime uses the store of another host: got with a token, kept in files, and renewed in time.
+//! The certificate with which a runtime uses the store of another host: obtained with a token, stored in files, and
+//! renewed.
 
-use super::{FOUND_WITHIN, PAUSE};
+use super::{CONNECT_TIMEOUT, PAUSE};
 use crate::{
     node::identity::{
         files,
-        joining::{self, NotJoined},
+        joining::{self, JoinError},
     },
     settings::node::StoreHost,
 };
@@ -13,10 +14,13 @@ use outrigger_kernel::{Deadline, World};
 use std::{sync::Arc, time::Duration};
 
 /// The shortest time between two renewals.
-const SOONEST: Duration = Duration::from_secs(60);
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
-/// What was got before and still holds, or what the token leads to.
-pub(super) async fn of(host: &StoreHost, world: &Arc<dyn World>) -> Result<Arc<Workload>, String> {
+/// The stored certificate if it is still valid, else a new one obtained with the token.
+pub(super) async fn obtain(
+    host: &StoreHost,
+    world: &Arc<dyn World>,
+) -> Result<Arc<Workload>, String> {
     let kept = files::read(&host.folder).and_then(|texts| texts.credentials(host.skew));
     if let Ok(credentials) = kept
         && let Ok(workload) = Workload::new(credentials, Arc::clone(world))
@@ -27,11 +31,11 @@ pub(super) async fn of(host: &StoreHost, world: &Arc<dyn World>) -> Result<Arc<W
         "this host may not use that store yet, or its certificate has expired: pass --join-token with what \
          `outrigger ca token --store` prints there",
     )?;
-    let deadline = Deadline::after(&**world, FOUND_WITHIN);
+    let deadline = Deadline::after(&**world, CONNECT_TIMEOUT);
     let key = KeyRequest::new().map_err(|refused| refused.to_string())?;
     let credentials = loop {
         match joining::join(&host.at, token, key.clone(), STORE, world).await {
-            Err(NotJoined::Away(_)) if !deadline.expired(world.mono()) => {
+            Err(JoinError::Unreachable(_)) if !deadline.expired(world.mono()) => {
                 world.sleep(PAUSE).await;
             }
             joined => break joined.map_err(|error| error.to_string())?,
@@ -41,11 +45,11 @@ pub(super) async fn of(host: &StoreHost, world: &Arc<dyn World>) -> Result<Arc<W
     Workload::new(credentials, Arc::clone(world)).map_err(|refused| refused.to_string())
 }
 
-/// Renews it whenever two thirds of its life are over.
+/// Renews the certificate after two thirds of each lifetime.
 pub(super) async fn renew(host: StoreHost, workload: Arc<Workload>, world: Arc<dyn World>) {
     loop {
         let due = workload.renew_at().since(world.wall());
-        world.sleep(due.max(SOONEST)).await;
+        world.sleep(due.max(RENEWAL_INTERVAL_MIN)).await;
         let renewed = joining::renew(&host.at, &workload, &world).await;
         let renewed = renewed.and_then(|new| {
             workload.replace(new.clone())?;

@@ -17,12 +17,12 @@ use std::{
     time::Duration,
 };
 
-/// How long a host may take to answer: the only one, and one of several.
-const ANSWER_WITHIN: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
-/// Longest list of nodes.
+/// Response timeouts: for a single host, and for a node of a cluster.
+const RESPONSE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3));
+/// Maximum size of a list of nodes.
 const LIST_BYTES_MAX: usize = 8 * 1024;
 
-/// What a node says of its cluster.
+/// A node's description of its cluster.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Nodes {
@@ -34,7 +34,8 @@ pub(super) struct Nodes {
 pub(super) struct StoreHosts {
     pub(super) is_cluster: bool,
     tls: Arc<ClientTls>,
-    /// The addresses that were given. They are asked also when the cluster does not list them: one may be a load balancer's.
+    /// The configured addresses. They are used even if the cluster does not list them, since one may be a load
+    /// balancer.
     given: Vec<String>,
     known: Mutex<HostCache>,
     world: Arc<dyn World>,
@@ -42,7 +43,7 @@ pub(super) struct StoreHosts {
 
 #[derive(Default)]
 struct HostCache {
-    /// The cluster that answered first. Another one at the same address has other data.
+    /// The id of the cluster that responded first. Another cluster at the same address has different data.
     cluster: Option<u64>,
     members: Vec<String>,
     channels: HashMap<String, Arc<AppChannel>>,
@@ -76,21 +77,21 @@ impl StoreHosts {
         self.given.iter().chain(learnt).cloned().collect()
     }
 
-    /// Asks a host. The answer must begin in time; from then on it may be silent for any time.
-    pub(super) async fn ask(
+    /// Sends a request to `host`. Only the response head has a timeout; the body may be idle for any time.
+    pub(super) async fn send(
         &self,
         host: &str,
         method: Method,
         path: &str,
         body: Body,
     ) -> io::Result<Response<Body>> {
-        let within = if self.is_cluster { ANSWER_WITHIN.1 } else { ANSWER_WITHIN.0 };
+        let within = if self.is_cluster { RESPONSE_TIMEOUTS.1 } else { RESPONSE_TIMEOUTS.0 };
         let timeouts =
             Timeouts::stream(Duration::MAX).answer_by(Deadline::after(&*self.world, within));
-        self.ask_with(host, method, path, body, timeouts).await
+        self.send_with_timeouts(host, method, path, body, timeouts).await
     }
 
-    pub(super) async fn ask_with(
+    pub(super) async fn send_with_timeouts(
         &self,
         host: &str,
         method: Method,
@@ -110,31 +111,34 @@ impl StoreHosts {
                     Arc::clone(&self.world),
                 )
             }));
-        let answer = channel.send_with(request, timeouts).await.map_err(io::Error::other)?;
-        match answer.status() {
-            status if status.is_success() => Ok(answer),
+        let response = channel.send_with(request, timeouts).await.map_err(io::Error::other)?;
+        match response.status() {
+            status if status.is_success() => Ok(response),
             StatusCode::NOT_FOUND => Err(io::ErrorKind::NotFound.into()),
             status => Err(io::Error::other(format!("the other host answered {status}"))),
         }
     }
 
-    /// Asks all at once; their answers as they come.
-    fn ask_all(&self, path: &str) -> impl Stream<Item = (String, io::Result<Bytes>)> + Unpin {
-        let ask = move |host: String| async move {
-            let answer = async {
-                let answer = self.ask(&host, Method::GET, path, body::empty()).await?;
-                let until = Deadline::after(&*self.world, ANSWER_WITHIN.1);
-                let read =
-                    within(&*self.world, until, body::collect(answer.into_body(), LIST_BYTES_MAX));
+    /// Sends a GET to all hosts concurrently, and yields the responses as they arrive.
+    fn get_from_all(&self, path: &str) -> impl Stream<Item = (String, io::Result<Bytes>)> + Unpin {
+        let send = move |host: String| async move {
+            let response = async {
+                let response = self.send(&host, Method::GET, path, body::empty()).await?;
+                let until = Deadline::after(&*self.world, RESPONSE_TIMEOUTS.1);
+                let read = within(
+                    &*self.world,
+                    until,
+                    body::collect(response.into_body(), LIST_BYTES_MAX),
+                );
                 read.await.map_err(io::Error::other)?.map_err(io::Error::other)
             };
-            let answer = answer.await;
-            (host, answer)
+            let response = response.await;
+            (host, response)
         };
-        self.addresses().into_iter().map(ask).collect::<FuturesUnordered<_>>()
+        self.addresses().into_iter().map(send).collect::<FuturesUnordered<_>>()
     }
 
-    /// A host that answers; of nodes, one with a leader if there is any. The other nodes are learnt on the way.
+    /// Picks a host: in a cluster a reachable node, preferably one that has a leader. Also updates the list of members.
     pub(super) async fn any(&self) -> io::Result<String> {
         let mut found = Err(io::Error::other(
             "its nodes belong to another cluster now; restart this runtime to use that",
@@ -142,9 +146,9 @@ impl StoreHosts {
         if !self.is_cluster {
             return self.given.first().cloned().ok_or_else(|| io::ErrorKind::InvalidInput.into());
         }
-        let mut answers = self.ask_all("nodes");
-        while let Some((host, answer)) = answers.next().await {
-            match answer.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
+        let mut responses = self.get_from_all("nodes");
+        while let Some((host, response)) = responses.next().await {
+            match response.and_then(|bytes| Ok(serde_json::from_slice::<Nodes>(&bytes)?)) {
                 Ok(nodes) if self.known().cluster.is_some_and(|own| own != nodes.cluster) => {}
                 Ok(nodes) => found = Ok((host, nodes)),
                 Err(error) => found = found.or(Err(error)),
@@ -158,21 +162,21 @@ impl StoreHosts {
         Ok(host)
     }
 
-    /// Asks where `process` is; [`io::ErrorKind::NotFound`] if it is gone. In a cluster, so is one whose node answers neither
-    /// this process nor the leader.
+    /// Finds the host of `process`; [`io::ErrorKind::NotFound`] if the process is gone. In a cluster, a process also
+    /// counts as gone if neither this process nor the leader can reach its node.
     pub(super) async fn locate(&self, process: &str) -> io::Result<String> {
         self.forget(process);
         self.any().await?;
-        let (path, mut silent, mut answering) =
+        let (path, mut silent, mut reachable) =
             (format!("{PROCESSES}{process}"), Vec::new(), Vec::new());
-        let mut answers = self.ask_all(&path);
-        while let Some((host, answer)) = answers.next().await {
-            match answer {
+        let mut responses = self.get_from_all(&path);
+        while let Some((host, response)) = responses.next().await {
+            match response {
                 Ok(_) => {
                     self.known().process_hosts.insert(process.to_owned(), host.clone());
                     return Ok(host);
                 }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => answering.push(host),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => reachable.push(host),
                 Err(error) => silent.push((host, error)),
             }
         }
@@ -180,9 +184,9 @@ impl StoreHosts {
             if !self.is_cluster {
                 return Err(error);
             }
-            for other in &answering {
+            for other in &reachable {
                 if self
-                    .ask(other, Method::GET, &format!("leads/{host}"), body::empty())
+                    .send(other, Method::GET, &format!("leads/{host}"), body::empty())
                     .await
                     .is_ok()
                 {
@@ -193,7 +197,7 @@ impl StoreHosts {
         Err(io::ErrorKind::NotFound.into())
     }
 
-    /// Posts to `what` of `process`, at the host that has it.
+    /// Posts `body` to the route `what` for `process`, on the host that runs the process.
     pub(super) async fn post_to(
         &self,
         what: &str,
@@ -205,7 +209,7 @@ impl StoreHosts {
             Some(host) => host,
             None => self.locate(process).await?,
         };
-        self.ask(&host, Method::POST, &format!("{what}{process}"), body)
+        self.send(&host, Method::POST, &format!("{what}{process}"), body)
             .await
             .inspect_err(|_| self.forget(process))
     }

@@ -6,15 +6,17 @@
 //!   own socket        <----------------------------------TLS----- sockets in this process's name <-- its processes
 //! ```
 //!
-//! Processes that share a data folder meet at Unix sockets in it. Here these sockets are in a folder that holds nothing else, and
-//! each leads to the one of the same name on the other host; there, sockets in the name of this process lead here. So everything
-//! that works between processes works between hosts: the store, events, workflows, calls and heartbeats.
+//! Processes that share a data folder communicate over Unix sockets in it. Here the sockets are in a folder of their
+//! own, and each is a proxy for the socket of the same name on the other host; there, proxy sockets with this process's
+//! name forward to this host. So everything that works between processes works between hosts: the store, events,
+//! workflows, calls and heartbeats.
 //!
-//! This needs an identity of its own ([`outrigger_identity::STORE`]), for which `outrigger ca token --store` makes a
-//! token. It counts for as much as being a process of the same user on that host.
+//! This needs a separate identity ([`outrigger_identity::STORE`]), for which `outrigger ca token --store` creates a
+//! token. It grants the same access as a process of the same user on that host.
 //!
-//! In a cluster every node is such a host, and its secret stands for the identity. A runtime without data attaches to one node,
-//! and to another when that one is gone. Every runtime, a node's too, reaches a process at the node that has it.
+//! In a cluster every node is such a host, and the cluster's secret replaces the identity. A runtime without data
+//! attaches to one node, and to another when that one fails. Every runtime, including a node's, reaches a process
+//! through that process's node.
 
 mod certificate;
 mod hosts;
@@ -25,7 +27,7 @@ pub(crate) use server::StoreServer;
 pub(super) use streams::is_process;
 
 use super::{
-    members::Unanswered,
+    members::RefusedSockets,
     sockets::{Open, PeerSockets},
 };
 use crate::{node::cluster::ClusterFile, settings::node::StoreHost};
@@ -53,87 +55,87 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// What all paths begin with. Another number for every change that older runtimes do not understand.
+/// The prefix of all paths. Increase the number for every incompatible change.
 const BASE: &str = "/store/1/";
-/// How the path to a process begins.
+/// The prefix of the path to a process.
 const PROCESSES: &str = "processes/";
-/// How long the start waits for a host that does not answer.
-const FOUND_WITHIN: Duration = Duration::from_secs(30);
-/// The pause before it is asked again.
+/// How long startup waits for an unreachable host.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Delay before a retry.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Requests that wait there for a connection to this process.
+/// Number of long-poll requests that wait on the other host for a connection to this process.
 const ACCEPTING: usize = 8;
-/// Heartbeats that wait for the way to the other host.
+/// Capacity of the queue of heartbeats for the other host.
 const QUEUE: usize = 256;
 
-/// The way to the store of another host, and to the processes of other hosts.
+/// The client of a store on another host, and of the processes on other hosts.
 pub(crate) struct RemoteStore {
     hosts: StoreHosts,
-    /// The folder that has the sockets that lead there.
+    /// The folder with the proxy sockets.
     folder: PathBuf,
     attachment: ArcSwapOption<Attachment>,
-    /// By process of another host: what ends its sockets here.
+    /// By remote process: the token that stops its proxy sockets.
     processes: Mutex<HashMap<String, CancellationToken>>,
-    unanswered: Arc<Unanswered>,
+    refused_sockets: Arc<RefusedSockets>,
     world: Arc<dyn World>,
     stop: CancellationToken,
 }
 
-/// This process's presence at a host.
+/// This process's attachment to a host.
 struct Attachment {
     host: String,
-    /// Where heartbeats for that host go.
-    say: mpsc::Sender<Bytes>,
-    over: CancellationToken,
+    /// The queue of heartbeats for that host.
+    outgoing: mpsc::Sender<Bytes>,
+    detached: CancellationToken,
 }
 
 impl RemoteStore {
     fn new(
         hosts: StoreHosts,
         folder: PathBuf,
-        unanswered: Arc<Unanswered>,
+        refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
         let (attachment, processes, stop) =
             (ArcSwapOption::empty(), Mutex::default(), CancellationToken::new());
-        Arc::new(Self { hosts, folder, attachment, processes, unanswered, world, stop })
+        Arc::new(Self { hosts, folder, attachment, processes, refused_sockets, world, stop })
     }
 
-    /// For a process of a cluster's node: leads from sockets in `folder` to the processes of the other nodes.
+    /// A client for a process of a cluster node: proxies sockets in `folder` to the processes of the other nodes.
     pub(super) fn of_node(
         file: &ClusterFile,
         folder: PathBuf,
-        unanswered: Arc<Unanswered>,
+        refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
         let hosts =
             StoreHosts::cluster(vec![file.address.clone()], &file.secret, Arc::clone(&world))?;
-        Ok(Self::new(hosts, folder, unanswered, world))
+        Ok(Self::new(hosts, folder, refused_sockets, world))
     }
 
-    /// Takes part in the store at `host` as the process whose sockets `own` are, in `folder`.
+    /// Joins the store at `host` as the process with the sockets `own`, and opens a proxy for the engine in `folder`.
     ///
     /// # Errors
-    /// What is in the way, in words.
+    /// When no certificate can be obtained, the host stays unreachable, or the proxy socket cannot be opened.
     pub(super) async fn open(
         host: &StoreHost,
         folder: &Path,
         own: &Arc<PeerSockets>,
-        unanswered: Arc<Unanswered>,
+        refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> io::Result<Arc<Self>> {
         let (given, mut renewing) = (host.addresses.clone(), None);
         let hosts = if let Some(secret) = &host.secret {
             StoreHosts::cluster(given, secret, Arc::clone(&world))?
         } else {
-            let workload = certificate::of(host, &world).await.map_err(io::Error::other)?;
+            let workload = certificate::obtain(host, &world).await.map_err(io::Error::other)?;
             let tls = workload.calling(STORE.0, STORE.1).map_err(io::Error::other)?;
             let tls = ClientTls::mutual(tls, &Identity::server_name(STORE.0, STORE.1));
             renewing = Some(certificate::renew(host.clone(), workload, Arc::clone(&world)));
             StoreHosts::one(given, tls.map_err(io::Error::other)?, Arc::clone(&world))
         };
-        let store = Self::new(hosts, own.proxies(), unanswered, world);
-        let (deadline, mut reported) = (Deadline::after(&*store.world, FOUND_WITHIN), false);
+        let store = Self::new(hosts, own.proxies(), refused_sockets, world);
+        let (deadline, mut reported) = (Deadline::after(&*store.world, CONNECT_TIMEOUT), false);
         let attached = loop {
             match store.attach(own).await {
                 Err(error) if !deadline.expired(store.world.mono()) => {
@@ -151,7 +153,7 @@ impl RemoteStore {
             stop,
             Arc::clone(&store).stay_attached(attached, Arc::clone(own)),
         );
-        store.spawn("engine of another host", stop, Arc::clone(&store).lead(engine, None));
+        store.spawn("engine of another host", stop, Arc::clone(&store).proxy(engine, None));
         renewing
             .into_iter()
             .for_each(|renewing| store.spawn("certificate for a store", stop, renewing));
@@ -174,19 +176,20 @@ impl RemoteStore {
         self: &Arc<Self>,
         own: &Arc<PeerSockets>,
     ) -> io::Result<(Body, Arc<Attachment>)> {
-        let (host, (say, said)) = (self.hosts.any().await?, mpsc::channel(QUEUE));
+        let (host, (outgoing, outgoing_queue)) = (self.hosts.any().await?, mpsc::channel(QUEUE));
         let path = format!("attach/{}", own.own);
-        let answer = self.hosts.ask(&host, Method::POST, &path, streams::queued(said)).await?;
-        let attachment = Arc::new(Attachment { host, say, over: self.stop.child_token() });
+        let response =
+            self.hosts.send(&host, Method::POST, &path, streams::queued(outgoing_queue)).await?;
+        let attachment = Arc::new(Attachment { host, outgoing, detached: self.stop.child_token() });
         for _ in 0..ACCEPTING {
             let accepting = Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own));
-            self.spawn("connections from another host", &attachment.over, accepting);
+            self.spawn("connections from another host", &attachment.detached, accepting);
         }
         self.attachment.store(Some(Arc::clone(&attachment)));
-        Ok((answer.into_body(), attachment))
+        Ok((response.into_body(), attachment))
     }
 
-    /// Hears the heartbeats of the other host, and attaches again whenever the connection is lost.
+    /// Receives the heartbeats of the other host, and attaches again whenever the connection is lost.
     async fn stay_attached(
         self: Arc<Self>,
         mut attached: (Body, Arc<Attachment>),
@@ -194,7 +197,7 @@ impl RemoteStore {
     ) {
         let sender = UnixDatagram::unbound()
             .and_then(|sender| sender.set_nonblocking(true).map(|()| sender));
-        let hear = |_: &str, heartbeat: &[u8]| {
+        let on_heartbeat = |_: &str, heartbeat: &[u8]| {
             let (Ok(sender), Ok(to)) = (&sender, own.heartbeats_of(&own.own)) else { return };
             if let Err(error) = sender.send_to(heartbeat, to) {
                 tracing::debug!(%error, "a heartbeat of another host was not heard");
@@ -202,10 +205,16 @@ impl RemoteStore {
         };
         loop {
             let (from, attachment) = attached;
-            streams::exchange_heartbeats(from, &attachment.say, hear, &*self.world, &self.stop)
-                .await;
+            streams::exchange_heartbeats(
+                from,
+                &attachment.outgoing,
+                on_heartbeat,
+                &*self.world,
+                &self.stop,
+            )
+            .await;
             self.attachment.store(None);
-            attachment.over.cancel();
+            attachment.detached.cancel();
             tracing::warn!(
                 host = attachment.host,
                 "the host of the store does not answer; connecting again"
@@ -221,8 +230,8 @@ impl RemoteStore {
         }
     }
 
-    /// Leads connections that arrive at `listener` to a process of another host, or else to the engine.
-    async fn lead(self: Arc<Self>, listener: UnixListener, process: Option<String>) {
+    /// Forwards the connections of `listener` to the remote `process`, or without one to the engine.
+    async fn proxy(self: Arc<Self>, listener: UnixListener, process: Option<String>) {
         loop {
             let connection = match listener.accept().await {
                 Ok((connection, _)) => connection,
@@ -234,36 +243,37 @@ impl RemoteStore {
             };
             let (store, process) = (Arc::clone(&self), process.clone());
             self.spawn("connection to another host", &self.stop, async move {
-                let Err(error) = Box::pin(store.join(connection, process.as_deref())).await else {
+                let Err(error) = Box::pin(store.tunnel(connection, process.as_deref())).await
+                else {
                     return;
                 };
                 tracing::debug!(%error, process, "a connection to another host has ended");
                 if let Some(process) = process
                     && store.is_gone(&process).await
                 {
-                    // The next connection is refused, as by a process that is gone.
+                    // Refuse the next connection, as the socket of a dead process would.
                     store.forget(&process);
-                    store.unanswered.add(&process);
+                    store.refused_sockets.add(&process);
                 }
             });
         }
     }
 
-    async fn join(&self, connection: UnixStream, process: Option<&str>) -> io::Result<()> {
-        let (out, into) = streams::of_own_user(connection)?;
-        let out = streams::sent(streams::read(out, &self.stop));
+    async fn tunnel(&self, connection: UnixStream, process: Option<&str>) -> io::Result<()> {
+        let (out, into) = streams::split_if_same_user(connection)?;
+        let out = streams::body_of(streams::read(out, &self.stop));
         if let Some(process) = process {
-            let answer = self.hosts.post_to(PROCESSES, process, out).await?;
-            return streams::write(answer.into_body(), into, Ok).await;
+            let response = self.hosts.post_to(PROCESSES, process, out).await?;
+            return streams::write(response.into_body(), into, Ok).await;
         }
         let attachment = self.attachment.load_full().ok_or(io::ErrorKind::NotConnected)?;
-        let answer = self.hosts.ask(&attachment.host, Method::POST, "engine", out).await?;
+        let response = self.hosts.send(&attachment.host, Method::POST, "engine", out).await?;
         let written =
-            attachment.over.run_until_cancelled(streams::write(answer.into_body(), into, Ok));
+            attachment.detached.run_until_cancelled(streams::write(response.into_body(), into, Ok));
         written.await.unwrap_or(Ok(()))
     }
 
-    /// Takes one connection after the other that processes there make to this one.
+    /// Accepts, one at a time, the connections that processes on `host` make to this process.
     async fn accept(self: Arc<Self>, host: String, own: Arc<PeerSockets>) {
         let path = format!("accept/{}", own.own);
         loop {
@@ -271,10 +281,16 @@ impl RemoteStore {
             let stop = self.stop.clone();
             // Nothing is sent before there is a connection.
             let out = stream::once(take).filter_map(async |out| out.ok());
-            let out = streams::sent(out.flat_map(move |out| streams::read(out, &stop).boxed()));
+            let out = streams::body_of(out.flat_map(move |out| streams::read(out, &stop).boxed()));
             let accepted = match self
                 .hosts
-                .ask_with(&host, Method::POST, &path, out, Timeouts::stream(Duration::MAX))
+                .send_with_timeouts(
+                    &host,
+                    Method::POST,
+                    &path,
+                    out,
+                    Timeouts::stream(Duration::MAX),
+                )
                 .await
             {
                 Ok(accepted) => accepted,
@@ -287,7 +303,8 @@ impl RemoteStore {
             let socket = own.http_of(&own.own);
             self.spawn("connection from another host", &self.stop, async move {
                 let joined = async {
-                    let (out, into) = streams::of_own_user(UnixStream::connect(socket?).await?)?;
+                    let (out, into) =
+                        streams::split_if_same_user(UnixStream::connect(socket?).await?)?;
                     drop(give.send(out));
                     streams::write(accepted.into_body(), into, Ok).await
                 };
@@ -298,8 +315,8 @@ impl RemoteStore {
         }
     }
 
-    /// Sees to it that there are sockets here which lead to `process` of another host.
-    pub(super) fn lead_to(self: &Arc<Self>, process: &str) -> io::Result<()> {
+    /// Opens proxy sockets for the remote `process`, unless they exist.
+    pub(super) fn open_proxies(self: &Arc<Self>, process: &str) -> io::Result<()> {
         let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
         if processes.contains_key(process) || self.stop.is_cancelled() {
             return Ok(());
@@ -310,40 +327,45 @@ impl RemoteStore {
         self.spawn(
             "socket of another host",
             &end,
-            Arc::clone(self).lead(http, Some(process.to_owned())),
+            Arc::clone(self).proxy(http, Some(process.to_owned())),
         );
         self.spawn(
             "heartbeats for another host",
             &end,
-            Arc::clone(self).pass_on(heartbeats, process.to_owned()),
+            Arc::clone(self).proxy_heartbeats(heartbeats, process.to_owned()),
         );
         processes.insert(process.to_owned(), end);
         Ok(())
     }
 
-    /// Passes the heartbeats for `process` on to its host. In a cluster, that is also how the end of a node is noticed.
-    async fn pass_on(self: Arc<Self>, heartbeats: tokio::net::UnixDatagram, process: String) {
+    /// Forwards the heartbeats for `process` to its host. In a cluster, this also detects the failure of a node.
+    async fn proxy_heartbeats(
+        self: Arc<Self>,
+        heartbeats: tokio::net::UnixDatagram,
+        process: String,
+    ) {
         if !self.hosts.is_cluster {
-            let say = || self.attachment.load_full().map(|attachment| attachment.say.clone());
-            return streams::collect(heartbeats, process, say).await;
+            let outgoing =
+                || self.attachment.load_full().map(|attachment| attachment.outgoing.clone());
+            return streams::forward_heartbeats(heartbeats, process, outgoing).await;
         }
         let mut message = [0; HEARTBEAT_BYTES_MAX];
         while let Ok(length) = heartbeats.recv(&mut message).await {
             let heartbeat = body::full(Bytes::copy_from_slice(&message[..length]));
             if self.hosts.post_to("heartbeat/", &process, heartbeat).await.is_err() {
-                self.unanswered.add(&process);
+                self.refused_sockets.add(&process);
             }
         }
     }
 
-    /// Whether the other hosts say that `process` is gone. Where none answers, nothing is certain.
+    /// Whether the other hosts report `process` as gone; `false` if none responds.
     pub(super) async fn is_gone(&self, process: &str) -> bool {
         Box::pin(self.hosts.locate(process))
             .await
             .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
-    /// Closes the sockets here that led to `process`.
+    /// Closes the proxy sockets of `process`.
     pub(super) fn forget(&self, process: &str) {
         let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(end) = processes.remove(process) {
@@ -353,7 +375,7 @@ impl RemoteStore {
         self.hosts.forget(process);
     }
 
-    /// Lets go of the other hosts.
+    /// Disconnects from the other hosts.
     pub(super) fn close(&self) {
         self.stop.cancel();
     }

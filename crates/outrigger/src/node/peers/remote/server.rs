@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `POST engine` | the process that holds the folder |
 //! | `POST processes/<process>` | the socket of a process |
-//! | `GET processes/<process>` | says whether it is there: 204, or 404 |
+//! | `GET processes/<process>` | 204 if the process is alive, else 404 |
 //! | `POST attach/<process>` | sockets here in the name of a process there, for as long as the request lasts; heartbeats, both ways |
 //! | `POST accept/<process>` | the next connection to such a socket |
 //! | `POST heartbeat/<process>` | one heartbeat for a process |
@@ -39,12 +39,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Heartbeats that wait for the way to the other host.
+/// Capacity of the queue of heartbeats for the other host.
 const QUEUE: usize = 256;
-/// Processes of other hosts at once.
+/// Maximum number of attached remote processes.
 const ATTACHED_MAX: usize = 1_000;
 
-/// Answers runtimes of other hosts.
+/// Serves runtimes of other hosts.
 pub(crate) struct StoreServer {
     folder: PathBuf,
     sockets: PeerSockets,
@@ -54,17 +54,17 @@ pub(crate) struct StoreServer {
     stop: CancellationToken,
 }
 
-/// A process of another host.
+/// An attached process of another host.
 #[derive(Clone)]
 struct Attached {
-    /// Where connections to it arrive here.
+    /// The local proxy socket of the process.
     listener: Arc<UnixListener>,
     /// Cancelled when it is gone, or has attached again.
-    over: CancellationToken,
+    detached: CancellationToken,
 }
 
 impl StoreServer {
-    /// Answers for the data folder `folder`, which may be a `node` of a cluster, until `stop`.
+    /// A server for the data folder `folder`, which runs until `stop`. `node` is set if the folder is a cluster node.
     pub(crate) fn new(
         folder: &Path,
         node: Option<Arc<Cluster>>,
@@ -75,7 +75,7 @@ impl StoreServer {
         Arc::new(Self { folder, sockets, node, attached: Mutex::default(), world, stop })
     }
 
-    pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let path = request.uri().path().strip_prefix(BASE).unwrap_or_default().to_owned();
         let (what, process) = path.split_once('/').unwrap_or((&path, ""));
         match (what, &self.node) {
@@ -95,14 +95,14 @@ impl StoreServer {
         }
         let is_read = request.method() == Method::GET;
         let body = body::streamed(request.into_body());
-        let answered = match what {
+        let result = match what {
             "engine" => self.engine(body).await,
             "processes" if is_read => {
                 let gone = self.sockets.is_gone(process).await;
                 Ok(status(if gone { StatusCode::NOT_FOUND } else { StatusCode::NO_CONTENT }))
             }
             "processes" => self.process(process, body).await,
-            // The name of a process that is here stays its own.
+            // A remote process cannot take the name of a live local one.
             "attach" if !self.is_attached(process) && !self.sockets.is_gone(process).await => {
                 Ok(status(StatusCode::CONFLICT))
             }
@@ -112,14 +112,14 @@ impl StoreServer {
                 let heartbeat =
                     body::collect(body, HEARTBEAT_BYTES_MAX).await.map_err(io::Error::other);
                 heartbeat
-                    .and_then(|heartbeat| self.pass_on(process, &heartbeat))
+                    .and_then(|heartbeat| self.forward_heartbeat(process, &heartbeat))
                     .map(|()| status(StatusCode::NO_CONTENT))
             }
             _ => Ok(status(StatusCode::NOT_FOUND)),
         };
-        answered.unwrap_or_else(|error| {
+        result.unwrap_or_else(|error| {
             tracing::debug!(%error, what, "a runtime of another host was not served");
-            // As the kernel says it of a process that is gone.
+            // The errors that the kernel returns for the socket of a dead process.
             let gone = [io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused];
             let gone = gone.contains(&error.kind());
             status(if gone { StatusCode::NOT_FOUND } else { StatusCode::BAD_GATEWAY })
@@ -129,41 +129,41 @@ impl StoreServer {
     async fn engine(&self, from: Body) -> io::Result<Response<Body>> {
         let mut requests = RemoteRequests::default();
         let engine = SocketPath::of_folder(&self.folder).connect().await?;
-        self.join(engine, from, move |piece| requests.admit(&piece))
+        self.tunnel(engine, from, move |piece| requests.admit(&piece))
     }
 
     async fn process(&self, process: &str, from: Body) -> io::Result<Response<Body>> {
         let connection = UnixStream::connect(self.sockets.http_of(process)?).await?;
-        self.join(connection, from, Ok)
+        self.tunnel(connection, from, Ok)
     }
 
     async fn accept(&self, process: &str, from: Body) -> io::Result<Response<Body>> {
         let attached = self.attached().get(process).cloned();
-        let Attached { listener, over } = attached.ok_or(io::ErrorKind::NotFound)?;
+        let Attached { listener, detached } = attached.ok_or(io::ErrorKind::NotFound)?;
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted?.0,
-            () = over.cancelled() => return Err(io::ErrorKind::NotFound.into()),
+            () = detached.cancelled() => return Err(io::ErrorKind::NotFound.into()),
         };
-        self.join(accepted, from, Ok)
+        self.tunnel(accepted, from, Ok)
     }
 
-    /// Answers with what comes out of `connection`, and writes into it what the request brings.
-    fn join(
+    /// Tunnels `connection`: the request body is written to it, and its output is the response body.
+    fn tunnel(
         &self,
         connection: UnixStream,
         from: Body,
         admit: impl FnMut(Bytes) -> io::Result<Bytes> + Send + 'static,
     ) -> io::Result<Response<Body>> {
-        let (out, into) = streams::of_own_user(connection)?;
+        let (out, into) = streams::split_if_same_user(connection)?;
         let stop = self.stop.clone();
         let writing = async move {
             stop.run_until_cancelled(streams::write(from, into, admit)).await;
         };
         drop(self.world.spawn("connection of another host", Box::pin(writing)));
-        Ok(Response::new(streams::sent(streams::read(out, &self.stop))))
+        Ok(Response::new(streams::body_of(streams::read(out, &self.stop))))
     }
 
-    /// Opens sockets here in the name of `process`.
+    /// Opens local proxy sockets for the remote `process`.
     fn attach(self: Arc<Self>, process: &str, from: Body) -> io::Result<Response<Body>> {
         let sockets = PeerSockets::new(&self.folder, process.to_owned());
         let mut attached = self.attached();
@@ -171,36 +171,38 @@ impl StoreServer {
             return Ok(status(StatusCode::SERVICE_UNAVAILABLE));
         }
         let Open { http, heartbeats } = sockets.open()?;
-        let over = self.stop.child_token();
-        let new = Attached { listener: Arc::new(http), over: over.clone() };
-        // In place of an earlier one, whose connection may not have noticed its end yet.
+        let detached = self.stop.child_token();
+        let new = Attached { listener: Arc::new(http), detached: detached.clone() };
+        // Replace an earlier attachment, whose broken connection may not have been detected yet.
         let earlier = attached.insert(process.to_owned(), new);
-        earlier.iter().for_each(|earlier| earlier.over.cancel());
+        earlier.iter().for_each(|earlier| earlier.detached.cancel());
         drop(attached);
         tracing::info!(process, "a runtime of another host uses the data folder");
-        let (say, said) = mpsc::channel(QUEUE);
+        let (outgoing, outgoing_queue) = mpsc::channel(QUEUE);
         let (server, process) = (Arc::clone(&self), process.to_owned());
         let attending = async move {
-            let pass = streams::collect(heartbeats, process.clone(), || Some(say.clone()));
-            let hear = |other: &str, heartbeat: &[u8]| drop(server.pass_on(other, heartbeat));
+            let pass =
+                streams::forward_heartbeats(heartbeats, process.clone(), || Some(outgoing.clone()));
+            let on_heartbeat =
+                |other: &str, heartbeat: &[u8]| drop(server.forward_heartbeat(other, heartbeat));
             tokio::select! {
-                () = streams::exchange_heartbeats(from, &say, hear, &*server.world, &over) => {}
+                () = streams::exchange_heartbeats(from, &outgoing, on_heartbeat, &*server.world, &detached) => {}
                 () = pass => {}
             }
             let mut attached = server.attached();
-            if !over.is_cancelled() || server.stop.is_cancelled() {
-                over.cancel();
+            if !detached.is_cancelled() || server.stop.is_cancelled() {
+                detached.cancel();
                 attached.remove(&process);
                 sockets.close();
                 tracing::info!(process, "a runtime of another host is gone");
             }
         };
         drop(self.world.spawn("runtime of another host", Box::pin(attending)));
-        Ok(Response::new(streams::queued(said)))
+        Ok(Response::new(streams::queued(outgoing_queue)))
     }
 
-    /// Hands a heartbeat to a process here. One that does not read misses it.
-    fn pass_on(&self, process: &str, heartbeat: &[u8]) -> io::Result<()> {
+    /// Forwards a heartbeat to a local process. It is dropped if the process's queue is full.
+    fn forward_heartbeat(&self, process: &str, heartbeat: &[u8]) -> io::Result<()> {
         let sender = UnixDatagram::unbound()?;
         sender.set_nonblocking(true)?;
         match sender.send_to(heartbeat, self.sockets.heartbeats_of(process)?) {
@@ -219,7 +221,7 @@ impl StoreServer {
 }
 
 fn status(status: StatusCode) -> Response<Body> {
-    let mut answer = Response::new(body::empty());
-    *answer.status_mut() = status;
-    answer
+    let mut response = Response::new(body::empty());
+    *response.status_mut() = status;
+    response
 }

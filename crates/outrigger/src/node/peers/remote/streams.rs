@@ -4,7 +4,7 @@
 //!   record = process (16 characters) ++ length (2 bytes, little endian) ++ heartbeat
 //! ```
 //!
-//! A record without a heartbeat says that the host is still there.
+//! A record without a heartbeat is a keep-alive of the host.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{Stream, TryStreamExt, stream};
@@ -21,22 +21,22 @@ use tokio::{
 };
 use tokio_util::{io::ReaderStream, sync::CancellationToken};
 
-/// Read from a socket at once.
+/// Size of the read buffer of a socket.
 const READ_BYTES: usize = 64 * 1024;
 /// Characters in the name of a process.
 const NAME_BYTES: usize = 16;
 const HEAD_BYTES: usize = NAME_BYTES + 2;
-/// How often each side says that it is there.
-const SAID_EVERY: Duration = Duration::from_secs(2);
-/// After how much silence the other host counts as gone.
+/// Interval between keep-alive records.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// After this much silence the other host counts as gone.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether `name` is that of a process, and so part of the name of a socket and nothing else.
+/// Whether `name` is a valid process name, and so safe to use in a socket path.
 pub(crate) fn is_process(name: &str) -> bool {
     name.len() == NAME_BYTES && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// What comes out of a socket, until `stop`.
+/// The bytes read from `socket`, until `stop`.
 pub(super) fn read(
     socket: OwnedReadHalf,
     stop: &CancellationToken,
@@ -45,17 +45,17 @@ pub(super) fn read(
     futures_util::StreamExt::take_until(ReaderStream::with_capacity(socket, READ_BYTES), stop)
 }
 
-/// A body of these pieces.
-pub(super) fn sent(pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
+/// A body that streams `pieces`.
+pub(super) fn body_of(pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
     body::streamed(StreamBody::new(pieces.map_ok(Frame::data)))
 }
 
-/// A body of the records that come out of a queue.
+/// A body that streams the records from a queue.
 pub(super) fn queued(records: mpsc::Receiver<Bytes>) -> Body {
-    sent(stream::unfold(records, async |mut records| Some((Ok(records.recv().await?), records))))
+    body_of(stream::unfold(records, async |mut records| Some((Ok(records.recv().await?), records))))
 }
 
-/// Writes what a body brings, as `admit` lets it through, and says then that there will be no more.
+/// Writes the body `from` to `to`, passing each piece through `admit`, and then shuts down the writer.
 pub(super) async fn write(
     mut from: Body,
     mut to: impl AsyncWrite + Unpin,
@@ -69,8 +69,8 @@ pub(super) async fn write(
     to.shutdown().await
 }
 
-/// The two directions of a connection between two processes of the same user.
-pub(super) fn of_own_user(
+/// Splits `connection` into its halves; fails if the peer runs as another user.
+pub(super) fn split_if_same_user(
     connection: UnixStream,
 ) -> io::Result<(OwnedReadHalf, tokio::net::unix::OwnedWriteHalf)> {
     if connection.peer_cred()?.uid() != nix::unistd::geteuid().as_raw() {
@@ -79,22 +79,22 @@ pub(super) fn of_own_user(
     Ok(connection.into_split())
 }
 
-/// A heartbeat for `process`.
+/// Encodes a heartbeat for `process` as a record.
 pub(super) fn record(process: &str, heartbeat: &[u8]) -> Bytes {
     let mut record = BytesMut::with_capacity(HEAD_BYTES + heartbeat.len());
     record.put_slice(process.as_bytes());
-    // Never longer than a heartbeat may be.
+    // The size limit of heartbeats fits in 16 bits.
     record.put_u16_le(u16::try_from(heartbeat.len()).unwrap_or(0));
     record.put_slice(heartbeat);
     record.freeze()
 }
 
-/// Puts records together again.
+/// Reassembles records from a byte stream.
 #[derive(Default)]
 pub(super) struct Records(BytesMut);
 
 impl Records {
-    /// The heartbeats that are whole with `piece`, each with its process.
+    /// Appends `piece`, and returns the heartbeats that are now complete, each with its process.
     pub(super) fn take(&mut self, piece: &[u8]) -> io::Result<Vec<(String, Bytes)>> {
         self.0.extend_from_slice(piece);
         let mut whole = Vec::new();
@@ -117,12 +117,12 @@ impl Records {
     }
 }
 
-/// Hands what comes from the other host to `hear`, and tells it through `say` that this one is there, until either is gone or
-/// `stop`.
+/// Passes heartbeats from the other host to `on_heartbeat`, and sends keep-alives through `outgoing`, until the
+/// connection ends or goes idle, or until `stop`.
 pub(super) async fn exchange_heartbeats(
     mut from: Body,
-    say: &mpsc::Sender<Bytes>,
-    mut hear: impl FnMut(&str, &[u8]) + Send,
+    outgoing: &mpsc::Sender<Bytes>,
+    mut on_heartbeat: impl FnMut(&str, &[u8]) + Send,
     world: &dyn World,
     stop: &CancellationToken,
 ) {
@@ -131,34 +131,34 @@ pub(super) async fn exchange_heartbeats(
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = say.closed() => return,
+            () = outgoing.closed() => return,
             () = &mut silent => return,
             () = &mut due => {
-                // Where there is no room, heartbeats say the same.
-                drop(say.try_send(nothing.clone()));
-                due = world.sleep(SAID_EVERY);
+                // If the queue is full, the queued heartbeats serve as keep-alives.
+                drop(outgoing.try_send(nothing.clone()));
+                due = world.sleep(KEEP_ALIVE_INTERVAL);
             }
             piece = from.frame() => {
                 let Some(Ok(piece)) = piece else { return };
                 silent = world.sleep(IDLE_TIMEOUT);
-                let Ok(heard) = records.take(piece.data_ref().map_or(&[], |data| data)) else { return };
-                heard.iter().for_each(|(process, heartbeat)| hear(process, heartbeat));
+                let Ok(received) = records.take(piece.data_ref().map_or(&[], |data| data)) else { return };
+                received.iter().for_each(|(process, heartbeat)| on_heartbeat(process, heartbeat));
             }
         }
     }
 }
 
-/// Passes the heartbeats for `process` that come to its socket here on to the other host, by what `say` answers.
-pub(super) async fn collect(
+/// Forwards the heartbeats that arrive at the proxy socket of `process` to the queue that `outgoing` returns.
+pub(super) async fn forward_heartbeats(
     heartbeats: UnixDatagram,
     process: String,
-    say: impl Fn() -> Option<mpsc::Sender<Bytes>> + Send,
+    outgoing: impl Fn() -> Option<mpsc::Sender<Bytes>> + Send,
 ) {
     let mut message = [0; HEARTBEAT_BYTES_MAX];
     while let Ok(length) = heartbeats.recv(&mut message).await {
-        if let Some(say) = say() {
-            // One that finds no room is late anyway.
-            drop(say.try_send(record(&process, &message[..length])));
+        if let Some(outgoing) = outgoing() {
+            // If the queue is full, the heartbeat would be late anyway.
+            drop(outgoing.try_send(record(&process, &message[..length])));
         }
     }
 }
@@ -168,7 +168,7 @@ mod tests {
     use super::{HEARTBEAT_BYTES_MAX, Records, is_process, record};
 
     #[test]
-    fn records_come_back_however_they_were_cut() {
+    fn records_are_reassembled_from_any_split() {
         let sent = [
             ("0123456789abcdef", &b"one"[..]),
             ("fedcba9876543210", b""),
@@ -178,11 +178,13 @@ mod tests {
             sent.iter().flat_map(|(process, message)| record(process, message)).collect();
         for cut in [1, 7, 18, 100, bytes.len()] {
             let mut records = Records::default();
-            let heard: Vec<_> =
+            let received: Vec<_> =
                 bytes.chunks(cut).flat_map(|piece| records.take(piece).unwrap()).collect();
-            let heard: Vec<_> =
-                heard.iter().map(|(process, message)| (process.as_str(), &message[..])).collect();
-            assert_eq!(heard, [sent[0], sent[2]], "in pieces of {cut}");
+            let received: Vec<_> = received
+                .iter()
+                .map(|(process, message)| (process.as_str(), &message[..]))
+                .collect();
+            assert_eq!(received, [sent[0], sent[2]], "in pieces of {cut}");
         }
         assert!(Records::default().take(&[b'x'; 40]).is_err());
         let long = record("0123456789abcdef", &vec![0; HEARTBEAT_BYTES_MAX + 1]);
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_nothing_but_a_name() {
+    fn only_sixteen_hex_digits_are_a_process_name() {
         assert!(is_process("0123456789abcdef"));
         for name in [
             "",
