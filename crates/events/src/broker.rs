@@ -1,24 +1,24 @@
-//! The embedded broker: the topics of one pub/sub component in a key space, with publish and subscribe.
+//! The embedded broker: the topics of one pub/sub component in a key space, its settings, and subscribing.
+//! Publishing is in `publish.rs`.
 
 use crate::{
-    claim_check::{self, ClaimCheck, collector},
+    claim_check::{ClaimCheck, collector},
     dispatch::{
         self, Start,
         consumers::{Order, Orders, Subscriber, orders},
     },
-    error::{PublishError, StoreError, SubscribeError},
+    error::{StoreError, SubscribeError},
     later,
     member::{self, Held, Peers, Refused},
-    message::{Consumer, NewMessage},
-    once,
-    publish::{Prepared, check_name},
+    message::Consumer,
+    publish::{KnownTopics, check_name},
     stats::{self, Counters, TopicStats},
     subscription::{SubscribeOptions, SubscriptionHandle},
     sweep::{self, Sweep},
-    tables::{Blob, GroupKeys, TOPICS, TopicKeys},
+    tables::{GroupKeys, TOPICS},
 };
-use outrigger_kernel::{Deadline, Mono, TaskHandle, logical, within};
-use outrigger_keyspace::{Space, Stamp, Write};
+use outrigger_kernel::{Deadline, TaskHandle, within};
+use outrigger_keyspace::Space;
 use std::{
     collections::{BTreeSet, HashMap},
     fmt,
@@ -30,8 +30,6 @@ use std::{
 };
 use tokio::sync::{mpsc::UnboundedReceiver, oneshot};
 
-/// Beyond this many topics the broker forgets which of them it has announced, and announces again.
-const ANNOUNCED_MAX: usize = 10_000;
 /// The first and the longest pause before a process that could not be joined is tried again.
 const HELD_PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(640));
 
@@ -105,7 +103,7 @@ pub(crate) struct Shared {
     pub(crate) sweep: Sweep,
     peers: Option<Arc<dyn Peers>>,
     groups: Mutex<HashMap<GroupName, Running>>,
-    announced: Mutex<HashMap<Box<str>, Arc<TopicKeys>>>,
+    pub(crate) known_topics: KnownTopics,
     kept_handled: Mutex<Arc<KeepHandled>>,
     claim_check: Mutex<Option<ClaimCheck>>,
     /// Changed under the lock of `groups`.
@@ -157,7 +155,7 @@ impl Broker {
             sweep: Sweep::default(),
             peers,
             groups: Mutex::default(),
-            announced: Mutex::default(),
+            known_topics: KnownTopics::default(),
             kept_handled: Mutex::default(),
             claim_check: Mutex::default(),
             closed: AtomicBool::new(false),
@@ -188,83 +186,6 @@ impl Broker {
         &self.shared.name
     }
 
-    /// Publishes `messages` to `topic` in one commit: all of them, durably and in this order, or none. Answers their
-    /// places in the topic; none for messages of topics without a subscription that are not kept for later ones
-    /// ([`BrokerSettings::keeps_unheard`]). A message whose id is known has the place of the first one, and one for later the
-    /// place at which it waits.
-    ///
-    /// # Errors
-    /// See [`PublishError`].
-    pub async fn publish(
-        &self,
-        topic: &str,
-        messages: Vec<NewMessage>,
-        deadline: Deadline,
-    ) -> Result<Vec<Stamp>, PublishError> {
-        let count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
-        let (mut prepared, announce) = self.prepare(topic, messages, deadline).await?;
-        if prepared.writes.is_empty() || prepared.is_for_now() && !self.shared.keeps(topic) {
-            return Ok(Vec::new());
-        }
-        let places = if prepared.ids.iter().any(Option::is_some) {
-            // Boxed, like the other rare paths: the future of a publish is copied several times.
-            Box::pin(once::publish(&self.shared, topic, &prepared, announce, deadline)).await?
-        } else {
-            let writes = std::mem::take(&mut prepared.writes);
-            let writes = prepared.conclude(writes, announce);
-            let world = &**self.shared.space.world();
-            let commit = within(world, deadline, self.shared.space.write(writes)).await;
-            let commit = commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??;
-            (0..count).map(|index| commit.stamp(index)).collect()
-        };
-        if announce {
-            self.shared.announced(topic, prepared.keys);
-        }
-        Ok(places)
-    }
-
-    /// The writes of a publish, for a block that wants them in a commit of its own: the order and its event become
-    /// durable together or not at all. Each message is one stamped write, in the order given; none for messages that
-    /// [`Broker::publish`] would not keep either. Ids of messages do not count: whether the commit happens again is for the
-    /// block to see to.
-    ///
-    /// # Errors
-    /// See [`PublishError`].
-    pub async fn plan(
-        &self,
-        topic: &str,
-        messages: Vec<NewMessage>,
-    ) -> Result<Vec<Write>, PublishError> {
-        let (mut prepared, announce) =
-            self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
-        if prepared.is_for_now() && !self.shared.keeps(topic) {
-            return Ok(Vec::new());
-        }
-        let writes = std::mem::take(&mut prepared.writes);
-        Ok(prepared.conclude(writes, announce))
-    }
-
-    /// What is to be written for `messages`, and whether it is to be said that the topic exists. Uploads large payloads.
-    async fn prepare(
-        &self,
-        topic: &str,
-        messages: Vec<NewMessage>,
-        deadline: Deadline,
-    ) -> Result<(Prepared, bool), PublishError> {
-        check_name("broker", &self.shared.name)?;
-        let keys = self.shared.announced_topics().get(topic).cloned();
-        let announce = keys.is_none();
-        let world = &**self.shared.space.world();
-        let now = logical::stamp(world, world.wall());
-        let threshold = self.shared.claim_check().as_ref().map(|settings| settings.threshold_bytes);
-        let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
-        let prepared = Prepared::new(&self.shared.name, topic, keys, messages, now, offload)?;
-        if !prepared.uploads.is_empty() {
-            Box::pin(claim_check::upload(&self.shared, &prepared.uploads, deadline)).await?;
-        }
-        Ok((prepared, announce))
-    }
-
     /// Whether its topics are in `space`, so that [`Broker::plan`] can be part of a commit there.
     #[must_use]
     pub fn is_in(&self, space: &Space) -> bool {
@@ -283,14 +204,7 @@ impl Broker {
         consumer: Arc<dyn Consumer>,
     ) -> Result<SubscriptionHandle, SubscribeError> {
         check_name("broker", &self.shared.name)?;
-        check_name("topic", &options.topic)?;
-        check_name("group", &options.group)?;
-        if let Some(dead_letters) = &options.dead_letter_topic {
-            check_name("topic", dead_letters)?;
-            if *dead_letters == options.topic {
-                return Err(SubscribeError::DeadLetterLoop(dead_letters.clone()));
-            }
-        }
+        options.check_names()?;
         let Some(peers) = self.shared.peers.as_ref() else {
             return self.subscribe_here(options, consumer, None).await;
         };
@@ -545,19 +459,6 @@ impl Shared {
 
     fn groups(&self) -> MutexGuard<'_, HashMap<GroupName, Running>> {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn announced_topics(&self) -> MutexGuard<'_, HashMap<Box<str>, Arc<TopicKeys>>> {
-        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The record that says that `topic` exists is committed.
-    fn announced(&self, topic: &str, keys: Arc<TopicKeys>) {
-        let mut topics = self.announced_topics();
-        if topics.len() >= ANNOUNCED_MAX {
-            topics.clear();
-        }
-        topics.insert(topic.into(), keys);
     }
 }
 

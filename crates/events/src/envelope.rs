@@ -10,10 +10,8 @@
 //! Source: <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md>.
 
 mod bulk;
-mod form;
 
 pub use bulk::{BulkEntry, bulk};
-pub use form::{Form, without_mark};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -33,6 +31,58 @@ pub const CONTENT_TYPE: &str = "application/cloudevents+json";
 pub fn is_content_type(content_type: &str, media_type: &str) -> bool {
     let bare = content_type.split(';').next().unwrap_or_default();
     bare.trim().eq_ignore_ascii_case(media_type)
+}
+
+/// How a payload stands in its envelope. Its content type decides, never its bytes, so that a consumer finds all payloads of a
+/// type in the same place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// `data`, as the JSON it is: `application/json` and types that end in `+json`.
+    Json,
+    /// `data`, a string: `text/*`, XML, forms and other types that are text, whatever names a `charset`, and payloads without a
+    /// type. What is no UTF-8 nevertheless is kept like [`Form::Base64`].
+    Text,
+    /// `data_base64`: everything else.
+    Base64,
+}
+
+impl Form {
+    /// The form of payloads of this type.
+    #[must_use]
+    pub fn of(content_type: &str) -> Self {
+        const TEXT: [&str; 10] = [
+            "",
+            "application/xml",
+            "application/x-www-form-urlencoded",
+            "application/javascript",
+            "application/yaml",
+            "application/x-yaml",
+            "application/toml",
+            "application/graphql",
+            "application/sql",
+            "application/x-ndjson",
+        ];
+        let lower = content_type.to_ascii_lowercase();
+        let (media_type, parameters) = lower.split_once(';').unwrap_or((&lower, ""));
+        let media_type = media_type.trim();
+        if media_type == "application/json" || media_type.ends_with("+json") {
+            Self::Json
+        } else if media_type.starts_with("text/")
+            || media_type.ends_with("+xml")
+            || TEXT.contains(&media_type)
+            || parameters.contains("charset=")
+        {
+            Self::Text
+        } else {
+            Self::Base64
+        }
+    }
+}
+
+/// `json` without the byte order mark that some editors and shells put before it.
+#[must_use]
+pub fn without_mark(json: &[u8]) -> &[u8] {
+    json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
 }
 
 /// A new `id`: a random UUID (RFC 9562, version 4).

@@ -132,7 +132,10 @@ pub(crate) struct Ledger {
     overtaking: usize,
     /// Which of the first two queues is asked first, when both have messages.
     due_first: bool,
-    lanes: Lanes,
+    /// `None` until the first message with a key.
+    lanes: Option<Lanes>,
+    /// Memory limit for messages that wait for earlier ones of their key.
+    held_bytes: usize,
     parked: BTreeMap<Stamp, Parked>,
     /// What is to be loaded, and when: parked messages, and those of lanes that are not in memory.
     parked_until: BTreeSet<(Mono, Stamp)>,
@@ -168,7 +171,8 @@ impl Ledger {
             urgent: Queue::default(),
             overtaking: 0,
             due_first: false,
-            lanes: Lanes::new(held_bytes),
+            lanes: None,
+            held_bytes,
             parked: BTreeMap::new(),
             parked_until: BTreeSet::new(),
             deferred_until: BTreeMap::new(),
@@ -179,11 +183,15 @@ impl Ledger {
         }
     }
 
+    fn lanes(&mut self) -> &mut Lanes {
+        self.lanes.get_or_insert_with(|| Lanes::new(self.held_bytes))
+    }
+
     /// A message that was parked before a restart; it may be tried again at `due`.
     pub(crate) fn restore(&mut self, stamp: Stamp, record: &Attempts, due: Mono) {
-        let key = Some(&*record.key).filter(|key| !key.is_empty()).map(|key| self.lanes.key(key));
+        let key = Some(&*record.key).filter(|key| !key.is_empty()).map(|key| self.lanes().key(key));
         if let Some(key) = &key {
-            self.lanes.restore(key, stamp);
+            self.lanes().restore(key, stamp);
         }
         let parked = Parked {
             key,
@@ -220,7 +228,7 @@ impl Ledger {
             let ordinal = Some(self.next_ordinal);
             self.next_ordinal += 1;
             self.read_to = stamp;
-            let key = key_of(&value).map(|key| self.lanes.key(key));
+            let key = key_of(&value).map(|key| self.lanes().key(key));
             let (failed, deferred, since) = (0, None, now);
             let urgent = is_urgent(&value);
             self.enter(Pending { stamp, ordinal, failed, deferred, since, key, urgent, value });
@@ -239,7 +247,7 @@ impl Ledger {
     /// A message may be handed out, if it waits for no other.
     fn enter(&mut self, message: Pending) {
         let turn = match message.key.clone() {
-            Some(key) => self.lanes.enter(&key, message),
+            Some(key) => self.lanes().enter(&key, message),
             None => Turn::Of(message),
         };
         match turn {
@@ -269,17 +277,23 @@ impl Ledger {
 
     /// How many messages were read and are not handed out.
     pub(crate) fn in_memory(&self) -> usize {
-        self.urgent.len() + self.waiting.len() + self.due.len() + self.lanes.held()
+        self.urgent.len() + self.waiting.len() + self.due.len() + self.held()
     }
 
     /// How many messages could be handed out now.
     pub(crate) fn waiting(&self) -> usize {
-        self.urgent.len() + self.waiting.len() + self.due.len() + self.lanes.followers()
+        let followers = self.lanes.as_ref().map_or(0, Lanes::followers);
+        self.urgent.len() + self.waiting.len() + self.due.len() + followers
     }
 
     /// How many messages wait for others of their key.
     pub(crate) fn held(&self) -> usize {
-        self.lanes.held()
+        self.lanes.as_ref().map_or(0, Lanes::held)
+    }
+
+    /// Whether some are about to: nothing may be read meanwhile, since they would be read as well.
+    pub(crate) fn is_overtaking(&self) -> bool {
+        self.overtaking > 0
     }
 
     /// How many messages were read ahead out of the log and no consumer holds, and how many bytes they take.
@@ -314,7 +328,7 @@ impl Ledger {
     /// is the last one that goes out in the same delivery; those of its key that follow it can be in it too.
     pub(crate) fn take(&mut self, with: Option<&Pending>) -> Option<Pending> {
         let key = with.and_then(|message| message.key.as_ref());
-        if let Some(message) = key.and_then(|key| self.lanes.follow(key)) {
+        if let Some(message) = key.and_then(|key| self.lanes().follow(key)) {
             return Some(message);
         }
         self.due_first = !self.due_first;
@@ -326,7 +340,7 @@ impl Ledger {
         let message = self.urgent.pop_front().or_else(|| first.pop_front());
         let message = message.or_else(|| second.pop_front())?;
         if let Some(key) = &message.key {
-            self.lanes.taken(key);
+            self.lanes().taken(key);
         }
         Some(message)
     }
@@ -335,7 +349,7 @@ impl Ledger {
     pub(crate) fn put_back(&mut self, messages: Vec<Pending>) {
         for message in messages.into_iter().rev() {
             let turn = match message.key.clone() {
-                Some(key) => self.lanes.put_back(&key, message),
+                Some(key) => self.lanes().put_back(&key, message),
                 None => Turn::Of(message),
             };
             self.follow(turn);
@@ -352,7 +366,7 @@ impl Ledger {
                 self.settle_in_log(ordinal, message);
                 self.cursor_dirty = true;
                 if let Some(key) = &message.key {
-                    let turn = self.lanes.done(key);
+                    let turn = self.lanes().done(key);
                     self.follow(turn);
                 }
             }
@@ -369,7 +383,7 @@ impl Ledger {
     /// them.
     fn block(&mut self, message: &Pending) {
         if let Some(key) = &message.key {
-            self.lanes.block(key, message.stamp);
+            self.lanes().block(key, message.stamp);
         }
     }
 
@@ -460,7 +474,7 @@ impl Ledger {
             && due <= now
         {
             self.parked_until.pop_first();
-            let in_log = self.lanes.reads(stamp);
+            let in_log = self.lanes.as_ref().and_then(|lanes| lanes.reads(stamp));
             let size = in_log.or_else(|| Some(self.parked.get(&stamp)?.bytes));
             bytes = bytes.saturating_sub(size.unwrap_or(0));
             stamps.push(stamp);
@@ -470,13 +484,13 @@ impl Ledger {
 
     /// Whether a message that is to be loaded is still in the log; it is parked otherwise.
     pub(crate) fn is_in_log(&self, stamp: Stamp) -> bool {
-        self.lanes.reads(stamp).is_some()
+        self.lanes.as_ref().and_then(|lanes| lanes.reads(stamp)).is_some()
     }
 
     /// Takes in a message that was loaded; `None` when it is not there any more.
     pub(crate) fn load(&mut self, stamp: Stamp, value: Option<Bytes>, now: Mono) {
         if self.is_in_log(stamp) {
-            let (turn, lost) = self.lanes.fill(stamp, value);
+            let (turn, lost) = self.lanes().fill(stamp, value);
             if let Some((ordinal, message)) = lost.and_then(|lost| Some((lost.ordinal?, lost))) {
                 self.settle_in_log(ordinal, &message);
                 self.cursor_dirty = true;
@@ -557,7 +571,7 @@ impl Ledger {
     pub(crate) fn saved(&mut self) {
         for change in self.changes.done() {
             if let Some((key, stamp)) = change.ends {
-                let turn = self.lanes.unblock(&key, stamp);
+                let turn = self.lanes().unblock(&key, stamp);
                 self.follow(turn);
             }
             let Some(heavy) = change.heavy else { continue };

@@ -5,7 +5,7 @@
 //! notices, acts, and deletes them with its next commit.
 
 use crate::{
-    dispatch::store::Claimed,
+    dispatch::Claimed,
     error::StoreError,
     tables::{Attempts, Group, GroupKeys, stamp_of, stamped},
 };

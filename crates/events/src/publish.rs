@@ -5,19 +5,127 @@
 //! topic, and another block can have the writes in a commit of its own.
 
 use crate::{
-    claim_check::referrers,
+    broker::Broker,
+    claim_check::{self, referrers},
     error::{IllegalName, PublishError},
     limits::{BULK_BYTES_MAX, BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
     message::{NewMessage, Once},
+    once,
     tables::{Blob, LATER, Later, Message, Topic, TopicKeys, Urgent, is_urgent},
 };
 use bytes::Bytes;
-use outrigger_kernel::{Wall, logical::HybridStamp};
+use outrigger_kernel::{
+    Deadline, Mono, Wall,
+    logical::{self, HybridStamp},
+    within,
+};
 use outrigger_keyspace::{Record, Stamp, Write};
-use std::sync::Arc;
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 /// What the key space counts for a key besides its bytes.
 const KEY_OVERHEAD: usize = 32;
+/// Most topics in [`KnownTopics`]; beyond, it is cleared.
+const KNOWN_TOPICS_MAX: usize = 10_000;
+
+impl Broker {
+    /// Publishes `messages` to `topic` in one commit: all of them, durably and in this order, or none. Answers their
+    /// places in the topic; none for messages of topics without a subscription that are not kept for later ones
+    /// ([`crate::BrokerSettings::keeps_unheard`]). A message whose id is known has the place of the first one, and one for later the
+    /// place at which it waits.
+    ///
+    /// # Errors
+    /// See [`PublishError`].
+    pub async fn publish(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+        deadline: Deadline,
+    ) -> Result<Vec<Stamp>, PublishError> {
+        let count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
+        let (mut prepared, announce) = self.prepare(topic, messages, deadline).await?;
+        if prepared.writes.is_empty() || prepared.is_for_now() && !self.shared.keeps(topic) {
+            return Ok(Vec::new());
+        }
+        let places = if prepared.ids.iter().any(Option::is_some) {
+            // Boxed, like the other rare paths: the future of a publish is copied several times.
+            Box::pin(once::publish(&self.shared, topic, &prepared, announce, deadline)).await?
+        } else {
+            let writes = std::mem::take(&mut prepared.writes);
+            let writes = prepared.conclude(writes, announce);
+            let world = &**self.shared.space.world();
+            let commit = within(world, deadline, self.shared.space.write(writes)).await;
+            let commit = commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??;
+            (0..count).map(|index| commit.stamp(index)).collect()
+        };
+        if announce {
+            self.shared.known_topics.insert(topic, prepared.keys);
+        }
+        Ok(places)
+    }
+
+    /// The writes of a publish, for a block that wants them in a commit of its own: the order and its event become
+    /// durable together or not at all. Each message is one stamped write, in the order given; none for messages that
+    /// [`Broker::publish`] would not keep either. Ids of messages do not count: whether the commit happens again is for the
+    /// block to see to.
+    ///
+    /// # Errors
+    /// See [`PublishError`].
+    pub async fn plan(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+    ) -> Result<Vec<Write>, PublishError> {
+        let (mut prepared, announce) =
+            self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
+        if prepared.is_for_now() && !self.shared.keeps(topic) {
+            return Ok(Vec::new());
+        }
+        let writes = std::mem::take(&mut prepared.writes);
+        Ok(prepared.conclude(writes, announce))
+    }
+
+    /// What is to be written for `messages`, and whether it is to be said that the topic exists. Uploads large payloads.
+    async fn prepare(
+        &self,
+        topic: &str,
+        messages: Vec<NewMessage>,
+        deadline: Deadline,
+    ) -> Result<(Prepared, bool), PublishError> {
+        check_name("broker", &self.shared.name)?;
+        let keys = self.shared.known_topics.get(topic);
+        let announce = keys.is_none();
+        let world = &**self.shared.space.world();
+        let now = logical::stamp(world, world.wall());
+        let threshold = self.shared.claim_check().as_ref().map(|settings| settings.threshold_bytes);
+        let offload = |data: &[u8]| (data.len() > threshold?).then(|| Blob::new(world, data));
+        let prepared = Prepared::new(&self.shared.name, topic, keys, messages, now, offload)?;
+        if !prepared.uploads.is_empty() {
+            Box::pin(claim_check::upload(&self.shared, &prepared.uploads, deadline)).await?;
+        }
+        Ok((prepared, announce))
+    }
+}
+
+/// Cache of the keys of topics whose [`Topic`] record is committed, so that a publish need not write it again.
+#[derive(Default)]
+pub(crate) struct KnownTopics(Mutex<HashMap<Box<str>, Arc<TopicKeys>>>);
+
+impl KnownTopics {
+    fn get(&self, topic: &str) -> Option<Arc<TopicKeys>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
+    }
+
+    fn insert(&self, topic: &str, keys: Arc<TopicKeys>) {
+        let mut topics = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if topics.len() >= KNOWN_TOPICS_MAX {
+            topics.clear();
+        }
+        topics.insert(topic.into(), keys);
+    }
+}
 
 /// Messages as they will be written.
 pub(crate) struct Prepared {

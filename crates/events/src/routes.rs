@@ -35,29 +35,13 @@ impl Routes {
         Ok(Self { rules: compiled, default })
     }
 
-    /// Everything to `path`.
-    #[must_use]
-    pub fn to(path: impl Into<String>) -> Self {
-        Self { rules: Vec::new(), default: Some(path.into()) }
-    }
-
-    /// Whether [`Routes::pick`] looks at the event at all: where it does not, the envelope need not be parsed.
-    #[must_use]
-    pub fn depend_on_event(&self) -> bool {
-        !self.rules.is_empty()
-    }
-
     /// The path for the event whose envelope is `envelope`; `None` where no rule holds and there is no default.
     #[must_use]
     pub fn pick(&self, envelope: &serde_json::Value) -> Option<&str> {
-        if self.depend_on_event() {
-            let event = Subject::new(envelope);
-            let holds = |rule: &Option<Condition>| rule.as_ref().is_none_or(|r| r.holds(&event));
-            if let Some((_, path)) = self.rules.iter().find(|(rule, _)| holds(rule)) {
-                return Some(path);
-            }
-        }
-        self.default.as_deref()
+        let event = Subject::new(envelope);
+        let holds = |rule: &Option<Condition>| rule.as_ref().is_none_or(|r| r.holds(&event));
+        let matched = self.rules.iter().find(|(rule, _)| holds(rule));
+        matched.map(|(_, path)| path.as_str()).or(self.default.as_deref())
     }
 }
 

@@ -100,11 +100,6 @@ impl Counters {
     }
 }
 
-/// Counts `by` more.
-pub(crate) fn add(counter: &AtomicU64, by: usize) {
-    counter.fetch_add(u64::try_from(by).unwrap_or(u64::MAX), Ordering::Relaxed);
-}
-
 /// Most keys deleted in one commit.
 const PIECE: usize = 1_000;
 

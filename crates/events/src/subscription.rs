@@ -1,6 +1,10 @@
 //! The options of a subscription, and the handle by which a consumer pauses and leaves its group.
 
-use crate::dispatch::consumers::{Order, Orders, Subscriber};
+use crate::{
+    dispatch::consumers::{Order, Orders, Subscriber},
+    error::SubscribeError,
+    publish::check_name,
+};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_resilience::{Backoff, Matching, Retry};
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
@@ -43,6 +47,19 @@ impl SubscribeOptions {
             delivery_timeout: None,
             metadata: BTreeMap::new(),
         }
+    }
+
+    /// Validates the names of the topic, the group and the dead-letter topic.
+    pub(crate) fn check_names(&self) -> Result<(), SubscribeError> {
+        check_name("topic", &self.topic)?;
+        check_name("group", &self.group)?;
+        if let Some(dead_letters) = &self.dead_letter_topic {
+            check_name("topic", dead_letters)?;
+            if *dead_letters == self.topic {
+                return Err(SubscribeError::DeadLetterLoop(dead_letters.clone()));
+            }
+        }
+        Ok(())
     }
 }
 

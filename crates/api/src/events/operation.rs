@@ -192,14 +192,23 @@ impl<'a> Topic<'a> {
         trace: &Trace,
         refused: fn(&Self, &EnvelopeError) -> Fault,
     ) -> Result<NewMessage, Fault> {
-        let declared = find_entry(&event.metadata, names::SCHEMA_VERSION);
-        let checked = schemas::check(self.host, &self.name, &event, declared).await;
-        let version = checked.map_err(|error| match &error {
+        let mismatch = |error: Mismatch| match &error {
             Mismatch::Store(fault) => self.failed(&error).of_store(fault),
             _ => self.fault(&catalogue::PUBSUB_SCHEMA, error.to_string()).with("topic", &self.name),
-        })?;
+        };
+        let mut version = None;
+        if let Some(checker) = self.host.schemas.get()
+            && let Some(subject) = checker.subject(&self.name).await.map_err(mismatch)?
+        {
+            let declared = find_entry(&event.metadata, names::SCHEMA_VERSION);
+            version = schemas::check(&subject, &event, declared).map_err(mismatch)?;
+        }
         let mut message = self.message(event, trace, refused)?;
-        schemas::record_version(&mut message, version);
+        // The version that the publisher declared is never stored, only the checked one.
+        message.metadata.retain(|name, _| !name.eq_ignore_ascii_case(names::SCHEMA_VERSION));
+        if let Some(version) = version {
+            schemas::record_version(&mut message, version);
+        }
         Ok(message)
     }
 

@@ -171,8 +171,15 @@ async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));
     let pulled = puller.receive(max, lease, until).await.map_err(|error| refused(&error))?;
     let mut events = Vec::with_capacity(pulled.len());
+    let subject = match (x.host.schemas.get(), pulled.first()) {
+        (Some(checker), Some(first)) => checker.subject(&first.delivery.topic).await.transpose(),
+        _ => None,
+    };
     for mut pulled in pulled {
-        match upcast(x.host.schemas.get(), &mut pulled.delivery).await {
+        match subject
+            .as_ref()
+            .map_or(Ok(()), |subject| upcast(subject.as_deref(), &mut pulled.delivery))
+        {
             Ok(()) => events.push(shown(&pulled)),
             Err(verdict) => drop(puller.settle(&pulled.receipt, verdict)),
         }

@@ -1,23 +1,22 @@
-//! Validates a published event against the schema registered for its topic.
+//! Validates a published event against the schema registered for its topic, and records the schema version.
+//!
+//! The version is an attribute of the envelope, which every broker carries; for a raw payload it is metadata.
 
-use crate::host::Host;
+use crate::names::SCHEMA_VERSION;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use outrigger_events::{
     NewMessage,
     envelope::{self, Envelope},
 };
-use outrigger_schemas::Mismatch;
+use outrigger_schemas::{Mismatch, Subject};
 use std::borrow::Cow;
 
-/// Checks what `event` carries against the newest schema of `topic`, if it has one. See [`outrigger_schemas::Subject::check`].
-pub(crate) async fn check(
-    host: &Host,
-    topic: &str,
+/// Validates the payload of `event` against `subject`, and returns its schema version. See [`Subject::check`].
+pub(crate) fn check(
+    subject: &Subject,
     event: &NewMessage,
     declared: Option<&str>,
 ) -> Result<Option<u32>, Mismatch> {
-    let Some(schemas) = host.schemas.get() else { return Ok(None) };
-    let Some(subject) = schemas.subject(topic).await? else { return Ok(None) };
     let is_event = envelope::is_content_type(&event.content_type, envelope::CONTENT_TYPE);
     let envelope = if is_event { Envelope::parse(&event.data).ok() } else { None };
     let payload = match &envelope {
@@ -30,4 +29,16 @@ pub(crate) async fn check(
         },
     };
     subject.check(&payload, declared)
+}
+
+/// Records the schema version of the payload in `message`.
+pub(crate) fn record_version(message: &mut NewMessage, version: u32) {
+    if envelope::is_content_type(&message.content_type, envelope::CONTENT_TYPE)
+        && let Ok(mut event) = Envelope::parse(&message.data)
+    {
+        event.set_text(SCHEMA_VERSION, &version.to_string());
+        message.data = event.to_json();
+    } else {
+        message.metadata.insert(SCHEMA_VERSION.to_owned(), version.to_string());
+    }
 }

@@ -7,6 +7,6 @@ mod check;
 mod http;
 mod upcast;
 
-pub(crate) use check::check;
+pub(crate) use check::{check, record_version};
 pub(crate) use http::ROUTES;
-pub(crate) use upcast::{record_version, upcast};
+pub(crate) use upcast::upcast;

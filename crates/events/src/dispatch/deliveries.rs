@@ -11,13 +11,21 @@ use crate::{
     ledger::Pending,
     message::{Consumer, Delivery, Verdict, id},
     publish,
-    stats::add,
     tables::{Attempts, Blob, Message, full_size},
 };
 use futures_util::FutureExt;
 use outrigger_kernel::{Deadline, TaskHandle, World, logical, within};
 use outrigger_keyspace::Record;
-use std::{any::Any, collections::HashSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    collections::HashSet,
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 /// When a message is tried again that was to become a dead letter, for which there is no room.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(5);
@@ -79,15 +87,18 @@ impl Dispatcher {
                     self.ledger.settle(&message);
                     continue;
                 }
-                if !self.suspects.may_go(&message, messages.is_empty()) {
-                    self.suspects.put_aside(message);
+                if let Some(suspects) = &mut self.suspects
+                    && !suspects.may_go(&message, messages.is_empty())
+                {
+                    suspects.put_aside(message);
                     continue;
                 }
                 bytes += full_size(&message.value);
                 match self.open(&message, deadline) {
                     Ok((delivery, blob)) => {
                         blobs.extend(blob.map(|blob| (batch.len(), blob)));
-                        let alone = self.suspects.goes(&message, self.deliveries + 1);
+                        let (suspects, number) = (self.suspects.as_mut(), self.deliveries + 1);
+                        let alone = suspects.is_some_and(|all| all.goes(&message, number));
                         messages.push(message);
                         batch.push(delivery);
                         if alone {
@@ -115,7 +126,7 @@ impl Dispatcher {
             let task = deliver(world, orders, consumer, timeout, self.deliveries, deadline, batch);
             let delivered = Delivered { subscriber, messages, task: Some(task) };
             self.in_flight.insert(self.deliveries, delivered);
-            self.ledger.put_back(self.suspects.next());
+            self.release_suspects();
         }
     }
 
@@ -147,7 +158,9 @@ impl Dispatcher {
         let Some(Delivered { subscriber, messages, .. }) = self.in_flight.remove(&delivery) else {
             return;
         };
-        self.suspects.ended(delivery);
+        if let Some(suspects) = &mut self.suspects {
+            suspects.ended(delivery);
+        }
         let count = messages.len();
         self.in_flight_size.0 -= count;
         self.in_flight_size.1 -= size(&messages);
@@ -168,7 +181,7 @@ impl Dispatcher {
             match verdict {
                 Verdict::Ack => {
                     add(&self.start.counters.acked, 1);
-                    self.suspects.clear(&message);
+                    self.clear_suspect(&message);
                     self.ledger.settle(&message);
                 }
                 Verdict::Release => taken_back.push(message),
@@ -176,7 +189,8 @@ impl Dispatcher {
                     taken_back.push(message);
                 }
                 Verdict::Crash { reason }
-                    if self.suspects.crashed(&message) && subscriber.dead_letters.is_some() =>
+                    if self.suspects.get_or_insert_default().crashed(&message)
+                        && subscriber.dead_letters.is_some() =>
                 {
                     self.give_up(&subscriber, message, Cause::Crashed, &reason);
                 }
@@ -190,8 +204,21 @@ impl Dispatcher {
         }
         let abandoned = taken_back.len();
         self.ledger.put_back(taken_back);
-        self.ledger.put_back(self.suspects.next());
+        self.release_suspects();
         self.consumers.returned(&subscriber, count, abandoned, self.ledger.judged());
+    }
+
+    /// Requeues the suspected poison messages, unless one of them is in flight.
+    fn release_suspects(&mut self) {
+        if let Some(suspects) = &mut self.suspects {
+            self.ledger.put_back(suspects.next());
+        }
+    }
+
+    fn clear_suspect(&mut self, message: &Pending) {
+        if let Some(suspects) = &mut self.suspects {
+            suspects.clear(message);
+        }
     }
 
     /// After a failed attempt: another one later, or none.
@@ -222,7 +249,7 @@ impl Dispatcher {
 
     /// No further attempt: to the dead letters, or nowhere.
     fn give_up(&mut self, subscriber: &Subscriber, message: Pending, cause: Cause, reason: &str) {
-        self.suspects.clear(&message);
+        self.clear_suspect(&message);
         let (topic, group) = (&self.start.topic, &self.start.group);
         let (id, counters) = (id(message.stamp), &self.start.counters);
         let attempts = match cause {
@@ -247,6 +274,10 @@ impl Dispatcher {
         let or_else = world.mono().plus(NO_ROOM_PAUSE);
         self.ledger.give_up(message, attempts, writes, or_else);
     }
+}
+
+fn add(counter: &AtomicU64, by: usize) {
+    counter.fetch_add(u64::try_from(by).unwrap_or(u64::MAX), Ordering::Relaxed);
 }
 
 fn size(messages: &[Pending]) -> usize {

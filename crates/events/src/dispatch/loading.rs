@@ -1,8 +1,10 @@
 //! Reloads messages for redelivery: failed ones whose backoff is over, and those whose key is unblocked.
 
-use super::{Dispatcher, GATHERS, Loaded, READ_PAUSE, store};
+use super::{Dispatcher, GATHERS, Loaded, READ_PAUSE};
 use crate::tables::stamped;
+use bytes::Bytes;
 use outrigger_kernel::Mono;
+use outrigger_keyspace::{Level, Space, Stamp};
 
 /// Most messages loaded at once.
 const LOAD_MAX: usize = 256;
@@ -18,16 +20,15 @@ impl Dispatcher {
             && self.consumers.any_active()
     }
 
-    /// When the next messages are to be loaded.
-    pub(super) fn next_load(&self) -> Option<Mono> {
-        let due = self.ledger.next_due().filter(|_| self.may_load())?;
-        // What others of its key waited for is over: these wait no longer.
-        Some(if due == Mono(0) { due } else { due.max(self.loads_from) })
+    /// When to load the next messages, the first of which is due at `due`; `None` while no load may start.
+    pub(super) fn load_time(&self, due: Mono) -> Option<Mono> {
+        // `Mono(0)` marks messages whose key was unblocked: they are loaded at once.
+        self.may_load().then(|| if due == Mono(0) { due } else { due.max(self.loads_from) })
     }
 
-    pub(super) fn start_load(&mut self) {
+    pub(super) fn start_load(&mut self, due: Mono) {
         let now = self.now();
-        if self.next_load().is_none_or(|due| due > now) {
+        if self.load_time(due).is_none_or(|at| at > now) {
             return;
         }
         let room = self.start.shared.settings.window_bytes - self.ledger.due().1;
@@ -41,7 +42,7 @@ impl Dispatcher {
             };
             let keys = stamps.iter().map(key).collect();
             let space = self.start.shared.space.clone();
-            self.loading = Some(Box::pin(store::load(space, keys, stamps, self.seen)));
+            self.loading = Some(Box::pin(load(space, keys, stamps, self.seen)));
         }
     }
 
@@ -61,4 +62,15 @@ impl Dispatcher {
             }
         }
     }
+}
+
+/// The messages `stamps`, which are stored at `keys`, each in its place.
+async fn load(space: Space, keys: Vec<Bytes>, stamps: Vec<Stamp>, revision: u64) -> Loaded {
+    let values = async {
+        let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
+        let values = snapshot.get_many(&keys).await?;
+        Ok(values.into_iter().map(|value| value.map(|value| value.bytes)).collect())
+    };
+    let values = values.await;
+    (stamps, values)
 }

@@ -16,37 +16,44 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `mod.rs` | the loop, and reading ahead |
+//! | `mod.rs` | the loop: reading the log ahead, and committing verdicts |
 //! | `deliveries.rs` | from messages to deliveries, and from verdicts to changes of the ledger |
 //! | `consumers.rs` | the consumers, and which of them is next |
-//! | `loading.rs` | reading failed messages again |
-//! | `suspects.rs` | messages at which a consumer died |
-//! | `urgent.rs` | finding messages that overtake others |
-//! | `notices.rs` | reading notices: changes to the group that others have committed |
-//! | `store.rs` | what it reads and commits |
+//!
+//! A message that is acknowledged at its first attempt passes only those three. The other files run when needed:
+//!
+//! | file | when |
+//! |---|---|
+//! | `start.rs` | once, to claim the group and read its cursor |
+//! | `loading.rs` | a failed message, or one that waited for its key, has to be read again |
+//! | `suspects.rs` | a consumer crashed |
+//! | `urgent.rs` | the group has a backlog, in which there may be urgent messages |
+//! | `notices.rs` | an administrative operation changed the group |
 
 pub(crate) mod consumers;
 pub(crate) mod deliveries;
 mod loading;
 mod notices;
-pub(crate) mod store;
+mod start;
 mod suspects;
 mod urgent;
 
+pub(crate) use start::{Claimed, Start, run};
+
 use crate::{
-    broker::Shared,
-    error::{StoreError, SubscribeError},
-    ledger::{Ledger, Pending},
+    claim_check::referrers,
+    error::StoreError,
+    ledger::{Ledger, Pending, Plan},
     limits::{HELD_MAX, IN_FLIGHT_MAX, WINDOW_MAX},
-    member::Held,
     notice::Notices,
-    stats::Counters,
-    tables::{GroupKeys, TopicKeys},
+    tables::{GroupKeys, TopicKeys, stamp_of},
 };
 use bytes::Bytes;
-use consumers::{Consumers, Order, Orders, Stock, Subscriber};
-use outrigger_kernel::{BoxFuture, Mono, TaskHandle};
-use outrigger_keyspace::{KeyRange, Stamp, Watch};
+use consumers::{Consumers, Order, Stock, Subscriber};
+use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle};
+use outrigger_keyspace::{
+    CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
+};
 use std::{
     collections::HashMap,
     future::pending,
@@ -56,7 +63,6 @@ use std::{
     },
     time::Duration,
 };
-use store::{Claimed, Opened, Saved};
 use suspects::Suspects;
 use tokio::sync::{mpsc, oneshot};
 use urgent::Found;
@@ -74,47 +80,14 @@ const CHANGES_MAX: usize = 2_000;
 const ROOM_PAUSE: Duration = Duration::from_secs(1);
 /// How long to wait after a failed read.
 const READ_PAUSE: Duration = Duration::from_millis(500);
+/// How long a transaction may be kept from committing by others before it counts as failed.
+const COMMIT_WITHIN: Duration = Duration::from_secs(10);
+/// The pauses between two attempts at a commit that failed: from the first to the second, doubling.
+const SAVE_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 
 type Pages = Result<(Vec<(Stamp, Bytes)>, bool), StoreError>;
 type Loaded = (Vec<Stamp>, Result<Vec<Option<Bytes>>, StoreError>);
-type Running<T> = Option<BoxFuture<'static, T>>;
-
-/// What a dispatcher is started with.
-pub(crate) struct Start {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) topic: Arc<str>,
-    pub(crate) group: Arc<str>,
-    /// For the ends of deliveries.
-    pub(crate) orders: Orders,
-    pub(crate) counters: Arc<Counters>,
-    /// The claim of another process that may be taken over.
-    pub(crate) over: Option<Held>,
-}
-
-/// Runs the dispatcher until it has no consumers any more. However it ends, even by a panic, its queue closes, which
-/// answers all that wait for it.
-pub(crate) async fn run(start: Start, mut inbox: mpsc::UnboundedReceiver<Order>) {
-    let topic_keys = TopicKeys::new(&start.shared.name, &start.topic);
-    let group_keys = GroupKeys::new(&start.shared.name, &start.topic, &start.group);
-    // Before the first read, so that nothing published after it goes unnoticed.
-    let watch = start.shared.space.watch(topic_keys.all());
-    let (own, over) = (start.shared.own(), start.over.as_ref());
-    // Boxed: it is larger than the dispatcher, whose task would keep the room for as long as it lives.
-    match Box::pin(store::open(&start.shared.space, &topic_keys, &group_keys, own, over)).await {
-        Ok(opened) => {
-            Dispatcher::new(start, inbox, (topic_keys, group_keys), watch, opened).run().await;
-        }
-        Err(error) => {
-            inbox.close();
-            while let Some(order) = inbox.recv().await {
-                if let Order::Join { reply, .. } = order {
-                    // The subscriber may have given up.
-                    drop(reply.send(Err(SubscribeError::Store(error.clone()))));
-                }
-            }
-        }
-    }
-}
+pub(crate) type Running<T> = Option<BoxFuture<'static, T>>;
 
 /// Messages that a consumer holds.
 struct Delivered {
@@ -133,7 +106,8 @@ struct Dispatcher {
     ledger: Ledger,
     consumers: Consumers,
     in_flight: HashMap<u64, Delivered>,
-    suspects: Suspects,
+    /// `None` until a consumer crashes.
+    suspects: Option<Suspects>,
     /// How many messages and bytes are in there.
     in_flight_size: (usize, usize),
     deliveries: u64,
@@ -184,76 +158,23 @@ struct Dispatcher {
 }
 
 impl Dispatcher {
-    fn new(
-        start: Start,
-        inbox: mpsc::UnboundedReceiver<Order>,
-        (topic_keys, group_keys): (TopicKeys, GroupKeys),
-        watch: Watch,
-        opened: Opened,
-    ) -> Self {
-        let notices = start.shared.space.watch(KeyRange::prefix(group_keys.notices.clone()));
-        let urgent = start.shared.space.watch(KeyRange::prefix(topic_keys.urgent.clone()));
-        let held_bytes = start.shared.settings.window_bytes / 4;
-        let mut ledger = Ledger::new(group_keys.clone(), &opened.cursor, opened.spans, held_bytes);
-        let world = start.shared.space.world();
-        let (mono, wall) = (world.mono(), world.wall());
-        for (stamp, attempts) in &opened.parked {
-            ledger.restore(*stamp, attempts, mono.plus(notices::pause(attempts, wall)));
-        }
-        Self {
-            start,
-            inbox,
-            topic_keys,
-            group_keys,
-            seen: opened.claimed.revision,
-            claimed: opened.claimed,
-            ledger,
-            consumers: Consumers::default(),
-            in_flight: HashMap::new(),
-            suspects: Suspects::default(),
-            in_flight_size: (0, 0),
-            deliveries: 0,
-            watch,
-            notices,
-            notices_read: false,
-            reading_notices: None,
-            notices_applied_to: 0,
-            urgent,
-            searched: false,
-            // They have the revisions of their messages.
-            searched_to: Stamp { index: 0, ..Stamp::from(opened.cursor.floor) },
-            searching: None,
-            caught_up: false,
-            reading: None,
-            loading: None,
-            saving: None,
-            gathers_until: Mono(0),
-            loads_from: Mono(0),
-            promise: (Stamp::default(), 0),
-            saved: 0,
-            swept: Stamp::default(),
-            failing: Arc::default(),
-            paused: opened.paused,
-            overfull: false,
-            room_again: None,
-            changes_max: CHANGES_MAX,
-            read_again: None,
-            timer: None,
-            closing: Vec::new(),
-            superseded: false,
-        }
-    }
-
     async fn run(mut self) {
         loop {
             while let Ok(order) = self.inbox.try_recv() {
                 self.obey(order);
             }
-            self.start_reading_notices();
-            self.start_load();
+            if !self.notices_read {
+                self.start_reading_notices();
+            }
+            if let Some(due) = self.ledger.next_due() {
+                self.start_load(due);
+            }
             self.hand_out();
             self.start_page();
-            self.start_search();
+            let is_behind = self.reading.is_none() && !self.caught_up;
+            if is_behind && !self.searched {
+                self.start_search();
+            }
             self.start_save();
             self.consumers.remove_left(self.saved);
             self.report();
@@ -321,7 +242,8 @@ impl Dispatcher {
         let room = self.room_again.filter(|_| self.saving.is_none());
         let gathered = self.saving.is_none() && self.ledger.is_dirty(self.room_again.is_none());
         let gathered = gathered.then_some(self.gathers_until);
-        [self.next_load(), batch, self.read_again, room, gathered].into_iter().flatten().min()
+        let load = self.ledger.next_due().and_then(|due| self.load_time(due));
+        [load, batch, self.read_again, room, gathered].into_iter().flatten().min()
     }
 
     fn stock(&self) -> Stock {
@@ -373,7 +295,7 @@ impl Dispatcher {
         let space = self.start.shared.space.clone();
         let held_room = self.held_max().saturating_sub(self.ledger.held());
         let room = window.saturating_sub(messages).min(held_room).max(1);
-        self.reading = Some(Box::pin(store::page(space, range, room, self.seen)));
+        self.reading = Some(Box::pin(read_page(space, range, room, self.seen)));
     }
 
     fn held_max(&self) -> usize {
@@ -425,7 +347,7 @@ impl Dispatcher {
         self.promise = (plan.floor, plan.covers);
         let (space, claimed) = (self.start.shared.space.clone(), self.claimed.clone());
         let failing = Arc::clone(&self.failing);
-        self.saving = Some(Box::pin(store::save(space, claimed, plan, failing)));
+        self.saving = Some(Box::pin(save(space, claimed, plan, failing)));
     }
 
     /// Whether anything waits for the next commit.
@@ -488,15 +410,109 @@ impl Drop for Dispatcher {
     }
 }
 
+/// Up to `limit` messages of `range`, and whether it goes on.
+async fn read_page(
+    space: Space,
+    range: KeyRange,
+    limit: usize,
+    revision: u64,
+) -> Result<(Vec<(Stamp, Bytes)>, bool), StoreError> {
+    let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
+    let page = snapshot.scan(&range, limit, Direction::Forward).await?;
+    let message = |entry: outrigger_keyspace::Entry| Ok((stamp_of(&entry.key)?, entry.value.bytes));
+    let messages = page.entries.into_iter().map(message).collect::<Result<_, StoreError>>()?;
+    Ok((messages, page.more))
+}
+
+/// How a commit ended.
+#[derive(Clone, Copy, Debug)]
+enum Saved {
+    /// Durable, at this revision.
+    At(u64),
+    /// The group was claimed by another dispatcher, or deleted.
+    Superseded,
+    /// There is no room for what needs room; nothing was changed.
+    NoRoom,
+    /// It goes over a bound of the key space; nothing was changed.
+    TooLarge,
+}
+
+/// Commits `plan` as the holder of `claimed`. Where the store does not answer, again and again until it does: what comes
+/// later rests on it. `failing` is set while it does not work.
+async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBool>) -> Saved {
+    let mut pause = SAVE_PAUSES.0;
+    loop {
+        let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
+        let error = match space.transact(deadline, |tx| write_as_holder(tx, &claimed, &plan)).await
+        {
+            Ok(((), committed)) => {
+                failing.store(false, Ordering::Relaxed);
+                return Saved::At(committed.revision);
+            }
+            Err(TransactError::Refused(NotHolder)) => return Saved::Superseded,
+            Err(TransactError::Commit(CommitError::Full(_))) if !plan.makes_room => {
+                return Saved::NoRoom;
+            }
+            Err(TransactError::Commit(error)) if names_a_bound(&error) => {
+                tracing::error!(%error, "verdicts go over a bound of the store");
+                return Saved::TooLarge;
+            }
+            Err(error) => error,
+        };
+        tracing::warn!(%error, ?pause, "verdicts could not be committed");
+        failing.store(true, Ordering::Relaxed);
+        space.world().sleep(pause).await;
+        pause = (pause * 2).min(SAVE_PAUSES.1);
+    }
+}
+
+/// Whether the same commit would fail again.
+fn names_a_bound(error: &CommitError) -> bool {
+    matches!(
+        error,
+        CommitError::TransactionTooLarge { .. }
+            | CommitError::ValueTooLarge { .. }
+            | CommitError::KeyTooLong { .. }
+            | CommitError::TooManyStamped { .. }
+    )
+}
+
+/// Another dispatcher holds the claim.
+#[derive(Debug, thiserror::Error)]
+#[error("another dispatcher holds the claim")]
+struct NotHolder;
+
+async fn write_as_holder(
+    tx: Tx,
+    claimed: &Claimed,
+    plan: &Plan,
+) -> Result<(), TransactError<NotHolder>> {
+    let claim = tx.get_raw(&claimed.key).await?;
+    if claim.is_none_or(|claim| claim.revision != claimed.revision) {
+        return Err(TransactError::Refused(NotHolder));
+    }
+    if plan.makes_room {
+        tx.making_room();
+    }
+    // What a power failure undoes is delivered again, and publishers need not wait for this on the disk.
+    tx.relaxed();
+    plan.writes.iter().for_each(|write| tx.write(write.clone()));
+    // Only writes that need room are copies of messages, which may refer to blobs.
+    if !plan.makes_room {
+        referrers(&plan.writes).into_iter().for_each(|write| tx.write(write));
+    }
+    Ok(())
+}
+
 /// The answer of what is running in `slot`, which is empty then; never, when nothing runs.
-async fn finished<T>(slot: &mut Running<T>) -> T {
+pub(crate) async fn finished<T>(slot: &mut Running<T>) -> T {
     let Some(work) = slot else { return pending().await };
     let answer = work.await;
     *slot = None;
     answer
 }
 
-async fn elapsed(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {
+pub(crate) async fn elapsed(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {
     match timer {
         Some((_, sleep)) => sleep.await,
         None => pending().await,

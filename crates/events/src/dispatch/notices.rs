@@ -13,9 +13,7 @@ impl Dispatcher {
     pub(super) fn start_reading_notices(&mut self) {
         let now = self.now();
         // Notices are there until the commit that deletes them: read before it, they would be applied twice.
-        let wanted = !self.notices_read
-            && self.reading_notices.is_none()
-            && self.saved >= self.notices_applied_to;
+        let wanted = self.reading_notices.is_none() && self.saved >= self.notices_applied_to;
         if !wanted || self.read_again.is_some_and(|at| at > now) {
             return;
         }

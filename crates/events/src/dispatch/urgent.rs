@@ -24,13 +24,13 @@ pub(super) struct Found {
 impl Dispatcher {
     pub(super) fn start_search(&mut self) {
         let room = self.ledger.room_to_overtake();
-        let is_behind = self.reading.is_none() && !self.caught_up;
+
         let may = self.consumers.any_active()
             && !self.is_blocked()
             && self.room_again.is_none()
             && self.read_again.is_none();
         let is_busy = self.searching.is_some() || self.ledger.is_overtaking();
-        if self.searched || !is_behind || !may || is_busy || room == 0 {
+        if !may || is_busy || room == 0 {
             return;
         }
         // Before the read, so that what is published during it is told by the watch and read again.

@@ -1,6 +1,8 @@
 //! Envelopes, as tables of cases.
 
-use super::{BulkEntry, Envelope, EnvelopeError, Names, Origin, bulk, fresh_id, is_content_type};
+use super::{
+    BulkEntry, Envelope, EnvelopeError, Form, Names, Origin, bulk, fresh_id, is_content_type,
+};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use proptest::prelude::*;
@@ -415,4 +417,27 @@ fn instants_are_written_in_utc() {
         assert_eq!(super::rfc3339(Wall(ms)), text);
     }
     assert!(super::rfc3339(Wall(u64::MAX)).starts_with("9999-12-30"));
+}
+
+#[test]
+fn the_content_type_alone_decides() {
+    for (content_type, form) in [
+        ("application/json", Form::Json),
+        ("Application/JSON; charset=utf-8", Form::Json),
+        ("application/vnd.api+json", Form::Json),
+        ("application/cloudevents+json", Form::Json),
+        ("", Form::Text),
+        ("text/plain", Form::Text),
+        ("TEXT/CSV", Form::Text),
+        ("image/svg+xml", Form::Text),
+        ("application/x-www-form-urlencoded", Form::Text),
+        ("application/vnd.mine; charset=utf-8", Form::Text),
+        ("application/octet-stream", Form::Base64),
+        ("application/cloudevents+protobuf", Form::Base64),
+        ("application/x-protobuf", Form::Base64),
+        ("image/png", Form::Base64),
+        ("json", Form::Base64),
+    ] {
+        assert_eq!(Form::of(content_type), form, "{content_type}");
+    }
 }

@@ -236,14 +236,7 @@ impl External {
         options: SubscribeOptions,
         consumer: Arc<dyn Consumer>,
     ) -> Result<SubscriptionHandle, SubscribeError> {
-        check_name("topic", &options.topic)?;
-        check_name("group", &options.group)?;
-        if let Some(dead_letters) = &options.dead_letter_topic {
-            check_name("topic", dead_letters)?;
-            if *dead_letters == options.topic {
-                return Err(SubscribeError::DeadLetterLoop(dead_letters.clone()));
-            }
-        }
+        options.check_names()?;
         let own = self.broker.for_subscription(&options.metadata);
         let own = own.map_err(SubscribeError::External)?;
         let (broker, world) = (own.as_ref().unwrap_or(&self.broker), &self.world);

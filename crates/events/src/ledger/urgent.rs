@@ -20,11 +20,6 @@ impl Ledger {
         OVERTAKING_MAX.saturating_sub(self.restored.len() + self.overtaking)
     }
 
-    /// Whether some are about to: nothing may be read meanwhile, since they would be read as well.
-    pub(crate) fn is_overtaking(&self) -> bool {
-        self.overtaking > 0
-    }
-
     /// Has the urgent message `stamp` leave the log, unless it was read or the group is done with it.
     pub(crate) fn overtake(&mut self, stamp: Stamp, value: Bytes, now: Mono) {
         let is_in = |span: &Span| (span.first..=span.last).contains(&stamp);

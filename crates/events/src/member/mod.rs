@@ -12,7 +12,7 @@
 //! for the claim anew. When its holder is gone, it writes a claim of its own and dispatches itself.
 //!
 //! Which process is gone is for [`Peers`] to find out. A mistake there costs a second delivery and no more: two
-//! dispatchers cannot both commit (`dispatch/store.rs`).
+//! dispatchers cannot both commit (`dispatch/start.rs`).
 
 mod host;
 mod join;

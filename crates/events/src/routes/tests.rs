@@ -22,9 +22,7 @@ fn the_first_match_wins_and_the_default_is_last() {
     assert_eq!(routes.pick(&json!("no object")), Some("other"));
     let routes = Routes::compile(rules, None).unwrap();
     assert_eq!(routes.pick(&json!({})), None);
-    assert!(routes.depend_on_event());
-    let plain = Routes::to("path");
-    assert!(!plain.depend_on_event());
+    let plain = Routes::compile([], Some("path".to_owned())).unwrap();
     assert_eq!(plain.pick(&json!({})), Some("path"));
     let always = Routes::compile([("", "all"), ("true", "never")], None).unwrap();
     assert_eq!(always.pick(&json!({})), Some("all"));

@@ -18,14 +18,16 @@
 //! this fill the subscription's window, so nothing new is handed out meanwhile.
 
 use super::{
-    event::{Event, EventReader},
-    headers::attach,
-    subscription::Subscription,
+    event::{Event, EventReader, attach},
+    listeners::Listeners,
+    stream::Streams,
+    subscription::{Key, Subscription},
 };
 use crate::{
     events::PubsubComponent,
     metrics::{AppMetrics, Outcome, policies::Direction},
     names,
+    schemas::upcast,
     trace::{
         AttributeValue, FinishedSpan, SamplingRate, SpanKind, SpanStatus, Started, TelemetrySink,
         Trace,
@@ -33,13 +35,13 @@ use crate::{
 };
 use http::{HeaderMap, HeaderValue};
 use outrigger_calls::{AppChannel, CallError};
-use outrigger_events::{Consumer, Delivery, Verdict};
+use outrigger_events::{Consumer, Delivery, Verdict, deliver_until};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, Mono, TraceContext, World};
 use outrigger_resilience::{Class, GaveUp, Matching, Open, Part, Policy, PolicyState, Watch};
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::Ordering},
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
@@ -79,6 +81,51 @@ pub struct DeliveryTarget {
 impl fmt::Debug for DeliveryTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "DeliveryTarget({})", self.app_id)
+    }
+}
+
+/// The consumer that the broker delivers a topic to, for the route's subscription or for that of the streams. It upcasts
+/// events if the topic has a schema, and passes them to the app's route and to its streams, if it has any.
+pub(super) struct TopicConsumer {
+    pub(super) key: Key,
+    pub(super) streams: Arc<Streams>,
+    pub(super) target: DeliveryTarget,
+    /// Set for the route's subscription.
+    pub(super) route: Option<Arc<dyn Consumer>>,
+    /// Set for the subscription of the streams.
+    pub(super) listeners: Option<Arc<Listeners>>,
+}
+
+impl Consumer for TopicConsumer {
+    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        Box::pin(async move {
+            let mut failure = None;
+            if let Some(checker) = self.target.schemas.get()
+                && let Some(subject) = checker.subject(&self.key.1).await.transpose()
+            {
+                failure = batch.iter_mut().enumerate().find_map(|(index, delivery)| {
+                    Some((index, upcast(subject.as_deref(), delivery).err()?))
+                });
+            }
+            deliver_until(batch, failure, |batch| self.forward(batch)).await
+        })
+    }
+}
+
+impl TopicConsumer {
+    async fn forward(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
+        if let Some(route) = &self.route
+            && !self.streams.ever_opened.load(Ordering::Acquire)
+        {
+            return route.deliver(batch).await;
+        }
+        let route = self.route.clone().or_else(|| self.streams.route(&self.key));
+        let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
+        match (route, listeners) {
+            (route, Some(listeners)) => listeners.judge(&self.target.world, route, batch).await,
+            (Some(route), None) => route.deliver(batch).await,
+            (None, None) => Vec::new(),
+        }
     }
 }
 

@@ -7,17 +7,19 @@
 use super::subscription::Subscription;
 use crate::names;
 use bytes::Bytes;
-use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderName, HeaderValue, uri::PathAndQuery};
 use outrigger_events::{
     Delivery, Verdict,
     envelope::{self, Envelope},
     routes::Routes,
 };
 use outrigger_kernel::Wall;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The `source` of an envelope made here, around bytes whose publisher is unknown.
 const UNKNOWN_SOURCE: &str = "Dapr";
+/// Most bytes of message metadata that go along as headers: servers refuse requests whose headers are too long.
+const METADATA_BYTES_MAX: usize = 4 * 1024;
 
 /// Opens the messages of one subscription.
 #[derive(Debug)]
@@ -26,8 +28,16 @@ pub(crate) struct EventReader {
     raw: bool,
     /// Whether an event that no route takes becomes a dead letter.
     keeps_unmatched: bool,
-    routes: Routes,
+    path: AppPath,
     names: envelope::Names,
+}
+
+/// How the app's path for an event is chosen.
+#[derive(Debug)]
+enum AppPath {
+    /// The subscription has no rules.
+    Fixed(String),
+    ByRules(Routes),
 }
 
 /// A message, opened.
@@ -72,16 +82,18 @@ impl EventReader {
             rules.push((rule.condition.as_str(), path(&rule.path)?));
         }
         let default = subscription.default.as_deref().map(path).transpose()?;
-        if rules.is_empty() && default.is_none() {
-            return Err("it leads nowhere: it has neither a route nor routes".to_owned());
-        }
-        let rules = rules.iter().map(|(condition, path)| (*condition, path.as_str()));
+        let path = if rules.is_empty() {
+            AppPath::Fixed(default.ok_or("it leads nowhere: it has neither a route nor routes")?)
+        } else {
+            let rules = rules.iter().map(|(condition, path)| (*condition, path.as_str()));
+            AppPath::ByRules(Routes::compile(rules, default).map_err(|error| error.to_string())?)
+        };
         Ok(Self {
             pubsub: Arc::clone(&subscription.pubsub),
             raw: subscription.is_raw(),
             keeps_unmatched: subscription.dead_letter_topic.is_some()
                 && !subscription.is_set(names::DROP_UNMATCHED),
-            routes: Routes::compile(rules, default).map_err(|error| error.to_string())?,
+            path,
             names: envelope::Names {
                 event_type: names::EVENT_TYPE.to_owned(),
                 source: UNKNOWN_SOURCE.to_owned(),
@@ -95,9 +107,12 @@ impl EventReader {
         if envelope.is_expired(now) {
             return Err(Verdict::drop("its expiration has passed"));
         }
-        let depends = self.routes.depend_on_event();
-        let event = if depends { envelope.to_value() } else { serde_json::Value::Null };
-        let path = self.routes.pick(&event).map(str::to_owned).ok_or_else(|| self.unwanted())?;
+        let path = match &self.path {
+            AppPath::Fixed(path) => path.clone(),
+            AppPath::ByRules(routes) => {
+                routes.pick(&envelope.to_value()).ok_or_else(|| self.unwanted())?.to_owned()
+            }
+        };
         let id = Some(envelope.id()).filter(|id| !id.is_empty());
         let id = id.unwrap_or_else(|| delivery.id.clone());
         Ok(Event { id, path, json, envelope, delivery, raw: self.raw })
@@ -151,14 +166,62 @@ fn requestable(path: &str) -> Result<String, String> {
     }
 }
 
+/// What is attached to a message (why it is a dead letter, what its publisher added) as headers. What would say something
+/// about the request itself, cannot be a header, or would make too many of them stays behind.
+pub(crate) fn attach(headers: &mut HeaderMap, metadata: &BTreeMap<String, String>) {
+    let mut room = METADATA_BYTES_MAX;
+    for (name, value) in metadata {
+        let bytes = name.len() + value.len();
+        if bytes > room {
+            continue;
+        }
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+            && !is_ours(name.as_str())
+        {
+            room -= bytes;
+            headers.insert(name, value);
+        }
+    }
+}
+
+/// Headers that no publisher may set: they say what the request is, or who sends it.
+fn is_ours(name: &str) -> bool {
+    const OURS: [&str; 17] = [
+        "host",
+        "connection",
+        "keep-alive",
+        "proxy-connection",
+        "transfer-encoding",
+        "te",
+        "trailer",
+        "upgrade",
+        "expect",
+        "content-type",
+        "content-length",
+        "content-encoding",
+        "authorization",
+        "cookie",
+        "forwarded",
+        "user-agent",
+        "pubsubname",
+    ];
+    // In gRPC the ending "-bin" announces another encoding.
+    let parts = ["grpc-", "dapr-", "proxy-", "x-forwarded-"];
+    OURS.contains(&name)
+        || parts.iter().any(|part| name.starts_with(part))
+        || name.ends_with("-bin")
+}
+
 #[cfg(test)]
 mod tests {
-    use super::EventReader;
+    use super::{EventReader, attach};
     use crate::events::deliver::subscription::{Kind, Rule, Subscription};
     use bytes::Bytes;
+    use http::HeaderMap;
     use outrigger_events::{Delivery, Verdict};
     use outrigger_kernel::{Deadline, Mono, Wall};
     use outrigger_keyspace::Stamp;
+    use std::collections::BTreeMap;
 
     fn delivery(data: &str) -> Delivery {
         Delivery {
@@ -167,7 +230,7 @@ mod tests {
             stamp: Stamp::default(),
             data: Bytes::copy_from_slice(data.as_bytes()),
             content_type: String::new(),
-            metadata: std::collections::BTreeMap::new(),
+            metadata: BTreeMap::new(),
             published_at: Wall(0),
             attempt: 1,
             deadline: Deadline(Mono(1)),
@@ -249,5 +312,27 @@ mod tests {
         assert!(rule.contains("not a CEL expression"), "{rule}");
         let path = refused(&|one| one.default = Some("/a b".to_owned()));
         assert!(path.contains("cannot be requested"), "{path}");
+    }
+
+    #[test]
+    fn only_what_can_be_a_header_goes_along() {
+        let mut headers = HeaderMap::new();
+        let metadata = [
+            ("dead-letter.reason", "the app answered 500"),
+            ("with space", "x"),
+            ("line", "a\r\nhost: evil"),
+            ("trace-bin", "x"),
+            ("Host", "h"),
+            ("Authorization", "Bearer x"),
+            ("dapr-api-token", "x"),
+            ("__key", "42"),
+        ];
+        let mut metadata: BTreeMap<String, String> =
+            metadata.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
+        metadata.insert("long".to_owned(), "x".repeat(5_000));
+        attach(&mut headers, &metadata);
+        let mut names: Vec<_> = headers.keys().map(http::HeaderName::as_str).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["__key", "dead-letter.reason"]);
     }
 }

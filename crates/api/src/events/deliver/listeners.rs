@@ -8,14 +8,12 @@
 //! them in memory, up to a limit. A stream that is too far behind for a minute is closed.
 
 use super::{
-    delivery::{AppConsumer, Context, DeliveryTarget},
-    stream::Streams,
+    delivery::{AppConsumer, Context},
     stream_channel::{Membership, Queue, StreamChannel},
-    subscription::{Key, Subscription},
+    subscription::Subscription,
 };
-use crate::schemas::upcast;
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_events::{Consumer, Delivery, Verdict, deliver_until};
+use outrigger_events::{Consumer, Delivery, Verdict};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World, within};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -186,7 +184,7 @@ impl Listeners {
     }
 
     /// Has the route and all streams judge a batch.
-    async fn judge(
+    pub(super) async fn judge(
         &self,
         world: &Arc<dyn World>,
         route: Option<Arc<dyn Consumer>>,
@@ -362,42 +360,5 @@ impl Listeners {
 
     fn done(&self) -> MutexGuard<'_, HashMap<String, Done>> {
         self.done.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The consumer that the broker delivers a topic to, for the route's subscription or for the streams'. Either way it passes
-/// the events to all listeners.
-pub(super) struct FanOut {
-    pub(super) key: Key,
-    pub(super) streams: Arc<Streams>,
-    pub(super) target: DeliveryTarget,
-    pub(super) route: Option<Arc<dyn Consumer>>,
-    pub(super) listeners: Option<Arc<Listeners>>,
-}
-
-impl Consumer for FanOut {
-    fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        Box::pin(async move {
-            let mut failure = None;
-            for (index, delivery) in batch.iter_mut().enumerate() {
-                if let Err(verdict) = upcast(self.target.schemas.get(), delivery).await {
-                    failure = Some((index, verdict));
-                    break;
-                }
-            }
-            deliver_until(batch, failure, |batch| self.fan_out(batch)).await
-        })
-    }
-}
-
-impl FanOut {
-    async fn fan_out(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
-        let route = self.route.clone().or_else(|| self.streams.route(&self.key));
-        let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
-        match (route, listeners) {
-            (route, Some(listeners)) => listeners.judge(&self.target.world, route, batch).await,
-            (Some(route), None) => route.deliver(batch).await,
-            (None, None) => Vec::new(),
-        }
     }
 }

@@ -18,8 +18,8 @@
 //! | `subscriptions.rs`, `reconciler.rs` | the desired subscriptions, and the task that applies them |
 //! | `subscription.rs` | the definition of a subscription, and its retry defaults |
 //! | `discovery.rs` | asking the app for its subscriptions |
-//! | `delivery.rs` | one delivery, through the policy stack |
-//! | `event.rs`, `headers.rs` | from a message to an event, its path, and what goes along |
+//! | `delivery.rs` | the consumer that the broker calls; one delivery, through the policy stack |
+//! | `event.rs` | from a message to an event, its path and its headers |
 //! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and what its answer means |
 //! | `stream.rs`, `stream_channel.rs` | streaming subscriptions |
 //! | `listeners.rs` | fan-out of an event to a route and streams |
@@ -35,7 +35,7 @@ mod delivery;
 mod discovery;
 mod event;
 mod grpc_app;
-mod headers;
+
 mod http_app;
 mod listeners;
 mod reconciler;
@@ -48,8 +48,8 @@ mod subscriptions;
 mod tests;
 
 pub use delivery::DeliveryTarget;
+pub(crate) use event::attach;
 pub(crate) use grpc_app::convert;
-pub(crate) use headers::attach;
 pub(crate) use stream::{StreamOpening, StreamRefused};
 pub(crate) use stream_channel::{Events, Verdicts};
 pub(crate) use subscription::retry;

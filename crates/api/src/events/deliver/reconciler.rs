@@ -12,11 +12,10 @@
 //! is opened anew before the old one leaves, so that there is no gap, and the old one may finish what it is at.
 
 use super::{
-    delivery::{AppConsumer, Context, DeliveryTarget},
+    delivery::{AppConsumer, Context, DeliveryTarget, TopicConsumer},
     discovery,
     grpc_app::GrpcApp,
     http_app::HttpApp,
-    listeners::FanOut,
     slow_start::{self, SlowStart},
     subscription::{Key, Subscription, is_same, merge},
     subscriptions::{Desired, Progress, Shared, Stage},
@@ -298,7 +297,7 @@ impl Reconciler {
             } else {
                 Arc::new(AppConsumer { context, transport: HttpApp(channel) })
             };
-            let mut consumer: Arc<dyn Consumer> = Arc::new(FanOut {
+            let mut consumer: Arc<dyn Consumer> = Arc::new(TopicConsumer {
                 key: key.clone(),
                 streams,
                 target,

@@ -1,10 +1,10 @@
 //! Streaming subscriptions, which an app opens itself: events go down a stream, verdicts come back up, matched by event id.
 //!
 //! ```text
-//!   dispatcher ---> FanOut ---> Listeners --[bounded queue]--> events --> the app
-//!                     |             ^ '-----[bounded queue]--> events --> the app, another stream
-//!                     v             '---------- Unsettled <-------------'  settle(id)
-//!                 the route, if there is one
+//!   dispatcher --> TopicConsumer --> Listeners --[bounded queue]--> events --> the app
+//!                       |              ^ '-------[bounded queue]--> events --> the app, another stream
+//!                       v              '------------ Unsettled <-------------'  settle(id)
+//!                   the route, if there is one
 //! ```
 //!
 //! Streams of one topic are one subscription, and each gets all of its events ([`listeners`](super::listeners)). While the app
@@ -15,8 +15,8 @@
 //! the deliveries that wait are let go.
 
 use super::{
-    delivery::{Context, DeliveryTarget},
-    listeners::{FanOut, Listeners},
+    delivery::{Context, DeliveryTarget, TopicConsumer},
+    listeners::Listeners,
     stream_channel::{Events, StreamChannel, Verdicts},
     subscription::{Key, Kind, Subscription, in_flight, is_same},
 };
@@ -26,7 +26,10 @@ use outrigger_kernel::{Deadline, within};
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::sync::watch;
@@ -87,6 +90,8 @@ pub(crate) struct Streams {
     open: Mutex<Open>,
     tasks: TaskTracker,
     routes: watch::Sender<Routes>,
+    /// Whether the app has ever opened a stream. Until then deliveries need not look for streams.
+    pub(super) ever_opened: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -171,6 +176,7 @@ impl Streams {
             opened: watch::channel(None).0,
             stop: watch::channel(None).0,
         });
+        self.ever_opened.store(true, Ordering::Release);
         let number = open.next;
         open.next += 1;
         open.topics.insert(number, Arc::clone(&topic));
@@ -294,7 +300,7 @@ async fn serve(place: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
             }
             continue;
         }
-        let consumer = Arc::new(FanOut {
+        let consumer = Arc::new(TopicConsumer {
             key: key.clone(),
             streams: Arc::clone(&streams),
             target: target.clone(),

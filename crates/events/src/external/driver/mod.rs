@@ -13,13 +13,17 @@ use super::{
 };
 use crate::{
     Broker,
-    dispatch::consumers::{Consumers, Order, Orders, Subscriber},
+    dispatch::{
+        Running,
+        consumers::{Consumers, Order, Orders, Subscriber},
+        elapsed, finished,
+    },
     error::SubscribeError,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, World, within};
 use outrigger_resilience::Backoff;
-use std::{collections::HashMap, future::pending, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 /// The first and the longest pause before another reader is made.
@@ -35,7 +39,6 @@ const HELD_MAX: (usize, usize) = (10_000, 32 * 1024 * 1024);
 /// Most messages asked for at once.
 const READ_MAX: usize = 1_000;
 
-type Running<T> = Option<BoxFuture<'static, T>>;
 type Settled = (Vec<Arc<str>>, Result<(), String>);
 /// A message that was given up, after so many attempts; and whether its dead letter was published.
 type DeadLettered = (Item, Result<(), String>);
@@ -370,19 +373,4 @@ async fn answered(
 ) -> Result<(), String> {
     let deadline = Deadline::after(world, ANSWERED_WITHIN);
     within(world, deadline, work).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()))
-}
-
-/// The answer of what is running in `slot`, which is empty then; never, when nothing runs.
-async fn finished<T>(slot: &mut Running<T>) -> T {
-    let Some(work) = slot else { return pending().await };
-    let answer = work.await;
-    *slot = None;
-    answer
-}
-
-async fn elapsed(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {
-    match timer {
-        Some((_, sleep)) => sleep.await,
-        None => pending().await,
-    }
 }

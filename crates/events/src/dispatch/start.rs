@@ -1,0 +1,233 @@
+//! Starts a dispatcher: claims the group, and reads its cursor and its failed messages.
+//!
+//! The *claim* is a record whose revision is a condition of every commit of the dispatcher (a fencing token). A second
+//! dispatcher of the same group, in this process or another, writes its own claim, and from then on the commits of the
+//! first are refused: it may deliver a message twice, but never overwrites the progress of the second.
+
+use super::{
+    CHANGES_MAX, COMMIT_WITHIN, Dispatcher,
+    consumers::{Consumers, Order, Orders},
+    notices,
+};
+use crate::{
+    ack_set::{Span, unpack},
+    broker::Shared,
+    error::{StoreError, SubscribeError},
+    ledger::Ledger,
+    member::Held,
+    publish,
+    stats::Counters,
+    tables::{Attempts, Claim, Cursor, Group, GroupKeys, TopicKeys, Trim, stamp_of},
+};
+use bytes::Bytes;
+use outrigger_kernel::{Deadline, Mono, Wall};
+use outrigger_keyspace::{
+    Direction, KeyRange, Level, Record, Space, Stamp, TransactError, Tx, Watch, Write,
+};
+use std::{collections::HashMap, sync::Arc};
+use tokio::sync::mpsc;
+
+/// What a dispatcher is started with.
+pub(crate) struct Start {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) topic: Arc<str>,
+    pub(crate) group: Arc<str>,
+    /// For the ends of deliveries.
+    pub(crate) orders: Orders,
+    pub(crate) counters: Arc<Counters>,
+    /// The claim of another process that may be taken over.
+    pub(crate) over: Option<Held>,
+}
+
+/// Runs the dispatcher until it has no consumers any more. However it ends, even by a panic, its queue closes, which
+/// answers all that wait for it.
+pub(crate) async fn run(start: Start, mut inbox: mpsc::UnboundedReceiver<Order>) {
+    let topic_keys = TopicKeys::new(&start.shared.name, &start.topic);
+    let group_keys = GroupKeys::new(&start.shared.name, &start.topic, &start.group);
+    // Before the first read, so that nothing published after it goes unnoticed.
+    let watch = start.shared.space.watch(topic_keys.all());
+    let (own, over) = (start.shared.own(), start.over.as_ref());
+    // Boxed: it is larger than the dispatcher, whose task would keep the room for as long as it lives.
+    match Box::pin(open(&start.shared.space, &topic_keys, &group_keys, own, over)).await {
+        Ok(opened) => {
+            Dispatcher::new(start, inbox, (topic_keys, group_keys), watch, opened).run().await;
+        }
+        Err(error) => {
+            inbox.close();
+            while let Some(order) = inbox.recv().await {
+                if let Order::Join { reply, .. } = order {
+                    // The subscriber may have given up.
+                    drop(reply.send(Err(SubscribeError::Store(error.clone()))));
+                }
+            }
+        }
+    }
+}
+
+/// The right to commit for a group.
+#[derive(Clone, Debug)]
+pub(crate) struct Claimed {
+    pub(crate) key: Bytes,
+    /// The revision of our claim.
+    pub(crate) revision: u64,
+}
+
+/// What a group was done with when its dispatcher began.
+struct Opened {
+    claimed: Claimed,
+    cursor: Cursor,
+    /// Whether the group is paused.
+    paused: bool,
+    spans: Vec<Span>,
+    parked: Vec<(Stamp, Attempts)>,
+}
+
+impl Dispatcher {
+    fn new(
+        start: Start,
+        inbox: mpsc::UnboundedReceiver<Order>,
+        (topic_keys, group_keys): (TopicKeys, GroupKeys),
+        watch: Watch,
+        opened: Opened,
+    ) -> Self {
+        let notices = start.shared.space.watch(KeyRange::prefix(group_keys.notices.clone()));
+        let urgent = start.shared.space.watch(KeyRange::prefix(topic_keys.urgent.clone()));
+        let held_bytes = start.shared.settings.window_bytes / 4;
+        let mut ledger = Ledger::new(group_keys.clone(), &opened.cursor, opened.spans, held_bytes);
+        let world = start.shared.space.world();
+        let (mono, wall) = (world.mono(), world.wall());
+        for (stamp, attempts) in &opened.parked {
+            ledger.restore(*stamp, attempts, mono.plus(notices::pause(attempts, wall)));
+        }
+        Self {
+            start,
+            inbox,
+            topic_keys,
+            group_keys,
+            seen: opened.claimed.revision,
+            claimed: opened.claimed,
+            ledger,
+            consumers: Consumers::default(),
+            in_flight: HashMap::new(),
+            suspects: None,
+            in_flight_size: (0, 0),
+            deliveries: 0,
+            watch,
+            notices,
+            notices_read: false,
+            reading_notices: None,
+            notices_applied_to: 0,
+            urgent,
+            searched: false,
+            // They have the revisions of their messages.
+            searched_to: Stamp { index: 0, ..Stamp::from(opened.cursor.floor) },
+            searching: None,
+            caught_up: false,
+            reading: None,
+            loading: None,
+            saving: None,
+            gathers_until: Mono(0),
+            loads_from: Mono(0),
+            promise: (Stamp::default(), 0),
+            saved: 0,
+            swept: Stamp::default(),
+            failing: Arc::default(),
+            paused: opened.paused,
+            overfull: false,
+            room_again: None,
+            changes_max: CHANGES_MAX,
+            read_again: None,
+            timer: None,
+            closing: Vec::new(),
+            superseded: false,
+        }
+    }
+}
+
+/// Registers the group if it is new, claims it, and reads what it is done with.
+///
+/// A group that another process has claimed is left to it, unless the claim is still the one in `over`, whose owner was
+/// found not to dispatch any more.
+async fn open(
+    space: &Space,
+    topic: &TopicKeys,
+    group: &GroupKeys,
+    own: Option<&str>,
+    over: Option<&Held>,
+) -> Result<Opened, StoreError> {
+    let now = space.world().wall();
+    let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
+    let ((cursor, paused), committed) = space
+        .transact(deadline, |tx| claim(tx, topic.clone(), group.clone(), now, own, over))
+        .await?;
+    let spans = unpack(Stamp::from(cursor.floor), &cursor.runs)?;
+    let parked = parked(space, group, committed.revision).await?;
+    let claimed = Claimed { key: group.claim.clone(), revision: committed.revision };
+    Ok(Opened { claimed, cursor, paused, spans, parked })
+}
+
+async fn claim(
+    tx: Tx,
+    topic: TopicKeys,
+    group: GroupKeys,
+    now: Wall,
+    own: Option<&str>,
+    over: Option<&Held>,
+) -> Result<(Cursor, bool), TransactError<StoreError>> {
+    // A full store is drained by consumers, and these come first.
+    tx.making_room();
+    let claim = read::<Claim>(&tx, &group.claim).await?;
+    if let Some(held) = own.and_then(|own| Held::by_another(claim.as_ref(), own))
+        && over != Some(&held)
+    {
+        return Err(TransactError::Refused(StoreError::Held(held.owner)));
+    }
+    let epoch = claim.map_or(0, |claim| claim.epoch);
+    let owner = own.unwrap_or_default().to_owned();
+    put(&tx, &group.claim, &Claim { epoch: epoch + 1, owner });
+    if let Some(registered) = read::<Group>(&tx, &group.group).await?
+        && let Some(cursor) = read::<Cursor>(&tx, &group.cursor).await?
+    {
+        return Ok((cursor, registered.paused));
+    }
+    // New: from the earliest message there is. What was deleted before counts as done, so that its lag is exact.
+    let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
+    let (floor, settled) = trim.start();
+    let cursor = Cursor { floor: floor.into(), runs: Vec::new(), settled };
+    put(&tx, &group.group, &Group { registered_at_ms: now.0, paused: false });
+    put(&tx, &group.cursor, &cursor);
+    tx.write(publish::exists(&topic));
+    Ok((cursor, false))
+}
+
+async fn read<R: Record>(tx: &Tx, key: &Bytes) -> Result<Option<R>, TransactError<StoreError>> {
+    let value = tx.get_raw(key).await?;
+    Ok(value.map(|value| R::decode_record(value.bytes)).transpose()?)
+}
+
+fn put<R: Record>(tx: &Tx, key: &Bytes, record: &R) {
+    tx.write(Write::Put { key: key.clone(), value: record.encode_record(), expires_at: None });
+}
+
+/// The failed messages of a group; their attempts only, not the messages themselves.
+async fn parked(
+    space: &Space,
+    group: &GroupKeys,
+    revision: u64,
+) -> Result<Vec<(Stamp, Attempts)>, StoreError> {
+    let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
+    let mut range = KeyRange::prefix(group.attempts.clone());
+    let mut parked = Vec::new();
+    loop {
+        let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?;
+        if let (true, Some(last)) = (page.more, page.entries.last()) {
+            range = range.after(&last.key);
+        }
+        for entry in page.entries {
+            parked.push((stamp_of(&entry.key)?, Attempts::decode_record(entry.value.bytes)?));
+        }
+        if !page.more {
+            return Ok(parked);
+        }
+    }
+}
