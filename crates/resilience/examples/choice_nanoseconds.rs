@@ -1,10 +1,10 @@
-//! What choosing, sharing, keeping and failing on purpose cost, in nanoseconds.
+//! The cost of load balancing, single flight, caching and fault injection, in nanoseconds.
 //!
 //! ```text
 //! cargo run --release -p outrigger-resilience --example choice_nanoseconds [part of a name]
 //! ```
 //!
-//! Measured as `measure/` says. Time is given, not read.
+//! `measure/` describes the method. The time is passed in, not read from a clock.
 
 mod measure;
 
@@ -105,11 +105,11 @@ fn caches(bench: &Bench) {
     });
 
     let cache: ResponseCache<&'static str> = ResponseCache::new(CacheSettings::default());
-    let (asked, mut said) = (HeaderMap::new(), HeaderMap::new());
-    said.insert("cache-control", HeaderValue::from_static("max-age=86400"));
-    let response = ResponseHead { status: StatusCode::OK, headers: &said };
+    let (request_headers, mut response_headers) = (HeaderMap::new(), HeaderMap::new());
+    response_headers.insert("cache-control", HeaderValue::from_static("max-age=86400"));
+    let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let uri = "http://shop/items?page=1";
-    let request = RequestHead { scope: "", method: &Method::GET, uri, headers: &asked };
+    let request = RequestHead { scope: "", method: &Method::GET, uri, headers: &request_headers };
     let times = Times { asked_at: at(0), now: at(0), wall: Wall(0), random: 0 };
     assert!(cache.keep(&request, &response, "body", 4, times).is_ok());
     bench.case("cache, HTTP response hit", |n| {

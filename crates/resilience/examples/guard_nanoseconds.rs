@@ -1,11 +1,11 @@
-//! What a decision of breaker, bulkhead, limits and throttle costs, in nanoseconds.
+//! The cost of a decision of breaker, bulkhead, limits and throttle, in nanoseconds.
 //!
 //! ```text
 //! cargo run --release -p outrigger-resilience --example guard_nanoseconds [part of a name]
 //! ```
 //!
-//! Measured as `measure/` says. Where a case says "time given" no clock is read; that is how the
-//! machines are used in a stack that reads it twice for all of them.
+//! `measure/` describes the method. A case marked "time given" reads no clock, as in a stack, which reads it twice for
+//! all machines.
 
 mod measure;
 
@@ -52,7 +52,7 @@ fn breakers(bench: &Bench) {
     let calls = of(rates(Window::Calls(100)));
     bench.case("breaker, last 100 calls, success", |n| pass(black_box(&calls), Mono(n)));
     for (name, filled) in [("1", 1_u64), ("50 000", 50_000), ("1 000 000", 1_000_000)] {
-        // Ten minutes, as many calls in it, and time that hardly moves.
+        // A window of ten minutes with `filled` calls in it; time hardly moves during the measurement.
         let breaker = of(rates(Window::Time(Duration::from_secs(600))));
         for n in 0..filled {
             pass(&breaker, Mono(600_000_000_000 / filled * n));
@@ -171,7 +171,7 @@ fn rates(bench: &Bench) {
         for algorithm in [Algorithm::Gcra, Algorithm::SlidingWindow] {
             let keyed = KeyedRateLimiter::new(algorithm, quota, keys, 1);
             bench.case(&format!("rate, {algorithm:?}, one of {name} keys, allowed"), |n| {
-                // A stride that meets every key once per round and is no neighbour's.
+                // A stride that visits every key once per round, never two neighbours in a row.
                 let key = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % keys as u64;
                 let name = &names[usize::try_from(key).unwrap_or_default()];
                 black_box(keyed.decide(&[name], 1, Mono(n * 1_000)).allowed);
@@ -193,7 +193,7 @@ fn others(bench: &Bench) {
             throttle.ended(Rank::default(), true, Mono(n));
         }
     });
-    // The four of them around one call, as a caller has them.
+    // All four around one call, as a caller would use them.
     let limiter = RateLimiter::new(Algorithm::Gcra, Quota::new(1_000_000, Duration::from_secs(1)));
     let bulkhead = Bulkhead::new(BulkheadSettings::default());
     let breaker = Breaker::new(BreakerSettings::recommended());

@@ -1,11 +1,10 @@
-//! What a call pays for its policy when its first attempt is answered at once, in nanoseconds.
+//! The overhead of a policy on a call whose first attempt completes at once, in nanoseconds.
 //!
 //! ```text
 //! cargo run --release -p outrigger-resilience --example stack_nanoseconds [part of a name]
 //! ```
 //!
-//! Measured as `measure/` says. The clock is the one of the operating system unless
-//! a case says "time given".
+//! `measure/` describes the method. The clock is the operating system's unless a case is marked "time given".
 
 mod measure;
 
@@ -25,10 +24,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A world that is read and never waited for.
+/// A world with a clock and random numbers, whose timers never fire.
 struct Clock {
     started: Instant,
-    /// In place of the clock, if above 0: the time so far, which goes on by a microsecond a reading.
+    /// If above 0, a fake time in place of the clock, which advances by a microsecond per reading.
     given: AtomicU64,
     drawn: AtomicU64,
 }
@@ -62,7 +61,7 @@ impl World for Clock {
     }
 }
 
-/// Polls what is ready at once.
+/// Polls a future that is ready at once.
 fn once<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,

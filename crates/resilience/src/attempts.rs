@@ -6,7 +6,7 @@
 //! ```text
 //!             begin                   ended: failed, may be retried
 //!   READY ------------> RUNNING ---------------------------------------> WAITING (until)
-//!                       |  ^  |  ended: well, or for good                   |
+//!                       |  ^  |  ended: success or no retry                 |
 //!       hedge_at passed |  |  +----------------------> OVER                 | begin
 //!                       v  |                                                v
 //!                     RUNNING twice <-----------------------------------  RUNNING
@@ -25,7 +25,7 @@ pub const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 /// How many endpoints a call remembers having tried.
 pub const TRIED_MAX: usize = 6;
 
-/// The endpoints a call has tried, the last ones of them.
+/// The ids of the endpoints that a call has tried, up to the last [`TRIED_MAX`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tried {
     ids: [u64; TRIED_MAX],
@@ -33,7 +33,7 @@ pub struct Tried {
 }
 
 impl Tried {
-    /// One more. Of too many the oldest is forgotten.
+    /// Adds an endpoint. If the list is full, the oldest id is dropped.
     pub fn push(&mut self, id: u64) {
         if self.contains(id) {
             return;
@@ -48,14 +48,14 @@ impl Tried {
         }
     }
 
-    /// All of them.
+    /// The ids, oldest first.
     #[must_use]
     #[inline]
     pub fn ids(&self) -> &[u64] {
         &self.ids[..self.length.into()]
     }
 
-    /// Whether this one was tried.
+    /// Whether the endpoint `id` was tried.
     #[must_use]
     #[inline]
     pub fn contains(&self, id: u64) -> bool {
@@ -66,17 +66,17 @@ impl Tried {
 /// What to do after an attempt has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
-    /// Hand its outcome to the caller. The reason says why there is no other attempt, if there could have been one.
+    /// Return the outcome to the caller, with the reason why there is no retry, if a retry was possible.
     HandBack(Option<&'static str>),
-    /// Another attempt is under way: see how that ends.
+    /// Another attempt is in flight: wait for its outcome.
     Other,
-    /// Begin another attempt at this instant, which is after `wait`.
+    /// Retry after a delay.
     Retry {
-        /// When.
+        /// When the retry begins.
         at: Mono,
-        /// The wait until then.
+        /// The delay until `at`.
         wait: Duration,
-        /// Whether the callee asked for it.
+        /// Whether the callee asked for the delay.
         pushed_back: bool,
     },
 }
@@ -84,15 +84,15 @@ pub enum After {
 /// The inputs of a retry decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules<'a> {
-    /// Whether failures are retried at all.
+    /// The retry policy; `None` disables retries.
     pub retry: Option<&'a Retry>,
-    /// What a retry may not do.
+    /// Restrictions on retries.
     pub restraint: Option<&'a Restraint>,
-    /// What half of the attempts take, if that is known: less than this left is no attempt.
+    /// The median duration of an attempt, if known. No attempt begins with less time left.
     pub usual: Option<Duration>,
 }
 
-/// The attempts of one call, at first none.
+/// The attempts of one call. The default has none.
 ///
 /// ```
 /// use outrigger_kernel::{Deadline, Mono};
@@ -115,7 +115,7 @@ pub struct Rules<'a> {
 pub struct Attempts {
     made: u32,
     running: u8,
-    /// The wait before the last retry.
+    /// The delay before the last retry.
     waited: Duration,
     hedge_at: Option<Mono>,
     hedged: bool,
@@ -123,7 +123,7 @@ pub struct Attempts {
 }
 
 impl Attempts {
-    /// None so far. A constant, since it is copied into place where a default is written and then moved.
+    /// No attempts yet. A constant is copied into place, whereas `default()` is written and then moved.
     pub(crate) const NONE: Self = Self {
         made: 0,
         running: 0,
@@ -133,28 +133,28 @@ impl Attempts {
         tried: Tried { ids: [0; TRIED_MAX], length: 0 },
     };
 
-    /// How many were made.
+    /// The number of attempts made.
     #[must_use]
     #[inline]
     pub fn made(&self) -> u32 {
         self.made
     }
 
-    /// How many are under way.
+    /// The number of attempts in flight.
     #[must_use]
     #[inline]
     pub fn running(&self) -> u8 {
         self.running
     }
 
-    /// Whether one of them was a hedge.
+    /// Whether a hedged request was sent.
     #[must_use]
     #[inline]
     pub fn hedged(&self) -> bool {
         self.hedged
     }
 
-    /// Where they went.
+    /// The endpoints that the attempts were sent to.
     #[must_use]
     #[inline]
     pub fn tried(&self) -> &Tried {
@@ -167,7 +167,7 @@ impl Attempts {
         self.tried.push(endpoint);
     }
 
-    /// Counts one more, and says which one it is.
+    /// Counts a new attempt and returns its number, from 1.
     #[inline]
     pub fn begin(&mut self) -> u32 {
         self.made = self.made.saturating_add(1);
@@ -181,21 +181,21 @@ impl Attempts {
         self.running = self.running.saturating_sub(1);
     }
 
-    /// How many there can still be, the next one included; where there is no end to them, there is one more at least.
+    /// The number of attempts left, including the next; 2 if retries are unlimited.
     #[must_use]
     #[inline]
     pub fn left(&self, retry: Option<&Retry>) -> u32 {
         match retry {
             None => 1,
             Some(Retry { max_retries: None, .. }) => 2,
-            Some(Retry { max_retries: Some(most), .. }) => {
-                most.saturating_add(1).saturating_sub(self.made).max(1)
+            Some(Retry { max_retries: Some(max), .. }) => {
+                max.saturating_add(1).saturating_sub(self.made).max(1)
             }
         }
     }
 
-    /// A first or repeated attempt has begun at `now`; without an answer after `delay` it gets a hedge, if the call
-    /// may have one. One call has one hedge.
+    /// Schedules a hedge for `delay` after `now`, when a first attempt or retry began, if the call may be hedged. A
+    /// call has at most one hedge.
     pub fn hedge_after(
         &mut self,
         delay: Option<Duration>,
@@ -213,7 +213,7 @@ impl Attempts {
         self.hedge_at = at.filter(useful);
     }
 
-    /// Whether it is time for the hedge. Says so once.
+    /// Whether the hedge is due. Returns true only once.
     pub fn hedge_due(&mut self, now: Mono) -> bool {
         let due = self.running == 1 && self.hedge_at.is_some_and(|at| now >= at);
         if due {
@@ -222,20 +222,20 @@ impl Attempts {
         due
     }
 
-    /// Counts the hedge.
+    /// Counts the hedge and returns its attempt number.
     pub fn begin_hedge(&mut self) -> u32 {
         self.hedged = true;
         self.begin()
     }
 
-    /// When to come back, if nothing ends before.
+    /// When the driver must wake up, unless an attempt ends earlier.
     #[must_use]
     #[inline]
     pub fn wake_at(&self) -> Option<Mono> {
         self.hedge_at
     }
 
-    /// An attempt has ended so. `random` is asked for 64 random bits if there is a wait to be drawn.
+    /// Decides the next step after an attempt ended with `report`. `random` supplies 64 random bits for the backoff.
     pub fn ended(
         &mut self,
         rules: &Rules<'_>,
@@ -247,7 +247,7 @@ impl Attempts {
         self.running = self.running.saturating_sub(1);
         self.hedge_at = None;
         let Some(retry) = rules.retry.filter(|retry| retry.matching.has(report.class)) else {
-            // Without a retry a failed copy is no reason to give the other one up.
+            // Without retries, one failed copy is no reason to cancel the other.
             let failed = rules.retry.is_none() && crate::Matching::default().has(report.class);
             if failed && self.running > 0 {
                 return After::Other;
@@ -261,12 +261,12 @@ impl Attempts {
         if forbidden.is_some() {
             return After::HandBack(forbidden);
         }
-        if retry.max_retries.is_some_and(|most| self.made > most) {
+        if retry.max_retries.is_some_and(|max| self.made > max) {
             return After::HandBack(Some(reason::RETRY_EXHAUSTED));
         }
         let (wait, pushed_back) = self.wait(retry, rules.restraint, report, random());
         let left = context.deadline.remaining(now);
-        // At the very deadline is too late: nothing can be done in no time.
+        // A retry exactly at the deadline is too late: it would have no time.
         if wait.saturating_add(rules.usual.unwrap_or(Duration::ZERO)) >= left {
             return After::HandBack(Some(reason::RETRY_TOO_LATE));
         }
@@ -285,8 +285,8 @@ impl Attempts {
         let backoff = overloaded.map_or(&retry.backoff, |restraint| &restraint.overloaded);
         let wait = backoff.next(self.made, self.waited, random).max(RETRY_DELAY_MIN);
         match report.retry_after().filter(|_| restraint.is_some()) {
-            // Not all at once when the time has come: the usual wait comes on top.
-            Some(asked) => (asked.saturating_add(wait), true),
+            // Add the backoff to the requested delay, so that callers do not all retry at once.
+            Some(requested) => (requested.saturating_add(wait), true),
             None => (wait, false),
         }
     }

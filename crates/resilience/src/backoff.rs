@@ -1,7 +1,7 @@
 //! Retry backoff: constant, exponential and jittered delays before a retry.
 //!
-//! Waiting spreads load over time; *randomised* waiting also spreads it over callers, who otherwise all come back in the
-//! same instant. The cap applies before the randomisation: capping afterwards would pile everyone up at the cap.
+//! Waiting spreads load over time; *randomised* waiting also spreads it over callers, which would otherwise all retry
+//! in the same instant. The cap applies before the randomisation: capping afterwards would pile delays up at the cap.
 //!
 //! | kind | delay before the n-th retry | use |
 //! |---|---|---|
@@ -44,24 +44,24 @@ pub enum Backoff {
         max: Duration,
         /// By how much the nominal delay grows; below 1 (or not a number) counts as 1.
         factor: f64,
-        /// How far a delay may stray from the nominal one, as a share of it; held within 0 and 1.
+        /// The largest deviation from the nominal delay, as a share of it; clamped to 0..=1.
         randomization: f64,
     },
-    /// Growing delays, each anything between nothing and its nominal value.
+    /// Growing delays, each random between zero and its nominal value.
     FullJitter {
         /// The nominal delay before the first retry; doubled for each following one.
         base: Duration,
         /// The largest nominal delay.
         max: Duration,
     },
-    /// Growing delays, each between half its nominal value and all of it.
+    /// Growing delays, each random between half its nominal value and the full value.
     EqualJitter {
         /// The nominal delay before the first retry; doubled for each following one.
         base: Duration,
         /// The largest nominal delay.
         max: Duration,
     },
-    /// Each delay anything between the base and three times the one before.
+    /// Each delay is random between the base and three times the previous delay.
     Decorrelated {
         /// The shortest delay.
         base: Duration,
@@ -77,8 +77,8 @@ impl Backoff {
         Self::Exponential { initial, max, factor: 1.5, randomization: 0.5 }
     }
 
-    /// The delay before retry number `attempt`, `previous` being the one before the last retry (zero for none): only the
-    /// decorrelated kind cares.
+    /// The delay before retry number `attempt`. `previous` is the delay before the last retry (zero for none); only
+    /// decorrelated backoff uses it.
     #[must_use]
     pub fn next(&self, attempt: u32, previous: Duration, random: u64) -> Duration {
         match *self {
@@ -89,8 +89,8 @@ impl Backoff {
         }
     }
 
-    /// The delay before retry number `attempt` (from 1; 0 counts as 1), given 64 random bits. A decorrelated one that is
-    /// not told the delay before ([`Backoff::next`] is) takes that for the longest it can have been.
+    /// The delay before retry number `attempt` (from 1; 0 counts as 1), given 64 random bits. Decorrelated backoff
+    /// assumes the longest possible previous delay; [`Backoff::next`] takes the real one.
     #[must_use]
     pub fn delay(&self, attempt: u32, random: u64) -> Duration {
         match *self {
@@ -112,10 +112,10 @@ impl Backoff {
     }
 }
 
-/// Uniform between `least` and `most`; `most` where that is the smaller one.
-fn between(least: Duration, most: Duration, random: u64) -> Duration {
-    let room = most.saturating_sub(least);
-    least.saturating_add(scaled(room, unit(random))).min(most)
+/// A uniformly random duration between `min` and `max`; `max` if that is smaller.
+fn between(min: Duration, max: Duration, random: u64) -> Duration {
+    let range = max.saturating_sub(min);
+    min.saturating_add(scaled(range, unit(random))).min(max)
 }
 
 /// `min(max, initial * factor^(attempt - 1))`.
@@ -125,10 +125,10 @@ fn grown(initial: Duration, max: Duration, factor: f64, attempt: u32) -> Duratio
     scaled(initial, factor.powi(exponent)).min(max)
 }
 
-/// `duration * by`, at the end of time where that is too much for a duration.
+/// `duration * by`, saturating at `Duration::MAX`.
 fn scaled(duration: Duration, by: f64) -> Duration {
     if duration.is_zero() {
-        // Nothing times infinity is nothing here, not a number that is none.
+        // Zero times infinity would be NaN.
         return duration;
     }
     Duration::try_from_secs_f64(duration.as_secs_f64() * by).unwrap_or(Duration::MAX)
@@ -141,7 +141,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn nominal_delays_follow_the_source() {
+    fn nominal_delays_match_the_go_library() {
         let backoff = Backoff::Exponential {
             initial: Duration::from_millis(500),
             max: Duration::from_secs(60),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_settings_do_no_harm() {
+    fn extreme_settings_stay_bounded_and_do_not_panic() {
         for factor in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -1.0, 0.0, 1e300] {
             for randomization in [f64::NAN, f64::INFINITY, -1.0, 2.0] {
                 let backoff =
@@ -164,7 +164,7 @@ mod tests {
                     assert_eq!(zero, Duration::ZERO);
                     let capped = backoff(Duration::from_secs(1), Duration::from_secs(2));
                     assert!(capped.delay(attempt, u64::MAX) <= Duration::from_secs(4));
-                    // Merely does not panic.
+                    // Only checks that this does not panic.
                     let _huge = backoff(Duration::MAX, Duration::MAX).delay(attempt, u64::MAX);
                 }
             }
@@ -193,7 +193,7 @@ mod tests {
         }
 
         #[test]
-        fn decorrelated_waits_follow_the_one_before(base_ms in 1_u64..1_000, max_ms in 1_u64..60_000, draws in proptest::collection::vec(any::<u64>(), 1..20)) {
+        fn decorrelated_delay_is_bounded_by_the_previous_delay(base_ms in 1_u64..1_000, max_ms in 1_u64..60_000, draws in proptest::collection::vec(any::<u64>(), 1..20)) {
             let (base, max) = (Duration::from_millis(base_ms), Duration::from_millis(max_ms));
             let backoff = Backoff::Decorrelated { base, max };
             let mut previous = Duration::ZERO;

@@ -9,13 +9,13 @@
 //!                                                    at most `max_requests` admitted
 //! ```
 //!
-//! Every phase, and every interval of the closed one, is a *generation*. A [`Permit`] remembers the generation it was
-//! given in; an outcome that arrives in a later one is dropped. Otherwise a slow call from before the outage could close
-//! the breaker, or reopen it while the only real probe is still running.
+//! Every phase, and every interval of the closed phase, is a *generation*. A [`Permit`] remembers its generation; an
+//! outcome that arrives in a later one is dropped. Otherwise a slow call from before the outage could close the
+//! breaker, or reopen it while the only real probe is still running.
 //!
-//! A permit that is dropped without an outcome is given back, so a cancelled probe does not leave the breaker waiting
-//! for an answer that never comes. A caller that cancels because it took too long says so ([`Permit::cancel`]): of a target
-//! that hangs, nothing else is ever heard.
+//! A permit that is dropped without an outcome is released, so a cancelled probe does not leave the breaker waiting
+//! forever. A caller that cancels a call for taking too long reports that with [`Permit::cancel`]: a hanging target
+//! produces no other outcome.
 //!
 //! | setting | default | [`BreakerSettings::recommended`] | bound |
 //! |---|---|---|---|
@@ -28,10 +28,10 @@
 //! breakers are named is the caller's business. One breaker for all replicas of a service is wrong at any threshold: with
 //! one bad replica of ten it either never opens or cuts off nine good ones.
 //!
-//! The way through a closed breaker with a window of time is a load at admission and an atomic addition at the end; everything
-//! else takes a short lock. Sources: the default machine is that of the Go library sony/gobreaker, plus the giving back; windows
-//! of buckets as in Linkerd's and Resilience4j's breakers; growing open times with jitter as in Finagle's failure
-//! accrual. Memory: some 500 bytes with a window of time.
+//! A call through a closed breaker with a time window costs an atomic load at admission and an atomic addition at the
+//! end; everything else takes a short lock. Sources: the default machine is that of the Go library sony/gobreaker, plus
+//! the release of dropped permits; bucketed windows as in Linkerd's and Resilience4j's breakers; growing open times
+//! with jitter as in Finagle's failure accrual. Memory: some 500 bytes with a time window.
 
 mod machine;
 mod settings;
@@ -42,11 +42,11 @@ use outrigger_kernel::Mono;
 pub use settings::{BreakerSettings, Rates, Trip, Window};
 use std::{fmt, ops::Deref, sync::Arc, time::Duration};
 
-/// What happened in the present generation.
+/// The call counts of the current generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Calls admitted. Those still running are included while half-open, and for [`Trip::Custom`], which may ask for them;
-    /// otherwise the closed phase counts calls that have ended.
+    /// Calls admitted. Calls in flight are included while half-open, and for [`Trip::Custom`]; otherwise the closed
+    /// phase counts only calls that have ended.
     pub requests: u64,
     /// Calls that succeeded.
     pub total_successes: u64,
@@ -61,59 +61,59 @@ pub struct Counts {
 /// The state of a breaker: closed, open or half-open.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// Everything is admitted.
+    /// All calls are admitted.
     #[default]
     Closed,
-    /// Nothing is.
+    /// All calls are rejected.
     Open,
-    /// A few probes are.
+    /// A few probe calls are admitted.
     HalfOpen,
 }
 
 /// An operator's override of a breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forced {
-    /// Nothing is admitted until the operator lets go.
+    /// All calls are rejected until the override ends.
     Open,
-    /// Everything is admitted and counted; nothing opens it.
+    /// All calls are admitted and counted; the breaker never opens.
     Closed,
-    /// Everything is admitted, nothing is counted.
+    /// All calls are admitted, none is counted.
     Disabled,
 }
 
-/// A breaker as a metric or a console shows it.
+/// A snapshot of a breaker, for metrics and consoles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerStatus {
     /// Its state.
     pub phase: Phase,
-    /// What happened since it entered that state (or since the interval began, or within the window).
+    /// The counts since it entered that state (or since the interval began, or within the window).
     pub counts: Counts,
-    /// How often it has opened in its life.
+    /// How often it has opened since its creation.
     pub opened: u64,
     /// The operator's override, if there is one.
     pub forced: Option<Forced>,
-    /// Of how many calls in a thousand it admits, while it is ramping up.
+    /// The calls admitted per thousand, while it is ramping up.
     pub ramping: Option<u32>,
-    /// How long it will go on refusing everything, while open.
+    /// The remaining open time; zero unless open.
     pub wait: Duration,
 }
 
 /// A call was not admitted. Retrying at once is pointless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Open {
-    /// The target failed too often and is left alone.
+    /// The breaker is open because the target failed too often.
     #[error("the circuit breaker is open for another {wait:?}")]
     Tripped {
-        /// For how much longer.
+        /// The remaining open time.
         wait: Duration,
     },
-    /// The target is being probed by others right now.
+    /// The breaker is half-open and all its probes are in flight.
     #[error("the circuit breaker is half-open and its probes are under way")]
     Probing,
-    /// The target has just recovered and is given a part of its calls.
+    /// The target has just recovered and receives only a share of the calls.
     #[error("the circuit breaker has just closed and admits a part of the calls")]
     Ramping,
-    /// An operator has opened it.
+    /// An operator has forced the breaker open.
     #[error("the circuit breaker is held open by an operator")]
     Forced,
 }
@@ -121,27 +121,27 @@ pub enum Open {
 /// How a call ended, as far as a breaker is concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was answered; a caller's own mistake (most 4xx) is an answer.
+    /// The target responded; a client error (most 4xx) counts as a success.
     Success,
-    /// It was not, or with a failure of the target.
+    /// The target did not respond, or responded with a failure of its own.
     Failure {
-        /// How long the other side asked to be left alone.
+        /// The delay that the target asked for (`Retry-After`).
         retry_after: Option<Duration>,
     },
-    /// It was refused for overload or over a limit (429, `RESOURCE_EXHAUSTED`): counts for the share of failures and fails
-    /// a probe, but is no failure in a row, because the target is reachable.
+    /// The target rejected the call for overload or a limit (429, `RESOURCE_EXHAUSTED`). Counts towards the share of
+    /// failures and fails a probe, but is not a consecutive failure, because the target is reachable.
     Refused {
-        /// How long the other side asked to be left alone.
+        /// The delay that the target asked for (`Retry-After`).
         retry_after: Option<Duration>,
     },
 }
 
 impl Outcome {
-    /// A failure that said nothing about when to come back.
+    /// A failure without `Retry-After`.
     pub const FAILURE: Self = Self::Failure { retry_after: None };
 }
 
-/// A circuit breaker. Clones are the same breaker.
+/// A circuit breaker. Clones share their state.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -176,8 +176,8 @@ impl Breaker {
         Self::seeded(settings, 0)
     }
 
-    /// The same, with a seed for the random part of the open times: breakers with different seeds probe at different
-    /// times. Without [`BreakerSettings::timeout_max`] there is no random part.
+    /// A closed breaker with a seed for the jitter of its open times: breakers with different seeds probe at different
+    /// times. Without [`BreakerSettings::timeout_max`] there is no jitter.
     #[must_use]
     pub fn seeded(settings: BreakerSettings, seed: u64) -> Self {
         Self(Arc::new(Core::new(settings, seed)))
@@ -186,16 +186,16 @@ impl Breaker {
     /// Asks whether a call may be made at `now`.
     ///
     /// # Errors
-    /// [`Open`] when it may not.
+    /// [`Open`] if the call is rejected.
     pub fn admit(&self, now: Mono) -> Result<Permit, Open> {
         let admitted = self.0.admit(now)?;
         Ok(Admission { core: Arc::clone(&self.0), admitted, settled: false })
     }
 
-    /// The same for a caller that can borrow the breaker: saves a reference count.
+    /// Like [`Self::admit`], but borrows the breaker, which saves a reference count.
     ///
     /// # Errors
-    /// [`Open`] when it may not.
+    /// [`Open`] if the call is rejected.
     #[inline]
     pub fn enter(&self, now: Mono) -> Result<Pass<'_>, Open> {
         let admitted = self.0.admit(now)?;
@@ -207,22 +207,23 @@ impl Breaker {
         permit.record(ok, now);
     }
 
-    /// Whether a call at `at`, which may lie ahead, would be refused as things stand. Changes nothing.
+    /// Checks whether a call at `at`, which may lie in the future, would be rejected in the current state. Changes
+    /// nothing.
     ///
     /// # Errors
-    /// [`Open`] when it would be.
+    /// [`Open`] if the call would be rejected.
     pub fn peek(&self, at: Mono) -> Result<(), Open> {
         self.0.peek(at)
     }
 
-    /// Where it stands at `now`.
+    /// The breaker's status at `now`.
     #[must_use]
     pub fn status(&self, now: Mono) -> BreakerStatus {
         self.0.status(now)
     }
 
-    /// Overrides the breaker's state, or ends the override (`None`): then it is closed, knows nothing, and
-    /// ramps up if it was held open. Calls under way count for nothing any more.
+    /// Overrides the breaker's state, or ends the override (`None`): then the breaker is closed with empty counts, and
+    /// ramps up if it was forced open. The outcomes of calls in flight are ignored.
     ///
     /// ```
     /// use outrigger_kernel::Mono;
@@ -237,7 +238,7 @@ impl Breaker {
         self.0.force(forced, now);
     }
 
-    /// From now on a call is slow that takes this long; zero for none is. Of use with [`Trip::Rates`].
+    /// Sets the duration from which a call counts as slow; zero disables slow calls. Used with [`Trip::Rates`].
     pub fn set_slow_after(&self, slow_after: Duration) {
         self.0.set_slow_after(slow_after);
     }
@@ -245,12 +246,12 @@ impl Breaker {
 
 impl fmt::Debug for Breaker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (phase, generation) = self.0.shown();
+        let (phase, generation) = self.0.phase_and_generation();
         write!(f, "Breaker({phase:?}, generation {generation})")
     }
 }
 
-/// Permission to make one call. Its outcome must be recorded; dropping it says there was none, and gives it back.
+/// Permission to make one call. Its outcome must be recorded; dropping the permit releases it without an outcome.
 pub type Permit = Admission<Arc<Core>>;
 /// A [`Permit`] that borrows its breaker.
 pub type Pass<'a> = Admission<&'a Core>;
@@ -269,15 +270,15 @@ impl<B: Deref<Target = Core>> Admission<B> {
         self.report(if ok { Outcome::Success } else { Outcome::FAILURE }, now);
     }
 
-    /// The same with a detailed outcome.
+    /// Like [`Self::record`], with a detailed outcome.
     #[inline]
     pub fn report(mut self, outcome: Outcome, now: Mono) {
         self.settled = true;
         self.core.settle(self.admitted, outcome, now);
     }
 
-    /// The caller gave up. If it had waited as long as a slow call takes, that is recorded as a slow failure, else the
-    /// permit is given back.
+    /// Ends a cancelled call. If it was already slow, it is recorded as a slow failure; otherwise the permit is
+    /// released.
     pub fn cancel(mut self, now: Mono) {
         self.settled = self.core.cancelled(self.admitted, now);
     }
@@ -287,7 +288,7 @@ impl<B: Deref<Target = Core>> Drop for Admission<B> {
     #[inline]
     fn drop(&mut self) {
         if !self.settled {
-            self.core.give_back(self.admitted);
+            self.core.release(self.admitted);
         }
     }
 }

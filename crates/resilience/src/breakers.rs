@@ -1,10 +1,10 @@
 //! A bounded registry of circuit breakers by name, with least-recently-used eviction.
 //!
-//! A target can have a breaker per method or per actor. Names come from requests, so clients decide how
-//! many there are; past the bound those used longest ago are forgotten. Forgetting an open breaker lets its target be
-//! tried again, which is the lesser evil next to memory without end.
+//! A target can have a breaker per method or per actor. Names come from requests, so clients decide how many there are;
+//! past the capacity the least recently used breaker is evicted. Evicting an open breaker lets its target be tried
+//! again, which is better than unbounded memory.
 
-use crate::{Breaker, BreakerSettings, Forced, recent::Recent};
+use crate::{Breaker, BreakerSettings, Forced, recent::LruMap};
 use outrigger_kernel::Mono;
 use std::{
     fmt,
@@ -23,8 +23,8 @@ use std::{
 pub struct Breakers {
     settings: BreakerSettings,
     seed: u64,
-    known: Mutex<Recent<Breaker>>,
-    /// What an operator made of all of them, those to come included.
+    known: Mutex<LruMap<Breaker>>,
+    /// The operator's override for all breakers, including future ones.
     forced: Mutex<Option<Forced>>,
 }
 
@@ -32,18 +32,18 @@ impl Breakers {
     /// At most `capacity` breakers (at least one) with these settings.
     #[must_use]
     pub fn new(settings: BreakerSettings, capacity: usize) -> Self {
-        let known = Mutex::new(Recent::new(capacity));
+        let known = Mutex::new(LruMap::new(capacity));
         Self { settings, seed: 0, known, forced: Mutex::default() }
     }
 
-    /// The same, with a seed for the random part of the open times; see [`Breaker::seeded`].
+    /// Sets the seed for the jitter of the open times; see [`Breaker::seeded`].
     #[must_use]
     pub fn seeded(mut self, seed: u64) -> Self {
         self.seed = seed;
         self
     }
 
-    /// The breaker called `name`, new if it is not known (any more).
+    /// The breaker called `name`, created if it does not exist or was evicted.
     #[must_use]
     pub fn get(&self, name: &str) -> Breaker {
         let mut known = self.known();
@@ -55,7 +55,7 @@ impl Breakers {
         if let Some(forced) = self.forced() {
             breaker.force(Some(forced), Mono(0));
         }
-        known.keep(name, breaker.clone());
+        known.insert(name, breaker.clone());
         breaker
     }
 
@@ -71,7 +71,7 @@ impl Breakers {
     /// assert!(breakers.get("other").peek(Mono(4)).is_ok());
     /// ```
     pub fn force(&self, forced: Option<Forced>, now: Mono) {
-        // The known ones are held meanwhile, so that none is made in between and missed.
+        // Hold the registry's lock, so that no breaker is created meanwhile and missed.
         let known = self.known();
         *self.forced.lock().unwrap_or_else(PoisonError::into_inner) = forced;
         for (_, breaker) in known.iter() {
@@ -85,13 +85,13 @@ impl Breakers {
         *self.forced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The breaker called `name`, if it is known: for an operator, whose asking makes none.
+    /// The breaker called `name`, if it exists. Creates none.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<Breaker> {
         self.known().peek(name).cloned()
     }
 
-    /// All that are known, in the order of their names.
+    /// All breakers, sorted by name.
     #[must_use]
     pub fn all(&self) -> Vec<(Box<str>, Breaker)> {
         let known = self.known();
@@ -101,19 +101,19 @@ impl Breakers {
         all
     }
 
-    /// How many are known.
+    /// The number of breakers.
     #[must_use]
     pub fn len(&self) -> usize {
         self.known().len()
     }
 
-    /// Whether none is known yet.
+    /// Whether there are no breakers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    fn known(&self) -> MutexGuard<'_, Recent<Breaker>> {
+    fn known(&self) -> MutexGuard<'_, LruMap<Breaker>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -132,7 +132,7 @@ mod tests {
     use outrigger_kernel::Mono;
 
     #[test]
-    fn the_one_used_longest_ago_goes_first() {
+    fn the_least_recently_used_breaker_is_evicted() {
         let settings =
             BreakerSettings { trip: Trip::ConsecutiveFailures(0), ..BreakerSettings::default() };
         let breakers = Breakers::new(settings, 2);

@@ -1,21 +1,21 @@
 //! Retry budget: limits retries and hedges to a share of the calls, which prevents retry storms.
 //!
-//! A target that fails is asked again, so it is asked more the worse it does. A budget bounds that in two ways:
+//! Retries raise the load on a target the more it fails. A budget bounds that in two ways:
 //!
 //! - **rate**: each call pays in a share of a token (10 %), each extra attempt takes a whole one. Tokens lose their value
 //!   within `ttl` (10 s), so that a quiet hour does not pay for a storm. Where there are few calls a floor (3 a second)
 //!   is paid in instead, whichever is more: not both, so that the share holds exactly as soon as it is above the floor.
-//! - **concurrency**: of the calls under way at most a share (20 %), but always a few (3), may be extra attempts. Against
+//! - **concurrency**: of the calls in flight at most a share (20 %), but always a few (3), may be extra attempts. Against
 //!   *slow* failures this is the better of the two, since an extra attempt that hangs stays counted.
 //!
 //! Retries and hedges draw on the same budget, one per target. Each limit is one atomic word:
 //!
 //! ```text
 //!   rate         [ tick: 20 bits | calls in this tick: 20 bits | tokens, in 256ths: 24 bits ]    a tick is 134 ms
-//!   concurrency  [ extra attempts under way: 32 bits | calls under way: 32 bits ]
+//!   concurrency  [ extra attempts in flight: 32 bits | calls in flight: 32 bits ]
 //! ```
 //!
-//! Paying in is one addition; what was paid in becomes tokens when the tick is over.
+//! A deposit is one addition; the deposits become tokens when the tick is over.
 //!
 //! Sources: the rate is Finagle's `RetryBudget`, the concurrency that of Envoy's and failsafe-go's budgets.
 
@@ -26,18 +26,18 @@ use std::{
     time::Duration,
 };
 
-/// How much a budget allows.
+/// Retry budget settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BudgetSettings {
-    /// Extra attempts as a share of calls; held within 0 and 1.
+    /// Extra attempts as a share of calls; clamped to 0..=1.
     pub share: f64,
     /// Extra attempts a second that are always allowed.
     pub floor_per_second: u32,
-    /// After how long what was not used is gone; held within 1 s and 60 s.
+    /// The time after which unused tokens expire; clamped to between 1 s and 60 s.
     pub ttl: Duration,
-    /// Extra attempts under way at once, as a share of the calls under way; held within 0 and 1.
+    /// Extra attempts in flight, as a share of the calls in flight; clamped to 0..=1.
     pub concurrent_share: f64,
-    /// Extra attempts under way at once that are always allowed.
+    /// Extra attempts in flight that are always allowed.
     pub concurrent_floor: u32,
 }
 
@@ -72,15 +72,15 @@ impl Default for BudgetSettings {
 /// ```
 pub struct Budget {
     settings: BudgetSettings,
-    /// 65 536ths of a token that a call pays in.
+    /// The deposit per call, in 65 536ths of a token.
     share: u64,
-    /// 256ths of a token that a tick pays in at least.
+    /// The minimum deposit per tick, in 256ths of a token.
     floor: u64,
     ttl_ticks: u64,
     /// The concurrent share in 65 536ths.
     concurrent: u64,
     rate: AtomicU64,
-    under_way: AtomicU64,
+    in_flight: AtomicU64,
 }
 
 /// Which limit of a budget is used up.
@@ -89,7 +89,7 @@ pub enum Spent {
     /// There were too many extra attempts lately.
     #[error("the budget for further attempts is used up")]
     Rate,
-    /// There are too many extra attempts under way.
+    /// Too many extra attempts are in flight.
     #[error("too many further attempts are under way")]
     Concurrency,
 }
@@ -100,7 +100,7 @@ const TOKENS_BITS: u32 = 24;
 const TOKENS_MASK: u64 = (1 << TOKENS_BITS) - 1;
 const CALLS_BITS: u32 = 20;
 const CALLS_MASK: u64 = (1 << CALLS_BITS) - 1;
-/// Where counting the calls of a tick stops: far enough below the brim for all threads that are just adding one.
+/// The cap on the calls counted per tick, with enough headroom for concurrent increments.
 const CALLS_MAX: u64 = CALLS_MASK - (1 << 16);
 const EXTRA: u64 = 1 << 32;
 
@@ -144,12 +144,12 @@ fn part(share: f64, unit: f64) -> u64 {
 }
 
 impl Budget {
-    /// A budget with what a quiet time leaves: the floor over `ttl`.
+    /// A budget that starts as after an idle period: with the floor over `ttl`.
     #[must_use]
     pub fn new(settings: BudgetSettings) -> Self {
         let ttl = settings.ttl.clamp(Duration::from_secs(1), Duration::from_secs(60));
         let ttl_ticks = u64::try_from(ttl.as_nanos() >> TICK_BITS).unwrap_or(1).max(1);
-        // Within a tick at most what fills the word.
+        // Capped, so that the deposit of one tick fits into the word.
         let per_second = u64::from(settings.floor_per_second.min(60_000)) * TOKEN;
         let floor = (per_second << TICK_BITS) / 1_000_000_000;
         let tokens = (floor * ttl_ticks).min(TOKENS_MASK);
@@ -161,26 +161,26 @@ impl Budget {
             ttl_ticks,
             concurrent: part(settings.concurrent_share, 65_536.0),
             rate: AtomicU64::new(Rate { tick: 0, calls: 0, tokens }.word()),
-            under_way: AtomicU64::new(0),
+            in_flight: AtomicU64::new(0),
         }
     }
 
-    /// What it was made with.
+    /// The budget's settings.
     #[must_use]
     pub fn settings(&self) -> &BudgetSettings {
         &self.settings
     }
 
-    /// A call begins: it pays in, and counts as under way while the guard lives.
+    /// Begins a call: makes its deposit, and counts it as in flight while the guard lives.
     #[inline]
     pub fn begin(&self, now: Mono) -> UnderWay<'_> {
         self.deposit(now);
-        self.under_way.fetch_add(1, Relaxed);
+        self.in_flight.fetch_add(1, Relaxed);
         UnderWay(self)
     }
 
-    /// What [`Budget::begin`] does, for a call that outlives the reference: [`Budget::leave`] has to follow. Reading the clock
-    /// costs more than all the rest, so only one call in sixteen does; the others pay in as if they came with the one before.
+    /// Like [`Budget::begin`] without a guard: the caller must call [`Budget::leave`]. Reading the clock costs more
+    /// than all the rest, so only one call in sixteen reads it; the others deposit into the current tick.
     #[inline]
     pub(crate) fn enter(&self, now: impl FnOnce() -> Mono) {
         let calls = Rate::read(self.rate.load(Relaxed)).calls;
@@ -189,15 +189,15 @@ impl Budget {
         } else {
             self.rate.fetch_add(1 << TOKENS_BITS, Relaxed);
         }
-        self.under_way.fetch_add(1, Relaxed);
+        self.in_flight.fetch_add(1, Relaxed);
     }
 
     #[inline]
     pub(crate) fn leave(&self) {
-        self.under_way.fetch_sub(1, Relaxed);
+        self.in_flight.fetch_sub(1, Relaxed);
     }
 
-    /// Pays in for one call.
+    /// Makes the deposit of one call.
     #[inline]
     pub fn deposit(&self, now: Mono) {
         let word = self.rate.load(Relaxed);
@@ -221,19 +221,19 @@ impl Budget {
     /// Takes a token and a unit of concurrency for one extra attempt.
     ///
     /// # Errors
-    /// [`Spent`] when there is none to take.
+    /// [`Spent`] if either is exhausted.
     pub fn withdraw(&self, now: Mono) -> Result<Extra<'_>, Spent> {
         self.take(now).map(|()| Extra(self))
     }
 
-    /// What [`Budget::withdraw`] does, for an attempt that outlives the reference: [`Budget::leave_extra`] has to follow.
+    /// Like [`Budget::withdraw`] without a guard: the caller must call [`Budget::leave_extra`].
     pub(crate) fn take(&self, now: Mono) -> Result<(), Spent> {
-        let place = self.under_way.fetch_update(Relaxed, Relaxed, |word| {
+        let place = self.in_flight.fetch_update(Relaxed, Relaxed, |word| {
             let (extra, calls) = (word >> 32, word & (EXTRA - 1));
             // Rounded up, or a fifth of fifty would be nine.
             let share = (calls * self.concurrent + 0xFFFF) >> 16;
-            let most = share.max(self.settings.concurrent_floor.into());
-            (extra < most).then_some(word + EXTRA)
+            let max = share.max(self.settings.concurrent_floor.into());
+            (extra < max).then_some(word + EXTRA)
         });
         place.map_err(|_| Spent::Concurrency)?;
         let token = self.rate.fetch_update(Relaxed, Relaxed, |word| {
@@ -248,10 +248,10 @@ impl Budget {
 
     #[inline]
     pub(crate) fn leave_extra(&self) {
-        self.under_way.fetch_sub(EXTRA, Relaxed);
+        self.in_flight.fetch_sub(EXTRA, Relaxed);
     }
 
-    /// Gives the token of an extra attempt back that was not made after all.
+    /// Refunds the token of an extra attempt that was not made after all.
     pub fn put_back(&self, extra: Extra<'_>) {
         drop(extra);
         let _ = self.rate.fetch_update(Relaxed, Relaxed, |word| {
@@ -260,17 +260,17 @@ impl Budget {
         });
     }
 
-    /// How many extra attempts could be made right now, as far as the rate goes.
+    /// The number of extra attempts that the rate allows at `now`.
     #[must_use]
     pub fn tokens(&self, now: Mono) -> u64 {
         self.rate_at(Rate::read(self.rate.load(Relaxed)), now).tokens / TOKEN
     }
 
-    /// What the rate is at `now`.
+    /// Advances `rate` to `now`: expires old tokens and adds the deposits.
     fn rate_at(&self, rate: Rate, now: Mono) -> Rate {
         let tick = tick(now);
         let passed = tick.wrapping_sub(rate.tick) & 0xF_FFFF;
-        // A clock reading older than the word's looks like nearly a full turn.
+        // A clock reading older than the word's tick looks like an almost complete wrap-around.
         if passed == 0 || passed > 0xF_0000 {
             return rate;
         }
@@ -278,7 +278,7 @@ impl Budget {
         let old = rate.tokens * kept / self.ttl_ticks;
         let paid = ((rate.calls * self.share) >> 8).max(self.floor);
         let idle = self.floor * (passed - 1).min(self.ttl_ticks - 1);
-        // What was paid in before a long idle time is as worthless as the tokens of then.
+        // Deposits from before a long idle time have expired, like the tokens.
         let gained = if kept == 0 { self.floor + idle } else { paid + idle };
         Rate { tick, calls: 0, tokens: (old + gained).min(TOKENS_MASK) }
     }
@@ -286,12 +286,12 @@ impl Budget {
 
 impl fmt::Debug for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = self.under_way.load(Relaxed);
+        let word = self.in_flight.load(Relaxed);
         write!(f, "Budget({} of {} under way are extra)", word >> 32, word & (EXTRA - 1))
     }
 }
 
-/// A call under way.
+/// A guard that counts a call as in flight.
 #[must_use = "a call that is not held is not under way"]
 #[derive(Debug)]
 pub struct UnderWay<'a>(&'a Budget);
@@ -326,19 +326,19 @@ mod tests {
         BudgetSettings { share, floor_per_second, ..BudgetSettings::default() }
     }
 
-    /// How many extra attempts `calls` of which each one fails get, at `rate` calls a second.
+    /// The extra attempts granted to `calls` calls that all fail, at `rate` calls a second.
     fn granted(budget: &Budget, calls: u64, rate: u64) -> u64 {
         let mut granted = 0;
         for call in 0..calls {
             let now = Mono(call * 1_000_000_000 / rate);
-            let _under_way = budget.begin(now);
+            let _in_flight = budget.begin(now);
             granted += u64::from(budget.withdraw(now).is_ok());
         }
         granted
     }
 
     #[test]
-    fn a_share_of_the_calls_and_no_more() {
+    fn extra_attempts_are_limited_to_the_share() {
         for share in [0.05, 0.1, 0.2, 0.7] {
             let extra = granted(&Budget::new(settings(share, 0)), 100_000, 1_000);
             #[expect(clippy::cast_precision_loss, reason = "small")]
@@ -348,16 +348,16 @@ mod tests {
     }
 
     #[test]
-    fn the_floor_holds_where_there_are_few_calls_and_adds_nothing_where_there_are_many() {
+    fn the_floor_applies_only_at_low_call_rates() {
         let quiet = granted(&Budget::new(settings(0.1, 3)), 600, 5);
-        // 120 s at 3 a second, and what a quiet time had left.
+        // 120 s at 3 a second, plus the initial tokens.
         assert!((330..=391).contains(&quiet), "{quiet}");
         let busy = granted(&Budget::new(settings(0.1, 3)), 100_000, 1_000);
         assert!(busy <= 10_030, "{busy}");
     }
 
     #[test]
-    fn what_is_not_used_is_gone_in_time() {
+    fn unused_tokens_expire() {
         let budget = Budget::new(settings(0.1, 0));
         for _ in 0..1_000 {
             budget.deposit(Mono(0));
@@ -365,13 +365,13 @@ mod tests {
         let second = Duration::from_secs(1);
         assert!(budget.tokens(Mono(0).plus(second)) >= 85);
         assert_eq!(budget.tokens(Mono(0).plus(11 * second)), 0);
-        // A clock that comes round after a day and a half is no new budget either.
+        // The tick wraps around after a day and a half; that must not create tokens.
         let round = Mono(1 << 47);
         assert!(budget.tokens(round) <= 100);
     }
 
     #[test]
-    fn of_those_under_way_few_are_extra() {
+    fn concurrent_extra_attempts_are_limited() {
         let budget = Budget::new(settings(1.0, 1_000));
         let now = Mono(0);
         let calls: Vec<_> = (0..50).map(|_| budget.begin(now)).collect();
@@ -389,10 +389,9 @@ mod tests {
     }
 
     proptest! {
-        /// Over any run of calls, however they bunch, the extra attempts stay within what was there, was paid in and
-        /// what the floor gives.
+        /// However the calls are spaced, the extra attempts stay within the initial tokens, the deposits and the floor.
         #[test]
-        fn never_more_than_paid_in(
+        fn withdrawals_never_exceed_deposits(
             gaps_ms in proptest::collection::vec(0_u64..3_000, 1..300),
             share in 0.0_f64..1.0,
             floor in 0_u32..10,
@@ -401,15 +400,15 @@ mod tests {
             let (mut now, mut granted) = (Mono(0), 0_u32);
             for gap in &gaps_ms {
                 now = now.plus(Duration::from_millis(*gap));
-                let _under_way = budget.begin(now);
+                let _in_flight = budget.begin(now);
                 for _ in 0..3 {
                     granted += u32::from(budget.withdraw(now).is_ok());
                 }
             }
             #[expect(clippy::cast_precision_loss, reason = "small")]
             let calls = gaps_ms.len() as f64;
-            let most = f64::from(floor) * (now.since(Mono(0)).as_secs_f64() + 10.2) + calls * share + 1.0;
-            prop_assert!(f64::from(granted) <= most, "{granted} of {most}");
+            let max = f64::from(floor) * (now.since(Mono(0)).as_secs_f64() + 10.2) + calls * share + 1.0;
+            prop_assert!(f64::from(granted) <= max, "{granted} of {max}");
         }
     }
 }

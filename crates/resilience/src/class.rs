@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-/// What the end of an attempt means for retry and breaker.
+/// How the outcome of an attempt counts for retries and the breaker.
 ///
 /// | class | retried | counts for the breaker as |
 /// |---|---|---|
 /// | success | no | success |
 /// | failure | yes | failure |
-/// | HTTP or gRPC status | if [`crate::Matching`] has it | failure if it has it, else success; without a retry, if it tells of trouble ([`Class::is_trouble`]), and always for a breaker that goes by counts alone |
+/// | HTTP or gRPC status | if [`crate::Matching`] has it | failure if it has it, else success; without a retry, if it indicates a fault of the callee ([`Class::is_trouble`]), and always for a breaker that goes by counts alone |
 /// | permanent | no | failure |
-/// | ignored | no | nothing: the permit is given back |
+/// | ignored | no | nothing: the permit is released |
 ///
-/// An attempt that ran out of time, or was dropped, is a failure without asking anyone.
+/// An attempt that timed out or was dropped is a failure without being classified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// Succeeded.
@@ -23,7 +23,7 @@ pub enum Class {
     Http(u16),
     /// Failed with this gRPC status code.
     Grpc(u16),
-    /// Failed, and trying again is impossible or useless: the request's body is gone.
+    /// Failed, and a retry is impossible or useless, for example because the request's body is consumed.
     Permanent,
     /// Says nothing about the callee: the caller's own fault.
     Ignored,
@@ -32,31 +32,31 @@ pub enum Class {
 /// Whether the request of a failed attempt was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reach {
-    /// The callee has not seen it: no connection, a refused stream. Whatever it is, it may be made again.
+    /// The callee has not seen the request (no connection, a refused stream), so any request may be retried.
     ///
-    /// A breaker hears of such a failure ([`Class::Failure`]) once for the whole call, when there is no further attempt: a
-    /// target that is back before the retries end was never a reason to open.
+    /// The breaker records such a failure ([`Class::Failure`]) once per call, when no further attempt follows: a target
+    /// that is back before the retries end is no reason to open.
     NotSent,
-    /// It may have been carried out.
+    /// The request may have been executed.
     #[default]
     Sent,
 }
 
-/// What a callee that failed says on trying again.
+/// A failed callee's instruction about retrying.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pushback {
-    /// Nothing.
+    /// No instruction.
     #[default]
     None,
-    /// Not before this has passed (`Retry-After`).
+    /// Retry after this delay at the earliest (`Retry-After`).
     After(Duration),
-    /// Not here, but another endpoint may do.
+    /// Retry only at another endpoint.
     Elsewhere,
-    /// Not at all: it tried already, or all its instances are overloaded.
+    /// Do not retry: the callee has retried already, or all its instances are overloaded.
     No,
 }
 
-/// How an attempt ended, in full. A [`Class`] alone will do where nothing more is known.
+/// The detailed outcome of an attempt. A [`Class`] converts into one where nothing more is known.
 ///
 /// ```
 /// use outrigger_resilience::{Class, Pushback, Reach, Report};
@@ -70,11 +70,11 @@ pub enum Pushback {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// What the end means.
+    /// The class of the outcome.
     pub class: Class,
     /// Whether the request was sent.
     pub reach: Reach,
-    /// What the callee says on trying again.
+    /// The callee's instruction about retrying.
     pub pushback: Pushback,
 }
 
@@ -86,8 +86,8 @@ impl From<Class> for Report {
 }
 
 impl Report {
-    /// Whether the callee has too much to do, rather than something wrong with it: 429, 503 that says when to come back,
-    /// `RESOURCE_EXHAUSTED`.
+    /// Whether the callee is overloaded rather than faulty: 429, `RESOURCE_EXHAUSTED`, or 503 or `UNAVAILABLE` with a
+    /// pushback.
     #[must_use]
     #[inline]
     pub fn overloaded(&self) -> bool {
@@ -104,7 +104,7 @@ impl Report {
         self.reach == Reach::NotSent && self.class == Class::Failure
     }
 
-    /// For how long the callee asks to be left alone, if it does.
+    /// The delay that the callee asks for before a retry, if any.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self.pushback {

@@ -1,20 +1,20 @@
 //! Call context: the deadline, criticality and idempotency that are propagated with a call.
 //!
-//! Parsed once where a call comes in, handed on as 40 bytes, and printed once where it goes out. Headers are not looked at
+//! Parsed once where a call comes in, passed on as 40 bytes, and printed once where it goes out. No code reads headers
 //! in between.
 //!
 //! | header | gives | rule |
 //! |---|---|---|
-//! | `grpc-timeout`, `outrigger-timeout-ms`, `x-envoy-expected-rq-timeout-ms`, `x-request-timeout` | [`CallContext::deadline`] | what is *left*, as a duration, since clocks differ; the earliest of those present and the local limit |
+//! | `grpc-timeout`, `outrigger-timeout-ms`, `x-envoy-expected-rq-timeout-ms`, `x-request-timeout` | [`CallContext::deadline`] | the *remaining* time, as a duration, since clocks differ; the earliest of those present and the local limit |
 //! | `outrigger-criticality` | [`CallContext::criticality`] | from outside it can only lower the class |
 //! | `outrigger-cohort` | [`CallContext::cohort`] | 0 to 127 |
 //! | `traceparent` | [`CallContext::caller`] | calls of one trace are kept or shed together, where no cohort is named |
-//! | `outrigger-attempt`, `x-envoy-attempt-count`, `grpc-previous-rpc-attempts` | [`CallContext::attempt`] | of the hop before this one |
+//! | `outrigger-attempt`, `x-envoy-attempt-count`, `grpc-previous-rpc-attempts` | [`CallContext::attempt`] | the attempt number at the previous hop |
 //! | `outrigger-hedge: 1` | [`CallContext::hedge`] | refused first, never hedged again |
 //! | the method, `idempotency-key`, `outrigger-idempotent: 1` | [`CallContext::idempotency`] | whether an attempt of unknown outcome may be repeated |
 //!
-//! **Reserve.** A hop that passes a deadline on keeps something back, so that the answer "too late" still arrives in time:
-//! half of what the way there and back takes, at least a millisecond ([`reserve`]).
+//! **Reserve.** A hop that passes a deadline on keeps some time back, so that a timeout response still arrives in time:
+//! half the round-trip time, at least a millisecond ([`reserve`]).
 //!
 //! Sources: gRPC over HTTP/2 (`grpc-timeout`), Finagle's `Deadline` (earliest wins), the site reliability handbook of
 //! Google (criticality).
@@ -29,55 +29,55 @@ use std::time::Duration;
 
 /// The names of the headers that carry a context.
 pub mod header {
-    /// What is left, in the notation of gRPC.
+    /// The remaining time, in gRPC's notation.
     pub const GRPC_TIMEOUT: &str = "grpc-timeout";
-    /// What is left, in milliseconds.
+    /// The remaining time, in milliseconds.
     pub const TIMEOUT_MS: &str = "outrigger-timeout-ms";
-    /// What is left, in milliseconds, as Envoy sends it.
+    /// The remaining time, in milliseconds, as Envoy sends it.
     pub const ENVOY_TIMEOUT_MS: &str = "x-envoy-expected-rq-timeout-ms";
-    /// What is left, in seconds or with a unit.
+    /// The remaining time, in seconds or with a unit.
     pub const REQUEST_TIMEOUT: &str = "x-request-timeout";
-    /// The attribute of an event that carries what was left when it was handed on, in milliseconds.
+    /// The attribute of an event that carries the remaining time when the event was passed on, in milliseconds.
     pub const EVENT_TIMEOUT_MS: &str = "outriggertimeoutms";
-    /// How much the call matters.
+    /// The call's criticality.
     pub const CRITICALITY: &str = "outrigger-criticality";
-    /// Which cohort of users it belongs to.
+    /// The call's cohort of users.
     pub const COHORT: &str = "outrigger-cohort";
-    /// The trace that the call belongs to, of W3C Trace Context.
+    /// The call's trace (W3C Trace Context).
     pub const TRACE: &str = "traceparent";
-    /// Which attempt it is, from 1.
+    /// The attempt number, from 1.
     pub const ATTEMPT: &str = "outrigger-attempt";
-    /// The same as Envoy sends it.
+    /// The attempt number, as Envoy sends it.
     pub const ENVOY_ATTEMPT: &str = "x-envoy-attempt-count";
-    /// How many attempts there were before, as gRPC sends it.
+    /// The number of earlier attempts, as gRPC sends it.
     pub const GRPC_ATTEMPTS: &str = "grpc-previous-rpc-attempts";
-    /// `1` on the second copy of a call.
+    /// `1` on a hedged request.
     pub const HEDGE: &str = "outrigger-hedge";
-    /// The caller's name for what must happen once only.
+    /// The caller's key for an operation that must be executed only once.
     pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
-    /// `1` if repeating does no harm.
+    /// `1` if the call is safe to repeat.
     pub const IDEMPOTENT: &str = "outrigger-idempotent";
-    /// What the callee says on trying again: `no`, `elsewhere` or `after=<ms>`.
+    /// The callee's instruction about retrying: `no`, `elsewhere` or `after=<ms>`.
     pub const RETRY: &str = "outrigger-retry";
-    /// From which [`crate::Rank::index`] on the callee takes calls now, while it sheds.
+    /// The lowest [`crate::Rank::index`] that the callee admits while it sheds load.
     pub const LEVEL: &str = "outrigger-level";
-    /// When to come back, of HTTP: seconds or a date.
+    /// The delay before a retry in HTTP: seconds or a date.
     pub const RETRY_AFTER: &str = "retry-after";
-    /// When to come back, of gRPC: milliseconds, negative for never.
+    /// The delay before a retry in gRPC: milliseconds, negative for no retry.
     pub const GRPC_PUSHBACK: &str = "grpc-retry-pushback-ms";
 }
 
-/// Whether a call may be made again although it may have been carried out already.
+/// Whether a call may be repeated although it may have been executed already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Idempotency {
-    /// Not declared. It is repeated only if it was never sent.
+    /// Not declared. The call is repeated only if it was never sent.
     #[default]
     Unknown,
-    /// Its method means it: GET, HEAD, OPTIONS, TRACE, PUT, DELETE.
+    /// Implied by the method: GET, HEAD, OPTIONS, TRACE, PUT, DELETE.
     Method,
-    /// It carries a key by which the callee knows it again.
+    /// The call carries an idempotency key, by which the callee detects duplicates.
     Key,
-    /// The caller or the configuration declares it.
+    /// Declared by the caller or the configuration.
     Declared,
 }
 
@@ -88,7 +88,7 @@ impl Idempotency {
         !matches!(self, Self::Unknown)
     }
 
-    /// What an HTTP method means by itself (RFC 9110, 9.2.2).
+    /// The idempotency that an HTTP method implies (RFC 9110, 9.2.2).
     ///
     /// ```
     /// use outrigger_resilience::Idempotency;
@@ -121,37 +121,37 @@ impl Idempotency {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallContext {
-    /// When its answer is of no use any more.
+    /// The deadline of the whole call.
     pub deadline: Deadline,
-    /// A hash of who calls, or of the trace that the call belongs to; 0 if unknown.
+    /// A hash of the caller, or of the call's trace; 0 if unknown.
     pub caller: u64,
-    /// A hash of whom it is for; 0 if unknown.
+    /// A hash of the tenant; 0 if unknown.
     pub tenant: u64,
-    /// Which attempt of the hop before it is, from 1.
+    /// The attempt number at the previous hop, from 1.
     pub attempt: u32,
-    /// How much it matters.
+    /// The call's criticality.
     pub criticality: Criticality,
-    /// Which of 128 cohorts of users it belongs to, if it says so.
+    /// The call's cohort of users (0 to 127), if it names one.
     pub cohort: Option<u8>,
-    /// Whether it may be repeated.
+    /// Whether the call may be repeated.
     pub idempotency: Idempotency,
-    /// Whether it is the second copy of a call.
+    /// Whether the call is a hedged request.
     pub hedge: bool,
 }
 
-/// What is known of a call before its headers are read.
+/// The facts about an incoming call that do not come from its headers.
 #[derive(Clone, Copy, Debug)]
 pub struct Incoming<'a> {
-    /// Its method.
+    /// The HTTP method.
     pub method: &'a str,
-    /// The longest it may take, which is also what it gets if it does not say.
+    /// The maximum timeout, and the default for a call without one.
     pub limit: Duration,
-    /// Whether it comes from inside: outsiders cannot raise how much their calls matter.
+    /// Whether the caller is internal. Other callers cannot raise their criticality.
     pub trusted: bool,
 }
 
 impl CallContext {
-    /// A call of usual importance until `deadline`, of which nothing else is known.
+    /// A context with this deadline and defaults for everything else.
     #[must_use]
     pub fn until(deadline: Deadline) -> Self {
         Self {
@@ -166,20 +166,20 @@ impl CallContext {
         }
     }
 
-    /// The same, declared to be repeatable or not.
+    /// Sets the idempotency.
     #[must_use]
     pub fn idempotent(self, idempotency: Idempotency) -> Self {
         Self { idempotency, ..self }
     }
 
-    /// What it is worth, where there is not enough for all. A call that names no cohort is in that of its caller, which is
-    /// the same at every hop and for all calls of one trace; of one nothing is known of, it is in the middle of its class. A hedge
-    /// is worth least in it.
+    /// The call's rank for load shedding. A call without a cohort gets that of its caller, which is the same at every
+    /// hop and for all calls of one trace; without a caller it ranks in the middle of its criticality. A hedge ranks
+    /// lowest in its criticality.
     #[must_use]
     #[inline]
     pub fn rank(&self) -> Rank {
         if self.hedge {
-            // The first copy is still on its way.
+            // The original request is still in flight.
             return Rank::new(self.criticality, 0);
         }
         match (self.cohort, self.caller) {
@@ -189,7 +189,7 @@ impl CallContext {
         }
     }
 
-    /// What is left for a callee at `now`, when there and back takes `rtt`; `None` if that is nothing.
+    /// The timeout to pass to a callee at `now`, given the round-trip time `rtt`; `None` if no time is left.
     #[must_use]
     pub fn onward(&self, now: Mono, rtt: Option<Duration>) -> Option<Duration> {
         let left = self.deadline.remaining(now).checked_sub(reserve(rtt))?;
@@ -197,7 +197,7 @@ impl CallContext {
     }
 }
 
-/// What a hop keeps back of a deadline it passes on.
+/// The time that a hop keeps back from a deadline it passes on.
 #[must_use]
 pub fn reserve(rtt: Option<Duration>) -> Duration {
     rtt.map_or(Duration::ZERO, |rtt| rtt / 2).max(RESERVE_MIN)

@@ -1,16 +1,16 @@
 //! [`run`]: executes an operation under a policy's retry, circuit breaker and timeout, and does the waiting for these
 //! state machines.
 //!
-//! One attempt is: ask the breaker, run the call under the attempt's timeout, tell the breaker how it ended. What decides
-//! between two attempts:
+//! One attempt asks the breaker, runs the call under the attempt's timeout, and reports the outcome to the breaker.
+//! After a failed attempt:
 //!
-//! 1. the retry policy says no, or there is none: the last outcome is handed back as it is;
-//! 2. the wait would end at or past the deadline: handed back, at once, instead of waiting for nothing;
-//! 3. the breaker would refuse the next attempt: handed back;
-//! 4. otherwise the outcome is dropped (a connection is not kept while waiting), and the next attempt begins.
+//! 1. there is no retry policy, or it allows no retry: the outcome is returned as it is;
+//! 2. the backoff would end at or past the deadline: the outcome is returned at once;
+//! 3. the breaker would reject the next attempt: the outcome is returned;
+//! 4. otherwise the outcome is dropped (no connection is held while waiting), and the next attempt begins.
 //!
-//! An attempt whose future is dropped half-way, because its caller went away or ran out of time, is recorded as a
-//! failure: of a target that hangs, nothing else is ever heard.
+//! An attempt whose future is dropped half-way, because its caller cancelled or timed out, is recorded as a failure: a
+//! hanging target produces no other outcome.
 //!
 //! [`run`] is the short form of [`crate::Stack::call`], for one target and an operation that may be repeated.
 
@@ -21,13 +21,13 @@ use std::{future::Future, time::Duration};
 /// An attempt about to be made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// Which one, from 1.
+    /// The attempt number, from 1.
     pub number: u32,
-    /// When it is given up: the caller's deadline or the attempt's timeout, whichever is earlier.
+    /// When the attempt is cancelled: at the caller's deadline or its own timeout, whichever is earlier.
     pub deadline: Deadline,
-    /// Whether it is the second copy of one under way.
+    /// Whether the attempt is a hedge.
     pub hedge: bool,
-    /// How long it may take by itself.
+    /// The attempt's own timeout.
     pub limit: Duration,
 }
 
@@ -38,13 +38,13 @@ impl Default for Attempt {
     }
 }
 
-/// There is no outcome to hand back.
+/// Why a call ended without an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GaveUp {
     /// The breaker did not admit the attempt.
     #[error(transparent)]
     Open(#[from] Open),
-    /// The last attempt was not done within the policy's timeout.
+    /// The last attempt exceeded the policy's timeout.
     #[error("not done within {after:?} (attempts: {attempts})")]
     TimedOut {
         /// The timeout.
@@ -52,32 +52,31 @@ pub enum GaveUp {
         /// How many attempts were made.
         attempts: u32,
     },
-    /// The caller's deadline passed, or what is left of it is not worth an attempt.
+    /// The caller's deadline passed, or too little time was left for an attempt.
     #[error("the deadline passed (attempts: {attempts})")]
     DeadlinePassed {
         /// How many attempts were made; with 0, nothing was tried.
         attempts: u32,
     },
-    /// There was no capacity for it.
+    /// A limit rejected the call, or there was no endpoint.
     #[error("not admitted: {reason}")]
     NotAdmitted {
-        /// Why; a word of [`crate::reason`].
+        /// One of the labels of [`crate::reason`].
         reason: &'static str,
-        /// When to come back, if that is known.
+        /// The delay before a retry, if known.
         retry_after: Option<Duration>,
     },
 }
 
 /// Runs `op` under `policy`: retry( breaker( timeout( op ))), all of it before `deadline`.
 ///
-/// `state` is what is remembered about the target; `class` says what an outcome means. The last outcome is handed back
-/// whatever its class: an answer is an answer.
+/// `state` is the target's state; `class` classifies an outcome. The last outcome is returned whatever its class.
 ///
-/// `op` is repeated where the policy says so, so it must be something that may happen twice. For one that must not, such as
-/// an order without an idempotency key, use [`Stack::call`] with a [`CallContext`], which repeats it only if it was never sent.
+/// `op` is retried as the policy says, so it must be idempotent. For other operations, such as an order without an
+/// idempotency key, use [`Stack::call`] with a [`CallContext`], which retries them only if they were never sent.
 ///
 /// # Errors
-/// [`GaveUp`] when there is no outcome: not admitted, or out of time.
+/// [`GaveUp`] if there is no outcome: the call was rejected or timed out.
 pub async fn run<O, V, C, F, Fut>(
     world: &dyn World,
     policy: &Policy,

@@ -7,7 +7,7 @@ use crate::{
 use std::{fmt::Write, ops::RangeInclusive, time::Duration};
 
 impl Policy {
-    /// The parts in the order in which a call meets them, each with what it is set to.
+    /// The name and a description of the settings of each part, in the order in which a call passes them.
     ///
     /// ```
     /// use outrigger_resilience::Policy;
@@ -71,14 +71,14 @@ impl Policy {
             ("breaker", self.breaker.as_ref().map(breaker)),
             ("bulkhead", self.bulkhead.as_ref().map(bulkhead)),
             ("connect", self.connect.map(|most| format!("{most:?} to reach the target"))),
-            ("attempt", self.attempt_in_words()),
+            ("attempt", self.describe_attempt_timeout()),
         ];
-        parts.into_iter().filter_map(|(name, says)| Some((name, says?))).collect()
+        parts.into_iter().filter_map(|(name, description)| Some((name, description?))).collect()
     }
 
-    fn attempt_in_words(&self) -> Option<String> {
+    fn describe_attempt_timeout(&self) -> Option<String> {
         let fixed = self.fixed_timeout().map(|timeout| format!("{timeout:?}"));
-        let words = match (self.adaptive, fixed) {
+        let text = match (self.adaptive, fixed) {
             (Some(adaptive), fixed) => format!(
                 "{} times what {} of attempts take, {:?} to {:?}; {} until that is known",
                 adaptive.factor,
@@ -93,12 +93,12 @@ impl Policy {
         };
         let equally =
             if self.progressive { ", and no more than an equal part of what is left" } else { "" };
-        Some(words + equally)
+        Some(text + equally)
     }
 }
 
 fn share(of: f64) -> String {
-    // Enough places for a tenth of a per mille, and no zeros at the end.
+    // Four decimal places at most, without trailing zeros.
     let percent = (of * 1e6).round() / 1e4;
     format!("{percent} %")
 }
@@ -156,7 +156,7 @@ fn breaker(settings: &BreakerSettings) -> String {
     let trips = match &settings.trip {
         Trip::ConsecutiveFailures(most) => format!("more than {most} failures in a row"),
         Trip::Custom { condition, .. } => condition.to_string(),
-        Trip::Rates(rates) => rates_in_words(rates),
+        Trip::Rates(rates) => describe_rates(rates),
     };
     let grows = settings.timeout_max.max(settings.timeout);
     let open = if grows > settings.timeout {
@@ -167,8 +167,8 @@ fn breaker(settings: &BreakerSettings) -> String {
     format!("opens on {trips}; open for {open}; {} probes", settings.max_requests.max(1))
 }
 
-/// Only the conditions that can be met.
-fn rates_in_words(rates: &Rates) -> String {
+/// Describes the conditions that are enabled.
+fn describe_rates(rates: &Rates) -> String {
     let window = match rates.window {
         Window::Calls(calls) => format!("{calls} calls"),
         Window::Time(time) => format!("{time:?}"),
@@ -202,7 +202,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn every_part_says_what_it_is_set_to() {
+    fn every_part_describes_its_settings() {
         assert!(Policy::default().explain().is_empty());
         let policy = Policy {
             hedge: Some(HedgeSettings::default()),
@@ -211,19 +211,19 @@ mod tests {
             ..Policy::recommended()
         };
         let parts = policy.explain();
-        let says = |name| parts.iter().find(|(known, _)| *known == name).unwrap().1.as_str();
-        assert_eq!(says("rate"), "100 calls in 1s, 10 at once");
+        let description = |name| parts.iter().find(|(known, _)| *known == name).unwrap().1.as_str();
+        assert_eq!(description("rate"), "100 calls in 1s, 10 at once");
         assert_eq!(
-            says("hedge"),
+            description("hedge"),
             "a second copy after what 95 % of attempts take, once 100 are known, 5 % of the calls at most"
         );
         assert_eq!(
-            says("retry"),
+            description("retry"),
             "up to 2 times, waits of up to 50ms doubling to 5s, after no answer, HTTP 408,429,500,502-504, gRPC \
              2,4,8,10,13-14"
         );
         assert_eq!(
-            says("attempt"),
+            description("attempt"),
             "2 times what 99.9 % of attempts take, 5ms to 2s; 2s until that is known, and no more than an equal part of \
              what is left"
         );
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_is_off_is_not_told() {
+    fn a_disabled_condition_is_not_described() {
         let with = |rates| {
             breaker(&BreakerSettings { trip: Trip::Rates(rates), ..BreakerSettings::recommended() })
         };

@@ -1,4 +1,4 @@
-//! Fallback: what to answer when a call has failed after all its attempts.
+//! Fallback: the response to give when a call has failed after all its attempts.
 //!
 //! ```text
 //!   final outcome --- good ------------------------------------------------> it
@@ -7,9 +7,9 @@
 //!                                +--- an answer, marked as degraded
 //! ```
 //!
-//! A [`Fallback`] is a list of steps, usually from good to poor: the last good answer, another target, a constant. It
-//! sees only the end of the whole call, after all retries: inside the retrying, a fallback would hide the failure from the
-//! retry, the breaker and the statistics, and the real target would never be asked again.
+//! A [`Fallback`] is a list of steps, usually from best to worst: the last good answer, another target, a constant. It
+//! sees only the outcome of the whole call, after all retries: inside the retry loop, a fallback would hide the failure
+//! from the retry, the breaker and the statistics, and the real target would never be tried again.
 //!
 //! Every answer it gives counts as *degraded*, neither as success nor as failure, so that a working fallback is not
 //! mistaken for a working service. The caller says so in the answer (`outrigger-degraded: 1`).
@@ -20,8 +20,8 @@
 //! | alternate target | if `time_min` of the deadline is left, once | must not depend on what has failed |
 //! | constant | always | the last step, if there is one |
 //!
-//! A way that is taken only in emergencies does not work in one. `exercise` is the share of good calls that are told to
-//! take it all the same ([`Fallback::is_exercised`]): their own answer is used, the fallback's is only looked at.
+//! A code path that runs only in emergencies tends to fail in one. `exercise` is the share of successful calls that run
+//! the fallback as well ([`Fallback::is_exercised`]): their own answer is used, the fallback's is only checked.
 //!
 //! Default: no steps, nothing exercised.
 
@@ -37,7 +37,7 @@ use std::{
     time::Duration,
 };
 
-/// How many steps a fallback has at most; more are not taken.
+/// The maximum number of steps of a fallback; further ones are ignored.
 pub const STEPS_MAX: usize = 8;
 
 /// One step: `T` names a target, `A` is an answer.
@@ -45,21 +45,21 @@ pub const STEPS_MAX: usize = 8;
 pub enum Step<T, A> {
     /// The last good answer.
     LastGood {
-        /// How old it may be.
+        /// The answer's maximum age.
         age_max: Duration,
     },
     /// Another target.
     Alternate {
-        /// Which.
+        /// The target.
         target: T,
-        /// How much time must be left to try it.
+        /// The minimum time until the deadline for trying the target.
         time_min: Duration,
     },
     /// A constant.
     Answer(A),
 }
 
-/// A fallback of steps.
+/// A list of fallback steps, with counters of their use.
 #[derive(Debug)]
 pub struct Fallback<T, A> {
     steps: Vec<Step<T, A>>,
@@ -68,32 +68,32 @@ pub struct Fallback<T, A> {
     exhausted: AtomicU64,
 }
 
-/// What to answer with.
+/// The source of a degraded answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Degraded<'a, T, A> {
-    /// The last good answer, this old.
+    /// The last good answer, with its age.
     LastGood(Duration),
-    /// What this target says. If it fails, ask for the next step.
+    /// Call this target. If it fails, ask for the next step.
     Alternate(&'a T),
-    /// This.
+    /// This constant.
     Answer(&'a A),
 }
 
-/// How far down the steps a call has come.
+/// The next fallback step that a call will try.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FallbackPosition(usize);
 
 impl<T, A> Fallback<T, A> {
-    /// A fallback of these steps; `exercise` is the share of good calls that take it as well.
+    /// A fallback of these steps; `exercise` is the share of successful calls that run it as well.
     #[must_use]
     pub fn new(mut steps: Vec<Step<T, A>>, exercise: f64) -> Self {
         steps.truncate(STEPS_MAX);
         Self { steps, exercise, taken: Default::default(), exhausted: AtomicU64::new(0) }
     }
 
-    /// What to answer a call with that has failed for good, from `position` on; `None` for the failure itself.
+    /// The next usable step from `position` on for a failed call; `None` if the caller must return the failure.
     ///
-    /// `last_good` is when the last good answer was given, if one is kept.
+    /// `last_good` is the time of the last good answer, if one is stored.
     pub fn next(
         &self,
         position: &mut FallbackPosition,
@@ -124,7 +124,7 @@ impl<T, A> Fallback<T, A> {
         None
     }
 
-    /// Whether a call that went well should take the steps as well, for practice, given random bits.
+    /// Whether a successful call should run the steps as well, to test them, given random bits.
     #[must_use]
     pub fn is_exercised(&self, random: u64) -> bool {
         !self.steps.is_empty() && unit(random) < self.exercise
@@ -148,22 +148,22 @@ impl<T, A> Fallback<T, A> {
     }
 }
 
-/// The last good answers, by what was asked. The key must hold whatever an answer depends on, who asked included.
+/// The last good answers, by request. The key must include everything an answer depends on, including the caller.
 pub struct LastGood<K, A>(Store<K, (Mono, A)>);
 
 impl<K: Clone + Eq + Hash, A: Clone> LastGood<K, A> {
-    /// None yet.
+    /// An empty store.
     #[must_use]
     pub fn new(bounds: StoreBounds) -> Self {
         Self(Store::new(bounds))
     }
 
-    /// A good answer of `bytes` was given.
+    /// Stores a good answer of `bytes` bytes.
     pub fn keep(&self, key: K, answer: A, bytes: usize, now: Mono) {
         self.0.put(key, (now, answer), bytes);
     }
 
-    /// The last one, and when it was given.
+    /// The time and value of the last good answer for `key`.
     #[must_use]
     pub fn get(&self, key: &K) -> Option<(Mono, A)> {
         self.0.get(key)
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_taken_in_order_and_skipped_when_they_cannot() {
+    fn steps_are_taken_in_order_and_unusable_ones_skipped() {
         let (fallback, deadline) = (fallback(), Deadline(at(61_000)));
         let mut position = FallbackPosition::default();
         let young = fallback.next(&mut position, at(60_000), deadline, Some(START));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn practice_is_as_frequent_as_told() {
+    fn the_exercised_share_follows_the_setting() {
         let exercised = |fallback: &Fallback<_, _>| {
             (0..10_000_u64).filter(|n| fallback.is_exercised(n * (u64::MAX / 10_000))).count()
         };
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_target_for_ten_minutes_is_all_degraded_answers() {
+    fn a_ten_minute_outage_gets_only_degraded_answers() {
         let last_good = LastGood::new(StoreBounds::default());
         last_good.keep("key", "good", 4, START);
         let fallback = fallback();

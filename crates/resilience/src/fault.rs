@@ -4,20 +4,19 @@
 //!   OFF --- start(rules, duration) ---> ON --- duration is over, or stop() ---> OFF
 //! ```
 //!
-//! A set of faults is off until it is started, and starting it says for how long: ten minutes unless told otherwise, a
-//! day at most. It stops by the clock alone, so that an experiment ends even if no operator stops it.
-//! While it is off, asking costs one comparison.
+//! A set of faults is off until it is started for a duration: ten minutes by default, a day at most. It expires by the
+//! clock alone, so that an experiment ends even if no operator stops it. While it is off, a call costs one comparison.
 //!
 //! | fault | does |
 //! |---|---|
 //! | delay | the call waits, for a time drawn evenly between two bounds |
-//! | abort | the call ends with a status and never leaves |
-//! | drop | the call never leaves and is never answered: it waits for its timeout |
-//! | corrupt | one bit of about every `every` bytes of the answer is flipped |
-//! | bandwidth | the answer comes at so many bytes a second |
+//! | abort | the call ends with a status and is never sent |
+//! | drop | the call is never sent and gets no response: it waits for its timeout |
+//! | corrupt | one bit of about every `every` bytes of the response is flipped |
+//! | bandwidth | the response is limited to a number of bytes a second |
 //!
-//! Each rule draws for itself, and what several rules say of one call adds up: delays do, of two aborts the first holds,
-//! of two bandwidths the lower. A rule may ask for headers; it then speaks only of calls that have them all.
+//! Each rule draws independently, and the rules that hit one call combine: delays add up, of two aborts the first
+//! applies, of two bandwidths the lower. A rule with headers applies only to calls that have them all.
 //!
 //! Faults belong inside everything else, next to the wire: they must look like the network to retry, breaker and
 //! timeout, or nothing is tested.
@@ -38,21 +37,21 @@ use std::{
     time::Duration,
 };
 
-/// How long faults last unless told otherwise.
+/// The default duration of fault injection.
 pub const FAULTS_FOR_DEFAULT: Duration = Duration::from_secs(600);
 
-/// How long faults last at most.
+/// The maximum duration of fault injection.
 pub const FAULTS_FOR_MAX: Duration = Duration::from_secs(86_400);
 
-/// How many rules a set has at most; more are not looked at.
+/// The maximum number of rules in a set; further ones are ignored.
 pub const FAULT_RULES_MAX: usize = 64;
 
-/// One rule.
+/// A fault injection rule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FaultRule {
-    /// What it does.
+    /// The fault to inject.
     pub fault: Fault,
-    /// The share of the calls it does it to, from 0 to 1.
+    /// The share of the calls that get the fault, from 0 to 1.
     pub share: f64,
     /// The headers a call must have, by name in lower case; empty for all calls.
     pub headers: Vec<HeaderIs>,
@@ -67,26 +66,26 @@ pub struct HeaderIs {
     pub value: Option<String>,
 }
 
-/// What is done to a call.
+/// A fault to inject into a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It waits.
+    /// Delays the call by a random time.
     Delay {
-        /// At least.
+        /// The minimum delay.
         least: Duration,
-        /// At most.
+        /// The maximum delay.
         most: Duration,
     },
-    /// It ends here.
+    /// Fails the call without sending it.
     Abort(Abort),
-    /// It is never answered.
+    /// Drops the call, so that it never gets a response.
     Drop,
-    /// Its answer is damaged.
+    /// Flips bits in the response.
     Corrupt {
-        /// In about one of so many bytes.
+        /// The mean distance between corrupted bytes.
         every: u32,
     },
-    /// Its answer is slow.
+    /// Limits the bandwidth of the response.
     Bandwidth {
         /// In bytes a second; 0 counts as 1.
         bytes_per_s: u64,
@@ -104,30 +103,30 @@ pub enum Abort {
     Reset,
 }
 
-/// What is to be done to one call.
+/// The faults to inject into one call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultPlan {
-    /// First this wait.
+    /// The delay, which is applied first.
     pub delay: Duration,
-    /// Then it vanishes.
+    /// Whether the call is then dropped.
     pub drops: bool,
-    /// Or ends so.
+    /// How the call is aborted, unless it is dropped.
     pub abort: Option<Abort>,
-    /// Its answer goes through this.
+    /// The corruption of the response.
     pub corrupt: Option<Corruption>,
-    /// And through this.
+    /// The bandwidth limit of the response.
     pub pace: Option<Pace>,
 }
 
 impl FaultPlan {
-    /// Whether nothing is done to it.
+    /// Whether the plan injects no fault.
     #[must_use]
     pub fn is_nothing(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// How often faults were done since they were made.
+/// The number of injected faults since the set was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultTotals {
     /// Calls delayed.
@@ -136,13 +135,13 @@ pub struct FaultTotals {
     pub aborted: u64,
     /// Calls dropped.
     pub dropped: u64,
-    /// Answers damaged.
+    /// Responses corrupted.
     pub corrupted: u64,
-    /// Answers slowed down.
+    /// Responses slowed down.
     pub paced: u64,
 }
 
-/// A set of faults. Off when made.
+/// A set of fault injection rules, initially off.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -158,14 +157,14 @@ pub struct FaultTotals {
 /// ```
 #[derive(Debug, Default)]
 pub struct Faults {
-    /// On until then; 0 for off.
+    /// When fault injection ends; 0 if off.
     until: AtomicU64,
     rules: ArcSwapOption<Vec<FaultRule>>,
     done: [AtomicU64; 5],
 }
 
 impl Faults {
-    /// Switches on, in place of what was on before. Answers when it will be off again.
+    /// Starts injecting faults by `rules`, replacing any earlier rules. Returns when the injection ends.
     pub fn start(&self, mut rules: Vec<FaultRule>, now: Mono, lasts: Option<Duration>) -> Mono {
         rules.truncate(FAULT_RULES_MAX);
         let until = now.plus(lasts.unwrap_or(FAULTS_FOR_DEFAULT).min(FAULTS_FOR_MAX));
@@ -174,20 +173,20 @@ impl Faults {
         until
     }
 
-    /// Switches off.
+    /// Stops injecting faults.
     pub fn stop(&self) {
         self.until.store(0, Relaxed);
         self.rules.store(None);
     }
 
-    /// Until when it is on, if it is.
+    /// When fault injection ends, if it is on at `now`.
     #[must_use]
     pub fn on_until(&self, now: Mono) -> Option<Mono> {
         let until = Mono(self.until.load(Relaxed));
         (now < until).then_some(until)
     }
 
-    /// What is to be done to a call that begins at `now`, given random bits and its headers.
+    /// The faults for a call that begins at `now`, given random bits and the call's headers.
     pub fn plan<'a>(
         &self,
         now: Mono,
@@ -210,7 +209,7 @@ impl Faults {
         plan
     }
 
-    /// What was done since this was made.
+    /// The number of injected faults since the set was created.
     #[must_use]
     pub fn totals(&self) -> FaultTotals {
         let [delayed, aborted, dropped, corrupted, paced] =
@@ -276,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_off_until_started_and_stops_by_itself() {
+    fn faults_are_off_until_started_and_expire() {
         let faults = Faults::default();
         let plan = |now| faults.plan(now, 1, |_| None);
         assert!(plan(START).is_nothing());
@@ -292,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_are_kept_and_rules_draw_for_themselves() {
+    fn rules_hit_their_share_independently() {
         let faults = Faults::default();
         let delay =
             Fault::Delay { least: Duration::from_millis(10), most: Duration::from_millis(30) };
@@ -313,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_may_ask_for_headers() {
+    fn a_rule_may_require_headers() {
         let faults = Faults::default();
         let headers = vec![
             HeaderIs { name: "x-chaos".to_owned(), value: Some("yes".to_owned()) },
@@ -329,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_comes_at_its_pace() {
+    fn a_stream_is_limited_to_its_bandwidth() {
         let mut pace = Pace::new(1_000);
         assert_eq!(pace.hold(500, START), Duration::from_millis(500));
         assert_eq!(pace.hold(500, START), Duration::from_secs(1));
@@ -340,7 +339,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn damage_does_not_depend_on_how_the_stream_is_cut(seed: u64, every in 0_u32..50, cuts in proptest::collection::vec(0_usize..60, 0..20)) {
+        fn corruption_does_not_depend_on_chunking(seed: u64, every in 0_u32..50, cuts in proptest::collection::vec(0_usize..60, 0..20)) {
             let whole = vec![0_u8; cuts.iter().sum()];
             let (mut at_once, mut in_parts) = (whole.clone(), whole);
             let flipped = Corruption::new(every, seed).apply(&mut at_once);
@@ -357,7 +356,7 @@ mod tests {
         }
 
         #[test]
-        fn any_rules_do_no_harm(share in any::<f64>(), least: u32, most: u32, every: u32, bytes_per_s: u64, random: u64) {
+        fn arbitrary_rules_do_not_panic(share in any::<f64>(), least: u32, most: u32, every: u32, bytes_per_s: u64, random: u64) {
             let faults = Faults::default();
             let delay = Fault::Delay { least: Duration::from_secs(least.into()), most: Duration::from_secs(most.into()) };
             let rules = [delay, Fault::Corrupt { every }, Fault::Bandwidth { bytes_per_s }];

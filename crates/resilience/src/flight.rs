@@ -1,4 +1,4 @@
-//! Single flight: callers who want the same thing at the same time wait for one load of it.
+//! Single flight: concurrent callers with the same key share one load.
 //!
 //! ```text
 //!   join(key) --- no flight ---> a new one, this caller drives it
@@ -9,26 +9,26 @@
 //!   driver goes away ---> the next waiter is woken and drives;   last waiter goes away ---> the load is dropped
 //! ```
 //!
-//! A flight belongs to all who wait for it, not to who came first. Its load is a future in the middle that one of the
-//! waiters, the *driver*, polls, so progress wakes one task and not ten thousand; the others are woken once, by the end. No
-//! waiter that goes away, the first one included, takes anything with it but itself.
+//! A flight belongs to all its waiters, not to the first. Its load is a shared future that one waiter, the *driver*,
+//! polls, so progress wakes one task and not ten thousand; the others are woken once, at the end. A waiter that
+//! cancels, even the first, does not affect the others.
 //!
-//! **Cost.** Most flights have one waiter. So a flight is a slot in a table and not an allocation, its answer is shared
-//! only where another caller waits for it, and all that is decided about it is decided under one short lock. Reading the
-//! clock would cost as much again, so a layer does that only for a load that takes time.
+//! **Cost.** Most flights have one waiter. So a flight is a slot in a table and not an allocation, its result is shared
+//! only if another caller waits for it, and all decisions are made under one short lock. Reading the clock would cost
+//! as much again, so the layer does that only for a load that is not ready at once.
 //!
-//! **Deadlines.** Each caller puts its own around its [`Joined`] (`within(world, deadline, joined)`): dropping it is
-//! leaving. The load needs a deadline as well, given by the caller that makes it. To let a load go on without waiters, spawn
-//! a [`Joined::keeper`].
+//! **Deadlines.** Each caller puts its own around its [`Joined`] (`within(world, deadline, joined)`): dropping that
+//! leaves the flight. The load needs a deadline as well, from the caller that creates it. To let a load continue
+//! without waiters, spawn a [`Joined::keeper`].
 //!
-//! **Bounds.** A flight takes `waiters_max` (10,000) and turns further callers away; one older than `forget_after` (30 s)
-//! is no longer joined, so that a load that hangs does not keep its key for ever. A load that panics ends its flight with
-//! [`Lost`]; the panic goes on in the driver.
+//! **Limits.** A flight takes `waiters_max` (10,000) waiters and rejects further callers; a flight older than
+//! `forget_after` (30 s) is no longer joined, so that a hanging load does not block its key forever. A load that panics
+//! ends its flight with [`Lost`]; the panic continues in the driver.
 //!
-//! What a load answers goes to the present waiters and is not kept; keeping is what a cache is for. A caller that joins for
-//! different users must have them in the key.
+//! A load's result goes to the current waiters and is not cached. A caller that joins on behalf of different users must
+//! put the user in the key.
 //!
-//! Source: Go's `singleflight`, of which it takes the forgetting and leaves the leader.
+//! Source: Go's `singleflight`, with its forgetting of keys but without a fixed leader.
 
 mod table;
 
@@ -44,12 +44,12 @@ use std::{
 };
 use table::{Flight, Load, Shard, Table, locked, shard_of};
 
-/// How many flights are bounded and forgotten.
+/// Single-flight settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SingleFlightSettings {
     /// How many callers may wait for one flight; at least 1.
     pub waiters_max: usize,
-    /// After how long a flight is no longer joined.
+    /// The age from which a flight is no longer joined.
     pub forget_after: Duration,
 }
 
@@ -64,12 +64,12 @@ impl Default for SingleFlightSettings {
 #[error("too many callers are waiting for the same answer")]
 pub struct Crowded;
 
-/// The load ended without an answer: it panicked.
+/// The load panicked and has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the shared call was lost")]
 pub struct Lost;
 
-/// The flights under way. Clones share them.
+/// The table of loads in flight. Clones share it.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -94,17 +94,17 @@ where
     K: Clone + Eq + Hash + Send + Sync + 'static,
     V: Clone + Send + 'static,
 {
-    /// No flights yet.
+    /// An empty table.
     #[must_use]
     pub fn new(settings: SingleFlightSettings) -> Self {
         Self(Arc::new(Table::new(settings)))
     }
 
-    /// Joins the flight of `key`, or begins it with what `load` makes. That is made under a lock: it may join flights once it
-    /// is polled, and not while it is made.
+    /// Joins the flight of `key`, or begins one with the future that `load` returns. `load` runs under a lock, so it
+    /// must not join flights itself; its future may, once it is polled.
     ///
     /// # Errors
-    /// [`Crowded`] when as many wait already as may.
+    /// [`Crowded`] if the flight has the maximum number of waiters.
     pub fn join<F>(
         &self,
         key: K,
@@ -117,12 +117,12 @@ where
         self.join_at(key, Some(now), load)
     }
 
-    /// Where flights that begin at an unknown time have it from, once it matters. The first one told stays.
-    pub(crate) fn timed_by(&self, world: Arc<dyn World>) {
+    /// Sets the clock for flights that are joined without a time. Only the first call has an effect.
+    pub(crate) fn set_clock(&self, world: Arc<dyn World>) {
         self.0.world.get_or_init(|| world);
     }
 
-    /// The same as [`SingleFlight::join`], for those who may not know the time.
+    /// Like [`SingleFlight::join`], for callers that may not have read the clock.
     pub(crate) fn join_at<F>(
         &self,
         key: K,
@@ -135,8 +135,13 @@ where
         let SingleFlightSettings { waiters_max, forget_after } = self.0.settings;
         let hash = self.0.hash(&key);
         let shard_at = shard_of(hash);
-        let joined =
-            |at, number| Joined { table: Arc::clone(&self.0), shard_at, at, number, over: false };
+        let joined = |at, number| Joined {
+            table: Arc::clone(&self.0),
+            shard_at,
+            at,
+            number,
+            finished: false,
+        };
         let mut shard = self.0.shard(shard_at);
         if let Some(at) = shard.find(hash, &key)
             && let Some(flight) = shard.flight(at)
@@ -155,34 +160,35 @@ where
         Ok(joined(at, 0))
     }
 
-    /// Stops the present flight of `key` from being joined, as after a write that its answer would not show.
+    /// Stops the current flight of `key` from being joined, for example after a write that its result would not
+    /// reflect.
     pub fn forget(&self, key: &K) {
         let hash = self.0.hash(key);
         self.0.shard(shard_of(hash)).forget(hash, key);
     }
 
-    /// How many flights are under way.
+    /// The number of flights that can be joined.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.shards.iter().map(|shard| locked(shard).len()).sum()
     }
 
-    /// Whether none is.
+    /// Whether no flight can be joined.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// One caller's part in a flight: a future of the answer. Dropping it leaves the flight.
+/// One caller's membership in a flight: a future of the result. Dropping it leaves the flight.
 #[must_use = "a flight is driven by those who wait for it"]
 pub struct Joined<K: Eq + Hash, V> {
     table: Arc<Table<K, V>>,
     shard_at: usize,
     at: usize,
     number: u64,
-    /// Whether it has its answer, and no part in the flight any more.
-    over: bool,
+    /// Whether this waiter has its result or has left the flight.
+    finished: bool,
 }
 
 impl<K: Eq + Hash, V> Joined<K, V> {
@@ -192,7 +198,7 @@ impl<K: Eq + Hash, V> Joined<K, V> {
         self.number == 0
     }
 
-    /// A waiter that wants no answer: spawned, it carries the flight to its end even if all other waiters leave.
+    /// A waiter that discards the result. Spawned, it drives the flight to its end even if all other waiters leave.
     pub fn keeper(&self) -> impl Future<Output = ()> + use<K, V>
     where
         K: Send + Sync + 'static,
@@ -200,13 +206,13 @@ impl<K: Eq + Hash, V> Joined<K, V> {
     {
         let (table, shard_at, at) = (Arc::clone(&self.table), self.shard_at, self.at);
         let mut shard = self.shard();
-        let flight = if self.over { None } else { shard.flight(at) };
+        let flight = if self.finished { None } else { shard.flight(at) };
         let number = flight.map(Flight::enter);
         drop(shard);
-        let kept = number.map(|number| Self { table, shard_at, at, number, over: false });
+        let keeper = number.map(|number| Self { table, shard_at, at, number, finished: false });
         async move {
-            if let Some(kept) = kept {
-                drop(kept.await);
+            if let Some(keeper) = keeper {
+                drop(keeper.await);
             }
         }
     }
@@ -215,9 +221,9 @@ impl<K: Eq + Hash, V> Joined<K, V> {
         self.table.shard(self.shard_at)
     }
 
-    /// Leaves the flight, and hands it on if it is the one who drives it.
+    /// Leaves the flight. If this waiter is the driver, another one takes over.
     fn leave(&mut self) {
-        if std::mem::replace(&mut self.over, true) {
+        if std::mem::replace(&mut self.finished, true) {
             return;
         }
         let mut shard = self.table.shard(self.shard_at);
@@ -230,15 +236,15 @@ impl<K: Eq + Hash, V> Joined<K, V> {
             drop((own, load));
             return;
         }
-        let mut heir = None;
+        let mut next_driver = None;
         if flight.driver.is_none_or(|driver| driver == self.number) {
             flight.driver = None;
-            // If none was polled yet, the first that is becomes the driver.
-            heir = flight.others.values().next().cloned();
+            // If no waiter was polled yet, the first to be polled becomes the driver.
+            next_driver = flight.others.values().next().cloned();
         }
         drop(shard);
         drop(own);
-        heir.into_iter().for_each(Waker::wake);
+        next_driver.into_iter().for_each(Waker::wake);
     }
 }
 
@@ -252,18 +258,18 @@ where
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         let mut shard = this.table.shard(this.shard_at);
-        // Polled after its end, it has lost its flight.
-        let flight = if this.over { None } else { shard.flight(this.at) };
+        // A future that is polled after completion has no flight any more.
+        let flight = if this.finished { None } else { shard.flight(this.at) };
         let Some(flight) = flight else { return Poll::Ready(Err(Lost)) };
-        let answer = match &flight.load {
-            Load::Done(answer) => Some(Ok(Arc::clone(answer))),
+        let result = match &flight.load {
+            Load::Done(result) => Some(Ok(Arc::clone(result))),
             Load::Lost => Some(Err(Lost)),
             Load::Waiting(_) | Load::Taken => None,
         };
-        if let Some(answer) = answer {
+        if let Some(result) = result {
             drop(shard);
             this.leave();
-            return Poll::Ready(answer.map(|answer| locked(&answer).clone()));
+            return Poll::Ready(result.map(|result| locked(&result).clone()));
         }
         if !flight.drives(this.number, context.waker()) {
             return Poll::Pending;
@@ -272,11 +278,11 @@ where
             return Poll::Pending;
         };
         drop(shard);
-        // From here until the load is put back or ends, unwinding means it is lost.
-        let mut fallen = PanicGuard(Some(this));
+        // From here until the load is put back or ends, a panic marks it as lost.
+        let mut panic_guard = PanicGuard(Some(this));
         let polled = load.as_mut().poll(context);
-        let Some(this) = fallen.0.take() else { return Poll::Pending };
-        let Poll::Ready(answer) = polled else {
+        let Some(this) = panic_guard.0.take() else { return Poll::Pending };
+        let Poll::Ready(result) = polled else {
             if let Some(flight) = this.shard().flight(this.at) {
                 flight.load = Load::Waiting(load);
                 flight.started.get_or_insert_with(|| this.table.now());
@@ -284,22 +290,22 @@ where
             return Poll::Pending;
         };
         drop(load);
-        Poll::Ready(Ok(this.end(answer)))
+        Poll::Ready(Ok(this.end(result)))
     }
 }
 
 impl<K: Eq + Hash, V: Clone> Joined<K, V> {
-    /// The driver has the answer. Without other waiters that was all.
-    fn end(&mut self, answer: V) -> V {
+    /// Ends the flight with the driver's result, which is shared only if there are other waiters.
+    fn end(&mut self, result: V) -> V {
         let mut shard = self.table.shard(self.shard_at);
-        self.over = true;
-        let Some(flight) = shard.flight(self.at) else { return answer };
+        self.finished = true;
+        let Some(flight) = shard.flight(self.at) else { return result };
         flight.waiting -= 1;
         if flight.waiting == 0 {
             shard.clear(self.at);
-            return answer;
+            return result;
         }
-        let shared = Arc::new(Mutex::new(answer));
+        let shared = Arc::new(Mutex::new(result));
         let others = shard.end(self.at, Load::Done(Arc::clone(&shared)));
         drop(shard);
         others.into_values().for_each(Waker::wake);

@@ -1,8 +1,8 @@
 //! Hedged requests: a second copy of a call that takes longer than usual.
 //!
-//! When an attempt has not ended after a delay, another one goes to another endpoint, and whichever ends well first wins;
-//! the loser is dropped. The delay is a percentile of what attempts take: with `max_extra` of 5 %, the time that 95 %
-//! of them stay below, so in normal times 5 % of the calls get a copy.
+//! When an attempt has not ended after a delay, a second one goes to another endpoint, and the first to succeed wins;
+//! the loser is dropped. The delay is a percentile of the attempts' latency: with a `max_extra` of 5 % the 95th, so in
+//! normal times 5 % of the calls get a hedge.
 //!
 //! ```text
 //!   attempt 1  |----------------------------x  dropped
@@ -19,8 +19,8 @@
 //! - the target's common budget has one too ([`crate::Budget`]), and the call has attempts left;
 //! - the breaker is closed, and a permit is there at once: a hedge never queues.
 //!
-//! No token means no hedge; the first attempt goes on undisturbed. What attempts take is recorded for answers, timeouts
-//! and losers (how long they had been under way), not for failures: quick ones would pull the percentile down.
+//! Without a token there is no hedge, and the first attempt continues. Latency is recorded for responses, timeouts and
+//! losers (their time in flight), not for failures: fast failures would lower the percentile.
 //!
 //! Sources: Dean and Barroso, "The Tail at Scale", 2013; Finagle's `BackupRequestFilter` for percentile and budget.
 
@@ -28,7 +28,7 @@ use crate::{BudgetSettings, Percentiles, TRACKED_MAX};
 use outrigger_kernel::Mono;
 use std::time::Duration;
 
-/// When a call gets a second copy.
+/// The settings of hedged requests.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -45,13 +45,13 @@ use std::time::Duration;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HedgeSettings {
-    /// The most extra load, as a share of the calls; held within 0.001 and 0.5.
+    /// The maximum extra load, as a share of the calls; clamped to 0.001..=0.5.
     pub max_extra: f64,
     /// The shortest delay.
     pub min_delay: Duration,
-    /// A fixed delay in place of the percentile. The budget holds all the same.
+    /// A fixed delay in place of the percentile. The budget still applies.
     pub fixed_delay: Option<Duration>,
-    /// How many samples it takes before there are hedges; with a fixed delay, none.
+    /// The number of latency samples needed before hedging begins; not used with a fixed delay.
     pub warm_up: u64,
 }
 
@@ -71,7 +71,7 @@ impl HedgeSettings {
         if self.max_extra.is_nan() { 0.05 } else { self.max_extra.clamp(0.001, 0.5) }
     }
 
-    /// After how long an attempt gets a hedge; `None` while that is not known.
+    /// The delay after which an attempt gets a hedge; `None` while the percentile is unknown.
     #[must_use]
     pub fn delay(&self, seen: &Percentiles, now: Mono) -> Option<Duration> {
         if let Some(fixed) = self.fixed_delay {
@@ -84,13 +84,13 @@ impl HedgeSettings {
         (usual < TRACKED_MAX).then(|| usual.max(self.min_delay))
     }
 
-    /// The budget of its own.
+    /// The settings of the hedges' own budget.
     #[must_use]
     pub fn budget(&self) -> BudgetSettings {
         BudgetSettings {
             share: self.extra(),
             floor_per_second: 0,
-            // The common budget bounds how many are under way.
+            // The common budget bounds the hedges in flight.
             concurrent_share: 1.0,
             concurrent_floor: u32::MAX,
             ..BudgetSettings::default()
@@ -106,7 +106,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn no_delay_without_knowledge() {
+    fn no_hedge_while_the_percentile_is_unknown() {
         let (hedge, now) = (HedgeSettings::default(), Mono(0));
         let seen = Percentiles::new(Duration::from_secs(10), 5);
         for sample in 0..99 {
@@ -115,7 +115,7 @@ mod tests {
         }
         seen.record(Duration::from_micros(3), now);
         assert_eq!(hedge.delay(&seen, now), Some(hedge.min_delay));
-        // Too long to know how long.
+        // Latencies beyond the tracked range.
         for _ in 0..900 {
             seen.record(TRACKED_MAX, now);
         }

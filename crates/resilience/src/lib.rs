@@ -7,7 +7,7 @@
 //! ```text
 //!   deadline ( rate limit ( throttle ( retry + hedge ( breaker ( bulkhead ( pick ( timeout ( call ) ) ) ) ) ) ) )
 //!                                        |               |                          |
-//!                                        |               |   a timed out or cancelled attempt is dropped, and is heard of
+//!                                        |               |   a timed out or cancelled attempt is dropped, and is recorded
 //!                                        |               an open breaker ends the retrying: the next one would fail too
 //!                                        one count and one budget for all attempts; none that could not end in time
 //! ```
@@ -18,32 +18,32 @@
 //!
 //! | part | file | decides |
 //! |---|---|---|
-//! | [`CallContext`] | `context.rs` | nothing: it is what a call brings along and hands on |
+//! | [`CallContext`] | `context.rs` | nothing: it carries deadline, criticality and idempotency |
 //! | [`Retry`], [`Restraint`], [`Matching`] | `retry.rs`, `matching.rs` | whether a failure is worth another attempt |
-//! | [`Backoff`] | `backoff.rs` | how long to wait before it |
-//! | [`Budget`] | `budget.rs` | whether there have been too many of them |
+//! | [`Backoff`] | `backoff.rs` | how long to wait before a retry |
+//! | [`Budget`] | `budget.rs` | whether there have been too many retries and hedges |
 //! | [`HedgeSettings`] | `hedge.rs` | when a slow attempt gets a hedge |
-//! | [`Attempts`] | `attempts.rs` | what follows when: the one count of retries and hedges |
+//! | [`Attempts`] | `attempts.rs` | when the next attempt begins, with one count for retries and hedges |
 //! | [`AdaptiveTimeout`] | `timeout.rs` | how long an attempt may take |
 //! | [`Breaker`], [`Breakers`] | `breaker.rs`, `breakers.rs` | whether a call may be tried at all |
-//! | [`Bulkhead`], [`AdaptiveLimit`] | `bulkhead/`, `limit/`, `shed/` | how many may be under way, and who waits or goes without |
+//! | [`Bulkhead`], [`AdaptiveLimit`] | `bulkhead/`, `limit/`, `shed/` | how many calls may be in flight, and which wait or are shed |
 //! | [`Throttle`] | `throttle.rs` | whether a call is worth sending |
-//! | [`RateLimiter`], [`KeyedRateLimiter`] | `rate/` | how many there may be in a time |
+//! | [`RateLimiter`], [`KeyedRateLimiter`] | `rate/` | how many calls are allowed per period |
 //! | [`ShuffleShard`] | `shard.rs` | which tenants share which cells |
 //! | [`Balancer`] | `balance/` | which endpoint gets an attempt |
-//! | [`SingleFlight`] | `flight.rs` | whether a call is made or waits for the same one under way |
-//! | [`Policy`], [`PolicyState`] | `policy.rs`, `state.rs` | which of the parts a call goes through, and what they know |
+//! | [`SingleFlight`] | `flight.rs` | whether a call is made or waits for an equal call in flight |
+//! | [`Policy`], [`PolicyState`] | `policy.rs`, `state.rs` | which of the parts a call goes through, and their state |
 //! | [`Stack`], [`run`] | `stack/`, `drive.rs` | in which order |
-//! | [`Percentiles`], [`CachedDuration`] | `percentile.rs` | nothing: they say what calls took lately |
-//! | [`Watch`], [`reason`] | `watch.rs`, `reason.rs` | nothing: they are told what the others do, and in which words |
+//! | [`Percentiles`], [`CachedDuration`] | `percentile.rs` | nothing: they report recent latencies |
+//! | [`Watch`], [`reason`] | `watch.rs`, `reason.rs` | nothing: they report the other parts' decisions |
 //!
 //! For programs built from layers of `tower` there is one for the whole policy and one for each part, in `layers`. A part alone
 //! costs less there than in the stack.
 //!
 //! The invariant: no decision depends on anything but the arguments given and the outcomes recorded.
 //!
-//! It is not: a client, or a place where status codes get their meaning. The caller says with a [`Class`] (or, knowing
-//! more, a [`Report`]) what an answer means.
+//! The crate is not a client and gives no meaning to status codes. The caller classifies each outcome with a [`Class`]
+//! (or, in more detail, a [`Report`]).
 //!
 //! ```
 //! use outrigger_kernel::{Deadline, TokioWorld};

@@ -1,6 +1,6 @@
 //! Which statuses are worth a retry: comma lists of codes and ranges, `429,500-599`.
 //!
-//! Nothing given means all of them. HTTP statuses lie in 100-599, gRPC codes in 0-16.
+//! An empty list matches all statuses. HTTP statuses lie in 100-599, gRPC codes in 0-16.
 
 use crate::Class;
 use std::ops::RangeInclusive;
@@ -27,23 +27,23 @@ pub struct Matching {
     pub grpc: Option<Vec<RangeInclusive<u16>>>,
 }
 
-/// What is wrong with a list of statuses.
+/// An error in a list of statuses.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MatchingError {
-    /// An entry (or one end of it) is no number.
+    /// An entry, or one end of a range, is not a number.
     #[error("{list}: {entry:?}: {number:?} is not a number")]
     NotANumber {
-        /// Which list.
+        /// The name of the list.
         list: &'static str,
         /// The entry.
         entry: String,
-        /// The part of it.
+        /// The part of the entry that is not a number.
         number: String,
     },
     /// An entry names a code that the protocol does not have.
     #[error("{list}: {entry:?}: {code} is not within {min}-{max}")]
     OutOfBounds {
-        /// Which list.
+        /// The name of the list.
         list: &'static str,
         /// The entry.
         entry: String,
@@ -57,15 +57,15 @@ pub enum MatchingError {
     /// A range ends before it starts.
     #[error("{list}: {entry:?}: the range ends before it starts")]
     Backwards {
-        /// Which list.
+        /// The name of the list.
         list: &'static str,
         /// The entry.
         entry: String,
     },
-    /// A list of nothing but commas; it would switch retrying off, which is said elsewhere.
+    /// The list has only commas. That would disable retries, for which there is another setting.
     #[error("{list}: {text:?} names no status")]
     Empty {
-        /// Which list.
+        /// The name of the list.
         list: &'static str,
         /// The list.
         text: String,
@@ -78,8 +78,8 @@ const TROUBLE_HTTP: [RangeInclusive<u16>; 4] = [408..=408, 429..=429, 500..=500,
 const TROUBLE_GRPC: [RangeInclusive<u16>; 5] = [2..=2, 4..=4, 8..=8, 10..=10, 13..=14];
 
 impl Class {
-    /// Whether a status tells of trouble at the callee, rather than of something wrong with what was asked: HTTP 408, 429,
-    /// 500 and 502-504, gRPC 2, 4, 8, 10, 13 and 14.
+    /// Whether the class indicates a fault or overload of the callee rather than a bad request: HTTP 408, 429, 500 and
+    /// 502-504, gRPC 2, 4, 8, 10, 13 and 14.
     #[must_use]
     pub fn is_trouble(self) -> bool {
         match self {
@@ -92,7 +92,7 @@ impl Class {
 }
 
 impl Matching {
-    /// The statuses that tell of trouble at the callee ([`Class::is_trouble`]).
+    /// The statuses that indicate a fault or overload of the callee ([`Class::is_trouble`]).
     #[must_use]
     pub fn trouble() -> Self {
         Self { http: Some(TROUBLE_HTTP.to_vec()), grpc: Some(TROUBLE_GRPC.to_vec()) }
@@ -172,7 +172,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn refusals_say_what_is_wrong() {
+    fn errors_name_the_invalid_entry() {
         let cases = [
             ("abc", "", "HTTP statuses: \"abc\": \"abc\" is not a number"),
             ("200,+5", "", "HTTP statuses: \"+5\": \"+5\" is not a number"),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_given_means_everything() {
+    fn an_empty_list_matches_all_statuses() {
         let matching = Matching::parse(" ", "").unwrap();
         assert_eq!(matching, Matching::default());
         assert!(matching.has(Class::Http(404)) && matching.has(Class::Grpc(5)));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_apart_and_commas_forgiven() {
+    fn lists_are_independent_and_extra_commas_ignored() {
         let matching = Matching::parse(" 429 , 500 - 502,", "1-4,8-11,14").unwrap();
         assert!(matching.has(Class::Http(501)) && matching.has(Class::Http(429)));
         assert!(!matching.has(Class::Http(503)) && !matching.has(Class::Grpc(12)));
@@ -213,7 +213,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agrees_with_the_naive_reading(ranges in proptest::collection::vec((100_u16..=599, 0_u16..50), 1..5), code in 100_u16..=599) {
+        fn agrees_with_a_naive_implementation(ranges in proptest::collection::vec((100_u16..=599, 0_u16..50), 1..5), code in 100_u16..=599) {
             let text: Vec<String> = ranges.iter().map(|(from, more)| format!("{from}-{}", (from + more).min(599))).collect();
             let naive = ranges.iter().any(|(from, more)| (*from..=from + more).contains(&code));
             let matching = Matching::parse(&text.join(","), "").unwrap();
@@ -221,7 +221,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in "[0-9, -]{0,12}") {
+        fn any_text_is_parsed_or_rejected(text in "[0-9, -]{0,12}") {
             if let Ok(matching) = Matching::parse(&text, "") {
                 prop_assert_eq!(matching.http.is_none(), text.trim().is_empty());
             }

@@ -13,10 +13,10 @@
 //! | | |
 //! |---|---|
 //! | resolution | 1.024 us (everything shorter counts as that) |
-//! | longest told apart | [`TRACKED_MAX`], about 137 s (everything longer counts as that) |
+//! | longest tracked | [`TRACKED_MAX`], about 137 s (everything longer counts as that) |
 //! | error | 0 to +6.25 % |
 //! | memory | 1.7 KiB a slot, allocated once |
-//! | cost | recording: two loads and one atomic addition; asking: a walk over all counts, so keep the answer ([`CachedDuration`]) |
+//! | cost | recording: two loads and one atomic addition; a query: a scan of all counts, so cache the result ([`CachedDuration`]) |
 //!
 //! Nothing locks. Two threads that meet while a slot is being emptied may lose a few counts of that instant, which a
 //! percentile does not notice. The buckets are those of Gil Tene's HdrHistogram, with powers of two; the ring is that of
@@ -38,9 +38,9 @@ const LOW_BITS: u32 = 10;
 const HIGH_BITS: u32 = 37;
 /// How many buckets there are.
 const BUCKETS: usize = (HIGH_BITS - LOW_BITS) as usize * FINE;
-/// The longest latency told apart from longer ones; a percentile of this says "too long to know".
+/// The longest latency that is tracked; a percentile with this value may be any longer.
 pub const TRACKED_MAX: Duration = Duration::from_nanos(1 << HIGH_BITS);
-/// Most slots of a window.
+/// The maximum number of slots of a window.
 const SLOTS_MAX: usize = 64;
 
 /// Percentiles of latencies over a sliding window.
@@ -66,7 +66,7 @@ pub struct Percentiles {
 }
 
 struct Slot {
-    /// Which slice of time it holds, from 1; 0 for none yet.
+    /// The number of the time slice that the slot holds, from 1; 0 for none yet.
     epoch: AtomicU64,
     counts: [AtomicU32; BUCKETS],
 }
@@ -94,7 +94,7 @@ impl Percentiles {
         let held = slot.epoch.load(Ordering::Acquire);
         if held != epoch {
             if held > epoch {
-                // Recorded with a reading of the clock from a whole window ago: of no use any more.
+                // The clock reading is a whole window old: discard the sample.
                 return;
             }
             slot.begin(held, epoch);
@@ -102,13 +102,13 @@ impl Percentiles {
         slot.counts[bucket(took)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The latency that the share `p` (0 to 1) of the window's calls did not exceed; `None` without any.
+    /// The latency that the share `p` (0 to 1) of the window's calls did not exceed; `None` if the window is empty.
     #[must_use]
     pub fn percentile(&self, p: f64, now: Mono) -> Option<Duration> {
         self.counts(now).percentile(p)
     }
 
-    /// What the window holds.
+    /// The histogram of the window.
     pub(crate) fn counts(&self, now: Mono) -> Histogram {
         let mut sums = [0; BUCKETS];
         for slot in self.live(now) {
@@ -140,7 +140,7 @@ impl Percentiles {
     }
 }
 
-/// How many latencies there were, by bucket.
+/// The number of latencies in each bucket.
 pub(crate) struct Histogram([u64; BUCKETS]);
 
 impl Histogram {
@@ -148,7 +148,7 @@ impl Histogram {
         self.0.iter().sum()
     }
 
-    /// Takes out what is counted elsewhere as well.
+    /// Subtracts another histogram.
     pub(crate) fn without(mut self, others: &Self) -> Self {
         for (count, other) in self.0.iter_mut().zip(&others.0) {
             *count = count.saturating_sub(*other);
@@ -169,10 +169,10 @@ impl Histogram {
 }
 
 impl Slot {
-    /// Makes an old slot one of `epoch`, unless another thread just did.
+    /// Resets an old slot for `epoch`, unless another thread just did.
     #[cold]
     fn begin(&self, held: u64, epoch: u64) {
-        // Emptied before it is named anew: a reader that sees the new name sees no old counts.
+        // Clear the counts before storing the epoch, so that a reader that sees the new epoch sees no old counts.
         if self.epoch.compare_exchange(held, 0, Ordering::AcqRel, Ordering::Relaxed).is_err() {
             return;
         }
@@ -194,7 +194,7 @@ impl fmt::Debug for Percentiles {
     }
 }
 
-/// Which of `total` samples in order the share `p` names, from 1.
+/// The position of the percentile `p` among `total` sorted samples, from 1.
 fn rank(p: f64, total: u64) -> u64 {
     let p = if p.is_nan() { 1.0 } else { p.clamp(0.0, 1.0) };
     #[expect(clippy::cast_precision_loss, reason = "counts of one window stay far below 2^53")]
@@ -228,53 +228,53 @@ fn upper_edge(index: usize) -> Duration {
     Duration::from_nanos((1 << power) + step * (index % FINE + 1) as u64)
 }
 
-/// A value worked out now and then, and kept in between: one word, no lock.
+/// A duration that is recomputed periodically and cached in between, without a lock.
 ///
-/// The thread that finds it too old works it out, while the others go on with the old one.
+/// The thread that finds the value expired recomputes it, while the others continue with the old value.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
 /// use outrigger_resilience::CachedDuration;
 /// use std::time::Duration;
 ///
-/// let memo = CachedDuration::new(Duration::from_secs(1));
+/// let cached = CachedDuration::new(Duration::from_secs(1));
 /// let second = Duration::from_secs(1);
-/// assert_eq!(memo.get(Mono(0), || Some(second)), Some(second));
-/// assert_eq!(memo.get(Mono(5), || unreachable!()), Some(second), "kept");
-/// assert_eq!(memo.get(Mono(0).plus(second), || None), None, "worked out anew");
+/// assert_eq!(cached.get(Mono(0), || Some(second)), Some(second));
+/// assert_eq!(cached.get(Mono(5), || unreachable!()), Some(second), "kept");
+/// assert_eq!(cached.get(Mono(0).plus(second), || None), None, "recomputed");
 /// ```
 #[derive(Debug)]
 pub struct CachedDuration {
     every_ns: u64,
-    /// When it is too old, in nanoseconds.
+    /// When the value expires, in nanoseconds.
     until: AtomicU64,
     /// The value in nanoseconds; 0 for none.
     value: AtomicU64,
 }
 
 impl CachedDuration {
-    /// A value that is worked out at most once `every` so often.
+    /// A value that is recomputed at most once per `every`.
     #[must_use]
     pub fn new(every: Duration) -> Self {
         let every_ns = u64::try_from(every.as_nanos()).unwrap_or(u64::MAX);
         Self { every_ns, until: AtomicU64::new(0), value: AtomicU64::new(0) }
     }
 
-    /// The value, from `work_out` if what is kept is too old at `now`.
-    pub fn get(&self, now: Mono, work_out: impl FnOnce() -> Option<Duration>) -> Option<Duration> {
+    /// The cached value, or the result of `compute` if the value has expired at `now`.
+    pub fn get(&self, now: Mono, compute: impl FnOnce() -> Option<Duration>) -> Option<Duration> {
         let until = self.until.load(Ordering::Relaxed);
         if now.0 >= until {
             let next = now.0.saturating_add(self.every_ns).max(1);
-            let mine =
+            let claimed =
                 self.until.compare_exchange(until, next, Ordering::Relaxed, Ordering::Relaxed);
-            if mine.is_ok() {
-                let value = work_out();
+            if claimed.is_ok() {
+                let value = compute();
                 self.value.store(value.map_or(0, as_ns), Ordering::Relaxed);
                 return value;
             }
         }
-        let kept = self.value.load(Ordering::Relaxed);
-        (kept > 0).then(|| Duration::from_nanos(kept))
+        let cached = self.value.load(Ordering::Relaxed);
+        (cached > 0).then(|| Duration::from_nanos(cached))
     }
 }
 
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_forgets_slot_by_slot() {
+    fn the_window_expires_slot_by_slot() {
         let seen = Percentiles::new(Duration::from_secs(5), 5);
         let at = |second: u64| Mono(second * 1_000_000_000);
         for second in 0..5 {
@@ -312,13 +312,13 @@ mod tests {
         assert_eq!(seen.count(at(6)), 3);
         seen.record(Duration::from_millis(9), at(20));
         assert_eq!(seen.count(at(20)), 1);
-        // A clock reading from before the window does no harm.
+        // A clock reading from before the window is ignored.
         seen.record(Duration::from_millis(9), at(0));
         assert_eq!(seen.count(at(20)), 1);
     }
 
     #[test]
-    fn odd_questions_have_answers() {
+    fn extreme_arguments_are_clamped() {
         let seen = Percentiles::new(Duration::ZERO, 0);
         assert_eq!(seen.percentile(0.5, Mono(0)), None);
         seen.record(Duration::MAX, Mono(u64::MAX));
@@ -328,9 +328,9 @@ mod tests {
     }
 
     #[test]
-    fn threads_count_together() {
+    fn concurrent_records_are_all_counted() {
         let seen = Percentiles::new(Duration::from_secs(1), 2);
-        // One before them, since counts may be lost while a slot begins.
+        // Record one first, since counts may be lost while a slot is reset.
         seen.record(Duration::ZERO, Mono(7));
         std::thread::scope(|scope| {
             for _ in 0..4 {
@@ -346,7 +346,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_percentile_is_never_short_and_little_too_long(
+        fn a_percentile_is_never_too_low_and_at_most_one_bucket_too_high(
             mut us in proptest::collection::vec(2_u64..50_000_000, 1..200),
             p in 0.0_f64..1.0,
         ) {

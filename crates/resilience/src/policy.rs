@@ -1,5 +1,5 @@
-//! A resilience policy as plain data: which parts a call goes through, with which settings. What the parts remember
-//! between calls is its state (`state.rs`), which outlives a call and is shared by all calls to one target.
+//! A resilience policy as plain data: which parts a call goes through, with which settings. The state of the parts
+//! (`state.rs`) outlives a call and is shared by all calls to one target.
 
 use crate::{
     AdaptiveTimeout, Algorithm, Backoff, BreakerSettings, BudgetSettings, BulkheadSettings,
@@ -7,57 +7,57 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// Which parts a call goes through; what is `None` is left out.
+/// The parts that a call goes through; a part that is `None` is left out.
 ///
-/// `timeout`, `retry` and `breaker` alone are a policy as the resource format knows it: every failure that matches is
-/// retried, without a budget, whatever the call is. The others make it one that can be on everywhere:
+/// `timeout`, `retry` and `breaker` alone are a policy as in the resource format: every matching failure is retried,
+/// without a budget, even if the call is not idempotent. The other parts make a policy safe to enable everywhere:
 /// [`Policy::recommended`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Policy {
-    /// How long one attempt may take. Zero counts as none.
+    /// The timeout of one attempt. Zero counts as none.
     pub timeout: Option<Duration>,
-    /// Whether failed attempts are repeated.
+    /// Retries of failed attempts.
     pub retry: Option<Retry>,
-    /// Whether a failing target is left alone for a while.
+    /// The circuit breaker.
     pub breaker: Option<BreakerSettings>,
-    /// How long the call may take altogether, whatever its caller grants.
+    /// The timeout of the whole call, even if the caller's deadline is later.
     pub overall: Option<Duration>,
-    /// How long reaching the target may take; applied by the code that connects.
+    /// The connect timeout; applied by the code that connects.
     pub connect: Option<Duration>,
-    /// Whether the timeout of attempts follows what they take. `timeout` holds until enough is known.
+    /// An attempt timeout that adapts to measured latency. `timeout` applies until there are enough samples.
     pub adaptive: Option<AdaptiveTimeout>,
-    /// Whether each attempt gets at most its equal part of the time that is left.
+    /// Whether each attempt gets at most an equal share of the remaining time.
     pub progressive: bool,
-    /// What a retry may not do.
+    /// Restrictions on retries.
     pub restraint: Option<Restraint>,
-    /// How many retries and hedges there may be in all.
+    /// The budget for retries and hedges.
     pub budget: Option<BudgetSettings>,
-    /// Whether a slow attempt gets a hedge.
+    /// Hedged requests for slow attempts.
     pub hedge: Option<HedgeSettings>,
-    /// How many attempts may be under way at once.
+    /// The limit on attempts in flight.
     pub bulkhead: Option<BulkheadSettings>,
-    /// How many calls there may be in a time.
+    /// The rate limit on calls.
     pub rate: Option<Quota>,
-    /// How they are counted.
+    /// The algorithm of the rate limit.
     pub algorithm: Algorithm,
-    /// Who decides that instead, where the limit is one for many nodes.
+    /// This node's share of a distributed rate limit, used in place of `rate`.
     pub share: Option<Arc<ShareHolder>>,
-    /// Whether calls are held back that the target would most likely refuse for overload.
+    /// Client-side throttling of calls that the target would most likely refuse for overload.
     pub throttle: Option<ThrottleSettings>,
 }
 
 impl Policy {
-    /// What holds where nothing is configured: no call without an end, retries only where they are safe and within a
-    /// budget.
+    /// The policy to use where none is configured: every call has a timeout, and retries happen only where they are
+    /// safe and within a budget.
     ///
     /// | | |
     /// |---|---|
     /// | overall, attempt, connect | 10 s, 2 s, 1 s |
-    /// | retries | 2, full jitter, 50 ms to 5 s, after no answer, 408, 429, 500, 502-504 and their gRPC kin |
+    /// | retries | 2, full jitter, 50 ms to 5 s, after no answer, 408, 429, 500, 502-504 and their gRPC equivalents |
     /// | restraint | [`Restraint::default`] |
     /// | budget | [`BudgetSettings::default`] |
     /// | breaker | [`BreakerSettings::recommended`] |
-    /// | bulkhead | [`BulkheadSettings::default`]: as many permits as the target turns out to manage |
+    /// | bulkhead | [`BulkheadSettings::default`]: an adaptive limit |
     /// | throttle | [`ThrottleSettings::default`] |
     ///
     /// ```
@@ -66,11 +66,11 @@ impl Policy {
     /// ```
     #[must_use]
     pub fn recommended() -> Self {
-        let (first, most) = (Duration::from_millis(50), Duration::from_secs(5));
+        let (first, max) = (Duration::from_millis(50), Duration::from_secs(5));
         Self {
             timeout: Some(Duration::from_secs(2)),
             retry: Some(Retry {
-                backoff: Backoff::FullJitter { base: first, max: most },
+                backoff: Backoff::FullJitter { base: first, max },
                 max_retries: Some(2),
                 matching: Matching::trouble(),
             }),
@@ -90,7 +90,7 @@ impl Policy {
         }
     }
 
-    /// Whether it leaves a call as it is.
+    /// Whether the policy has no effect on a call.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let Self {
@@ -122,7 +122,7 @@ impl Policy {
             && throttle.is_none()
     }
 
-    /// Whether what attempts take is of interest.
+    /// Whether the policy needs the latencies of attempts.
     pub(crate) fn measures(&self) -> bool {
         self.adaptive.is_some() || self.hedge.is_some() || self.restraint.is_some()
     }

@@ -1,17 +1,17 @@
 //! Retry policy: whether to try again, and when.
 //!
-//! [`Retry`] is how often, after what wait and after which failures. It takes every call for one that may be repeated.
-//! [`Restraint`] is what makes retries safe to have on by default:
+//! [`Retry`] sets the number of retries, the backoff, and the failures to retry. It treats every call as idempotent.
+//! [`Restraint`] makes retries safe to enable by default:
 //!
 //! | rule | why |
 //! |---|---|
-//! | only what was not sent, or may be repeated | an order is not placed twice |
-//! | a callee that says "do not" is believed | in a chain only the hop next to the failure retries: 1.1 attempts at the leaf, not 27 |
+//! | only requests that were not sent, or are idempotent | an order is not placed twice |
+//! | a callee that says "do not retry" is obeyed | in a chain only the hop next to the failure retries: 1.1 attempts at the leaf, not 27 |
 //! | a callee that says "later" is obeyed, up to `pushback_max` | it knows its load |
 //! | overload is waited out with a backoff of its own (1 s) | 50 ms later it is as overloaded as before |
-//! | a hedge is not retried | its call has another attempt under way |
+//! | a hedge is not retried | its call has another attempt in flight |
 //!
-//! Sources: gRPC A6 (pushback, what was not sent), AWS SDK retry behaviour of 2026 (two base delays), the site reliability
+//! Sources: gRPC A6 (pushback, unsent requests), AWS SDK retry behaviour of 2026 (two base delays), the site reliability
 //! handbook of Google ("overloaded; don't retry").
 
 use crate::{Backoff, CallContext, Class, Matching, Pushback, Reach, Report, reason};
@@ -19,8 +19,8 @@ use std::time::Duration;
 
 /// Whether to try again, and when.
 ///
-/// The default is the one of the resource format it is configured by: constant, 5 s, endless, any failure. An endless
-/// retry still ends at the caller's deadline.
+/// The default is that of the resource format: constant backoff of 5 s, unlimited retries, any failure. Unlimited
+/// retries still end at the caller's deadline.
 ///
 /// ```
 /// use outrigger_resilience::{Backoff, Class, Matching, Retry};
@@ -40,9 +40,9 @@ use std::time::Duration;
 pub struct Retry {
     /// How long to wait before each retry.
     pub backoff: Backoff,
-    /// How many retries follow the first attempt at most; `None` for endless.
+    /// The maximum number of retries after the first attempt; `None` for unlimited.
     pub max_retries: Option<u32>,
-    /// Which failures are worth one.
+    /// The failures that are retried.
     pub matching: Matching,
 }
 
@@ -57,8 +57,7 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// The wait before retry number `attempt` (from 1) after an attempt that ended in `class`; `None` when it is to be
-    /// the last.
+    /// The delay before retry number `attempt` (from 1) after an attempt that ended in `class`; `None` for no retry.
     #[must_use]
     pub fn next(&self, attempt: u32, class: Class, random: u64) -> Option<Duration> {
         let allowed = self.max_retries.is_none_or(|max| attempt <= max);
@@ -66,7 +65,7 @@ impl Retry {
     }
 }
 
-/// The rules that keep retries safe: what a retry may not do.
+/// The restrictions that keep retries safe.
 ///
 /// ```
 /// use outrigger_kernel::{Deadline, Mono};
@@ -83,7 +82,7 @@ impl Retry {
 pub struct Restraint {
     /// The backoff after an attempt that met overload.
     pub overloaded: Backoff,
-    /// The longest that a callee can make us wait; asked for more, the call ends at once.
+    /// The longest delay that a callee can ask for; if it asks for more, the call ends at once.
     pub pushback_max: Duration,
 }
 
@@ -100,7 +99,7 @@ impl Default for Restraint {
 }
 
 impl Restraint {
-    /// Why an attempt that ended so must not be followed by another one, if it must not.
+    /// The reason why an attempt that ended with `report` must not be retried, if there is one.
     #[must_use]
     pub fn forbids(&self, context: &CallContext, report: &Report) -> Option<&'static str> {
         if report.reach == Reach::Sent && !context.idempotency.repeatable() {

@@ -16,7 +16,7 @@ pub(crate) fn unit(random: u64) -> f64 {
     bits / 9_007_199_254_740_992.0
 }
 
-/// More random numbers out of one (`SplitMix64`).
+/// A `SplitMix64` generator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rng(pub(crate) u64);
 
@@ -26,7 +26,7 @@ impl Rng {
         mixed(self.0)
     }
 
-    /// Below `end`, which is not 0.
+    /// A random number below `end`, which must not be 0.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         // The high half of the product: as even as a remainder is, and no division.
         ((u128::from(self.next()) * u128::from(end)) >> 64) as u64

@@ -13,10 +13,10 @@
 
 use crate::rng::mixed;
 
-/// Most cells one tenant can have.
+/// The maximum number of cells of one tenant.
 pub const HAND_MAX: usize = 16;
 
-/// How hands are dealt.
+/// Assigns each tenant its hand of cells.
 ///
 /// ```
 /// use outrigger_resilience::ShuffleShard;
@@ -52,7 +52,7 @@ impl Hand {
 }
 
 impl ShuffleShard {
-    /// Hands of `size` cells (held within 1 and [`HAND_MAX`]). Nodes that must agree use the same seed.
+    /// Deals hands of `size` cells (clamped to between 1 and [`HAND_MAX`]). Nodes that must agree use the same seed.
     #[must_use]
     pub fn new(size: usize, seed: u64) -> Self {
         Self { size: size.clamp(1, HAND_MAX), seed }
@@ -102,7 +102,7 @@ pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {
     mixed(state ^ bytes.len() as u64)
 }
 
-/// The two halves of the product, laid over each other.
+/// The XOR of the two halves of the 128-bit product.
 fn folded(a: u64, b: u64) -> u64 {
     let product = u128::from(a) * u128::from(b);
     #[expect(clippy::cast_possible_truncation, reason = "the lower half is wanted")]
@@ -116,7 +116,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn few_share_a_whole_hand() {
+    fn few_tenants_share_a_whole_hand() {
         let shard = ShuffleShard::new(4, 11);
         let hands: Vec<_> =
             (0..2_000_u32).map(|tenant| shard.deal(&tenant.to_be_bytes(), 16)).collect();

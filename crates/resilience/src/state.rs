@@ -1,13 +1,13 @@
 //! Per-target state of a policy (breaker, budget, bulkhead, limits, latencies), and how it is carried over when the policy
 //! changes.
 //!
-//! Each part keeps its own state. When a policy is read anew, a part whose settings are still the same keeps what it
-//! knows: an edited timeout does not close an open breaker, and an edited breaker does not refill the retry budget.
-//! Calls under way go on with the state they began with.
+//! Each part keeps its own state. When a policy is reloaded, a part whose settings are unchanged keeps its state: an
+//! edited timeout does not close an open breaker, and an edited breaker does not refill the retry budget. Calls in
+//! flight continue with the state they began with.
 
 use crate::{
     AdaptiveTimeout, Breaker, Budget, Bulkhead, CachedDuration, HedgeSettings, Percentiles, Policy,
-    RateLimiter, Throttle, Watch, recent::Recent,
+    RateLimiter, Throttle, Watch, recent::LruMap,
 };
 use outrigger_kernel::Mono;
 use std::{
@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-/// What a policy remembers about one target. Clones share it.
+/// A policy's state for one target. Clones share it.
 ///
 /// ```
 /// use outrigger_resilience::{BreakerSettings, Policy, PolicyState};
@@ -43,13 +43,13 @@ pub struct PolicyState {
 }
 
 impl PolicyState {
-    /// The state of a target nothing is known about yet.
+    /// The initial state for `policy`.
     #[must_use]
     pub fn new(policy: &Policy) -> Self {
         Self::seeded(policy, 0)
     }
 
-    /// The same, with a seed for the random part of its breaker's open times; see [`Breaker::seeded`].
+    /// The initial state, with a seed for the jitter of the breaker's open times; see [`Breaker::seeded`].
     #[must_use]
     pub fn seeded(policy: &Policy, seed: u64) -> Self {
         Self {
@@ -74,14 +74,14 @@ impl PolicyState {
         Self { breaker, ..Self::default() }
     }
 
-    /// The same, with a breaker that is kept elsewhere: one for each method, say, where the rest is one for the target.
+    /// Uses a breaker that is kept elsewhere, for example one per method while the other parts are per target.
     #[must_use]
     pub fn breaking(mut self, breaker: Option<Breaker>) -> Self {
         self.breaker = breaker;
         self
     }
 
-    /// The same, with permits that are kept elsewhere: one cell of [`crate::CellBulkhead`], say.
+    /// Uses a bulkhead that is kept elsewhere, for example one cell of a [`crate::CellBulkhead`].
     #[must_use]
     pub fn with_bulkhead(mut self, bulkhead: Option<Bulkhead>) -> Self {
         self.bulkhead = bulkhead;
@@ -95,14 +95,14 @@ impl PolicyState {
         self.with_bulkhead(bulkhead)
     }
 
-    /// The same, with an observer of what the policy does.
+    /// Sets an observer of the policy's decisions.
     #[must_use]
     pub fn watched_by(mut self, watch: Arc<dyn Watch>) -> Self {
         self.watch = Some(watch);
         self
     }
 
-    /// The state for `new`, which takes the place of `old`: what is set as before is remembered as before.
+    /// The state for `new`, which replaces `old`: parts with unchanged settings keep their state.
     #[must_use]
     pub fn carried_over(&self, old: &Policy, new: &Policy) -> Self {
         let fresh = Self::seeded(new, self.seed);
@@ -141,7 +141,7 @@ impl PolicyState {
         self.budget.as_deref()
     }
 
-    /// The part of it that hedges may use up, if the policy has hedges.
+    /// The hedges' own budget, if the policy has hedges.
     #[must_use]
     #[inline]
     pub fn hedges(&self) -> Option<&Budget> {
@@ -155,21 +155,21 @@ impl PolicyState {
         self.bulkhead.as_ref()
     }
 
-    /// The limit of calls in a time, if the policy has one.
+    /// The rate limiter, if the policy has one.
     #[must_use]
     #[inline]
     pub fn rate(&self) -> Option<&RateLimiter> {
         self.rate.as_deref()
     }
 
-    /// What holds calls back, if the policy has it. It wants to know the level that answers tell ([`Throttle::told`]).
+    /// The throttle, if the policy has one. Pass it the shedding level from responses ([`Throttle::told`]).
     #[must_use]
     #[inline]
     pub fn throttle(&self) -> Option<&Throttle> {
         self.throttle.as_deref()
     }
 
-    /// What attempts take, if the policy asks.
+    /// The latencies of attempts, if the policy needs them.
     #[must_use]
     #[inline]
     pub fn latencies(&self) -> Option<&Latencies> {
@@ -177,81 +177,81 @@ impl PolicyState {
     }
 }
 
-/// What attempts at a target take, with the answers most asked for kept ready.
+/// The latencies of the attempts at a target, with cached values derived from them.
 #[derive(Debug)]
 pub struct Latencies {
     seen: Percentiles,
-    /// Those among them that were given up; made for the first one.
-    given_up: OnceLock<Percentiles>,
+    /// The subset of attempts that timed out; created for the first of them.
+    timed_out: OnceLock<Percentiles>,
     usual: CachedDuration,
     limit: CachedDuration,
     hedge: CachedDuration,
 }
 
-/// How many samples it takes to say what is usual.
+/// The minimum number of samples for a median.
 const USUAL_MIN: u64 = 20;
-/// How old an answer may be.
+/// How long a derived value is cached.
 const REFRESH: Duration = Duration::from_millis(500);
 const WINDOW: Duration = Duration::from_secs(30);
 const SLOTS: usize = 6;
 
 impl Default for Latencies {
     fn default() -> Self {
-        let memo = || CachedDuration::new(REFRESH);
+        let cached = || CachedDuration::new(REFRESH);
         Self {
             seen: Percentiles::new(WINDOW, SLOTS),
-            given_up: OnceLock::new(),
-            usual: memo(),
-            limit: memo(),
-            hedge: memo(),
+            timed_out: OnceLock::new(),
+            usual: cached(),
+            limit: cached(),
+            hedge: cached(),
         }
     }
 }
 
 impl Latencies {
-    /// All of them, of the last 30 s.
+    /// The latencies of all recorded attempts of the last 30 s.
     #[must_use]
     pub fn seen(&self) -> &Percentiles {
         &self.seen
     }
 
-    /// Counts an attempt that was not answered within `waited`.
+    /// Records an attempt that timed out after `waited`.
     #[cold]
     pub fn gave_up(&self, waited: Duration, now: Mono) {
         self.seen.record(waited, now);
-        self.given_up.get_or_init(|| Percentiles::new(WINDOW, SLOTS)).record(waited, now);
+        self.timed_out.get_or_init(|| Percentiles::new(WINDOW, SLOTS)).record(waited, now);
     }
 
-    /// What half of the attempts take that are answered. How long callers waited in vain says nothing of that, and would
-    /// keep them from asking a target that is back.
+    /// The median latency of the attempts that got a response. Timeouts are excluded, because they would keep callers
+    /// from trying a target that has recovered.
     #[must_use]
     #[inline]
     pub fn usual(&self, now: Mono) -> Option<Duration> {
         self.usual.get(now, || {
             let seen = self.seen.counts(now);
-            let answered = match self.given_up.get() {
-                Some(given_up) => seen.without(&given_up.counts(now)),
+            let answered = match self.timed_out.get() {
+                Some(timed_out) => seen.without(&timed_out.counts(now)),
                 None => seen,
             };
             (answered.total() >= USUAL_MIN).then(|| answered.percentile(0.5)).flatten()
         })
     }
 
-    /// What an attempt may take.
+    /// The adaptive timeout of an attempt.
     #[must_use]
     pub fn limit(&self, adaptive: &AdaptiveTimeout, now: Mono) -> Option<Duration> {
         self.limit.get(now, || adaptive.limit(&self.seen, now))
     }
 
-    /// After what an attempt gets a hedge.
+    /// The delay after which an attempt gets a hedge.
     #[must_use]
     pub fn hedge_delay(&self, hedge: &HedgeSettings, now: Mono) -> Option<Duration> {
         self.hedge.get(now, || hedge.delay(&self.seen, now))
     }
 }
 
-/// The states of policies by name, each carried over when its policy changes. Bounded in number: past the bound, those
-/// used longest ago are forgotten.
+/// The states of policies by name, each carried over when its policy changes. At capacity the least recently used
+/// states are evicted.
 ///
 /// ```
 /// use outrigger_resilience::{Policy, PolicyStates};
@@ -262,25 +262,25 @@ impl Latencies {
 /// ```
 pub struct PolicyStates {
     seed: u64,
-    known: Mutex<Recent<(Policy, PolicyState)>>,
+    known: Mutex<LruMap<(Policy, PolicyState)>>,
 }
 
 impl PolicyStates {
-    /// None yet, and at most `capacity` (at least one).
+    /// An empty registry for at most `capacity` states (at least one).
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        Self { seed: 0, known: Mutex::new(Recent::new(capacity)) }
+        Self { seed: 0, known: Mutex::new(LruMap::new(capacity)) }
     }
 
-    /// The same, with a seed for the random part of the breakers' open times; see [`Breaker::seeded`]. Each name has its
-    /// own, and with different seeds so has each process.
+    /// Sets the seed for the jitter of the breakers' open times; see [`Breaker::seeded`]. Each name gets its own
+    /// jitter, and with different seeds so does each process.
     #[must_use]
     pub fn seeded(mut self, seed: u64) -> Self {
         self.seed = seed;
         self
     }
 
-    /// The state of the policy called `name`, which reads `policy` now.
+    /// The state of the policy called `name`, whose current settings are `policy`.
     #[must_use]
     pub fn get(&self, name: &str, policy: &Policy) -> PolicyState {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
@@ -292,7 +292,7 @@ impl PolicyStates {
             return state.clone();
         }
         let state = PolicyState::seeded(policy, crate::shard::hash(self.seed, name.as_bytes()));
-        known.keep(name, (policy.clone(), state.clone()));
+        known.insert(name, (policy.clone(), state.clone()));
         state
     }
 }
@@ -312,7 +312,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn what_is_not_changed_is_not_forgotten() {
+    fn unchanged_parts_keep_their_state() {
         let states = PolicyStates::new(2);
         let policy = Policy::recommended();
         let before = states.get("orders", &policy);

@@ -1,7 +1,8 @@
 //! Client-side adaptive throttling: when the server refuses most calls for overload, most are not even sent.
 //!
-//! A refusal is cheap for the one who refuses, not free. At ten times its capacity a server that spends a twentieth of a
-//! call on each refusal has a little over half of itself left for work. So every caller counts, over two minutes,
+//! A refusal is cheap for the server, but not free. At ten times its capacity a server that spends a twentieth of a
+//! call on each refusal has a little over half of its capacity left for work. So every caller computes, over two
+//! minutes,
 //!
 //! ```text
 //!   p = (calls - K * accepted) / (calls + 1)         refused here with this probability, at most 90 %
@@ -10,12 +11,13 @@
 //! With K = 2 nothing happens until half of the calls are refused, and the server then sees about twice what it
 //! accepts: enough to notice when it has recovered.
 //!
-//! *Per criticality*: with one counter for all, what matters is held back because of the flood of what does not. Only
-//! refusals for overload count as not accepted (429, 503, `RESOURCE_EXHAUSTED`); an error is an answer. A call counts when
-//! it has ended, or was refused here: counted when it begins, the first ones would be taken for refused.
+//! The counts are *per criticality*: with one counter for all, a flood of unimportant calls would throttle important
+//! ones. Only refusals for overload count as not accepted (429, 503, `RESOURCE_EXHAUSTED`); other errors count as
+//! accepted. A call is counted when it ends or is throttled: counted at their start, the first calls would look
+//! refused.
 //!
-//! A server that sheds says from which rank on ([`crate::Bulkhead::level`]); a caller that was told ([`Throttle::told`])
-//! does not send what is below it for a second.
+//! A server that sheds load reports the lowest rank it admits ([`crate::Bulkhead::level`]); a caller that receives this
+//! level ([`Throttle::told`]) sends no calls below it for a second.
 //!
 //! Sources: "Handling overload" in Site Reliability Engineering (Google), there called adaptive throttling; levels told to
 //! callers as in DAGOR.
@@ -27,20 +29,20 @@ use std::{
     time::Duration,
 };
 
-/// How long a server's word on its level is believed.
+/// How long a level that the server reported stays valid.
 const LEVEL_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of client-side throttling.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ThrottleSettings {
-    /// K: how many calls to send for each that is accepted. Less wastes less of the server and notices its recovery
-    /// later. Held at or above 1.
+    /// K: how many calls to send for each accepted call; at least 1. A lower value wastes less of the server's capacity
+    /// and notices its recovery later.
     pub multiplier: f64,
-    /// What is looked back on.
+    /// The sliding window of the counts.
     pub window: Duration,
-    /// The largest share of calls that is refused here; held within 0 and 1. The rest looks whether it is over.
+    /// The largest share of calls that is throttled; clamped to 0..=1. The other calls probe for recovery.
     pub refused_max: f64,
-    /// Below this many calls in the window nothing is refused.
+    /// The minimum number of calls in the window for throttling to begin.
     pub calls_min: u32,
 }
 
@@ -61,7 +63,7 @@ pub enum Throttled {
     BelowLevel,
 }
 
-/// A caller's memory of what one target accepts.
+/// A client-side throttle for one target.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -81,7 +83,7 @@ pub enum Throttled {
 pub struct Throttle {
     settings: ThrottleSettings,
     classes: [LastTime; Criticality::COUNT],
-    /// From which rank on the other side accepts calls, and until when that holds.
+    /// The lowest rank that the server admits; valid until `level_until`.
     level: AtomicU64,
     level_until: AtomicU64,
 }
@@ -90,10 +92,10 @@ const CALL: u64 = 1;
 const ACCEPTED: u64 = 1 << 21;
 
 impl Throttle {
-    /// Nothing refused yet.
+    /// A throttle with no calls counted.
     #[must_use]
     pub fn new(mut settings: ThrottleSettings) -> Self {
-        // What is not a number counts as the least.
+        // `max` also turns NaN into the lower bound.
         settings.multiplier = settings.multiplier.max(1.0);
         settings.refused_max = settings.refused_max.max(0.0);
         settings.refused_max = settings.refused_max.min(1.0);
@@ -105,10 +107,10 @@ impl Throttle {
         }
     }
 
-    /// Whether a call of this rank is sent, given 64 random bits.
+    /// Decides whether a call of this rank is sent, given 64 random bits.
     ///
     /// # Errors
-    /// [`Throttled`] when it is not; that has been counted.
+    /// [`Throttled`] if the call is not sent; the caller need not record it.
     pub fn admit(&self, rank: Rank, random: u64, now: Mono) -> Result<(), Throttled> {
         if now.0 < self.level_until.load(Relaxed)
             && (rank.index() as u64) < self.level.load(Relaxed)
@@ -124,20 +126,20 @@ impl Throttle {
         Ok(())
     }
 
-    /// A call that was sent has ended: with any answer but a refusal for overload (`accepted`), or with one.
+    /// Records the end of a call that was sent; `accepted` is false for a refusal for overload.
     pub fn ended(&self, rank: Rank, accepted: bool, now: Mono) {
         if let Some(class) = self.classes.get(rank.criticality().index()) {
             class.count(if accepted { CALL | ACCEPTED } else { CALL }, now);
         }
     }
 
-    /// The server has said from which rank on it accepts calls; 0 for all.
+    /// Records the lowest rank that the server reports it admits; 0 for all.
     pub fn told(&self, level: u16, now: Mono) {
         self.level.store(level.into(), Relaxed);
         self.level_until.store(now.plus(LEVEL_AGE_MAX).0, Relaxed);
     }
 
-    /// The share of calls of a class that is refused here now.
+    /// The share of the calls of a criticality that is throttled at `now`.
     #[must_use]
     pub fn refused_share(&self, criticality: Criticality, now: Mono) -> f64 {
         self.classes.get(criticality.index()).map_or(0.0, |class| self.share(class, now))
@@ -146,11 +148,11 @@ impl Throttle {
     #[expect(clippy::cast_precision_loss, reason = "counts of two minutes")]
     fn share(&self, class: &LastTime, now: Mono) -> f64 {
         let sums = class.sums(now);
-        // Twice as many accepted as not: nearly always, and no division.
+        // Skip the division in the usual case: too few calls, or all accepted.
         if sums.calls < u64::from(self.settings.calls_min) || sums.calls == sums.failed {
             return 0.0;
         }
-        // The window's second counter holds the accepted ones here.
+        // The window's `failed` counter holds the accepted calls here.
         let (calls, accepted) = (sums.calls as f64, sums.failed as f64);
         let share = (calls - self.settings.multiplier * accepted) / (calls + 1.0);
         share.clamp(0.0, self.settings.refused_max)
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overloaded_one_gets_about_twice_what_it_accepts() {
+    fn an_overloaded_target_gets_about_twice_the_calls_it_accepts() {
         let throttle = Throttle::new(ThrottleSettings::default());
         let rank = Rank::default();
         offer(&throttle, rank, 0, 120, 150);
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_do_not_pay_for_each_other() {
+    fn criticalities_are_throttled_independently() {
         let throttle = Throttle::new(ThrottleSettings::default());
         let (crawl, page) =
             (Rank::new(Criticality::Sheddable, 1), Rank::new(Criticality::Critical, 1));
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_is_believed_for_a_second() {
+    fn a_reported_level_applies_for_a_second() {
         let throttle = Throttle::new(ThrottleSettings::default());
         let (low, high) =
             (Rank::new(Criticality::Critical, 10), Rank::new(Criticality::Critical, 90));

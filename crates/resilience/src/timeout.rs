@@ -1,23 +1,23 @@
 //! Attempt timeouts: fixed, adaptive and progressive.
 //!
-//! Three clocks, none of which replaces another:
+//! Three timeouts, none of which replaces another:
 //!
-//! | clock | bounds | default |
+//! | timeout | bounds | default |
 //! |---|---|---|
 //! | connect | finding and reaching the target; applied by the code that connects | 1 s |
-//! | attempt | one attempt, from being admitted to its last word | 2 s |
+//! | attempt | one attempt, from admission to the end of its response | 2 s |
 //! | overall | the call: queues, attempts, waits | 10 s |
 //!
-//! **Adaptive.** What an attempt may take can follow what attempts do take: `factor` times the latency that the share
-//! `1 - false_rate` of them stays below, held within `min` and `max`. The *false rate* is the share of attempts one is
-//! ready to give up although they would have come through; each of them is wasted work, and a retry. Until there are
-//! `warm_up` samples the fixed timeout holds.
+//! **Adaptive.** The attempt timeout can follow measured latency: `factor` times the latency that the share `1 -
+//! false_rate` of the attempts stays below, clamped to `min` and `max`. The *false rate* is the accepted share of
+//! attempts that time out although they would have succeeded; each is wasted work, and a retry. Until there are
+//! `warm_up` samples the fixed timeout applies.
 //!
-//! **Progressive.** With n attempts to go, one gets at most the n-th part of what is left of the call. A first attempt
-//! that hangs cannot eat the time of the others.
+//! **Progressive.** With n attempts to go, one gets at most 1/n of the call's remaining time, so a hanging first
+//! attempt cannot use up the time of the others.
 //!
-//! **Nothing in vain.** An attempt does not start when less is left than half of the attempts take (p50): more likely
-//! than not it could not finish.
+//! **No hopeless attempts.** An attempt does not start when less time is left than the median latency: more likely than
+//! not it could not finish.
 //!
 //! Source: Brooker, "Timeouts, retries and backoff with jitter", Amazon Builders' Library (the false rate).
 
@@ -25,7 +25,7 @@ use crate::{Percentiles, TRACKED_MAX};
 use outrigger_kernel::Mono;
 use std::time::Duration;
 
-/// An attempt timeout that follows what attempts take.
+/// An attempt timeout that adapts to measured latency.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -43,15 +43,15 @@ use std::time::Duration;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AdaptiveTimeout {
-    /// The share of attempts that may be given up in vain; held within 0.0001 and 0.5.
+    /// The accepted share of attempts that time out needlessly; clamped to 0.0001..=0.5.
     pub false_rate: f64,
-    /// How many times the percentile is granted; at least 1.
+    /// The timeout as a multiple of the percentile; at least 1.
     pub factor: f64,
     /// The shortest timeout.
     pub min: Duration,
-    /// The longest one.
+    /// The longest timeout.
     pub max: Duration,
-    /// How many samples it takes.
+    /// The number of samples needed before the timeout adapts.
     pub warm_up: u64,
 }
 
@@ -68,7 +68,7 @@ impl Default for AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    /// The timeout, once enough is known.
+    /// The timeout; `None` until there are enough samples.
     #[must_use]
     pub fn limit(&self, seen: &Percentiles, now: Mono) -> Option<Duration> {
         if seen.count(now) < self.warm_up.max(1) {
@@ -85,7 +85,7 @@ impl AdaptiveTimeout {
     }
 }
 
-/// What one of `left` attempts gets of `remaining`: at most an equal part of it. With 0 left to count, all of it.
+/// An equal share of `remaining` for each of `left` attempts; all of it if `left` is 0.
 ///
 /// ```
 /// use outrigger_resilience::share_of;
@@ -108,7 +108,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_share_given_up_in_vain_is_the_chosen_one() {
+    fn the_share_of_needless_timeouts_is_within_the_false_rate() {
         let seen = Percentiles::new(Duration::from_secs(10), 5);
         let adaptive =
             AdaptiveTimeout { false_rate: 0.02, factor: 1.0, ..AdaptiveTimeout::default() };
@@ -117,20 +117,20 @@ mod tests {
         }
         let limit = adaptive.limit(&seen, Mono(0)).unwrap();
         let given_up = (1..=10_000_u64).filter(|us| Duration::from_micros(us * 10) > limit).count();
-        // A percentile is told up to 6.25 % too high, and here that is most of the last two per cent.
+        // A percentile is up to 6.25 % too high, and here that covers most of the last two per cent.
         assert!(given_up <= 200, "{given_up}");
         assert!(limit <= Duration::from_millis(105));
     }
 
     #[test]
-    fn timeouts_that_are_recorded_let_it_grow_again() {
+    fn recorded_timeouts_let_the_timeout_grow_again() {
         let seen = Percentiles::new(Duration::from_secs(10), 5);
         let adaptive = AdaptiveTimeout { warm_up: 10, ..AdaptiveTimeout::default() };
         for _ in 0..100 {
             seen.record(Duration::from_millis(10), Mono(0));
         }
         let tight = adaptive.limit(&seen, Mono(0)).unwrap();
-        // Everything is ten times slower now: given up at the limit, which is what is recorded.
+        // Everything is ten times slower now: attempts time out at the limit, which is recorded as their latency.
         let mut limit = tight;
         for _ in 0..50 {
             seen.record(limit.min(Duration::from_millis(100)), Mono(0));

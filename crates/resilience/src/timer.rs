@@ -3,12 +3,12 @@
 use outrigger_kernel::{BoxFuture, Mono, World};
 use std::task::{Context, Poll};
 
-/// Fires at the instant it was last asked for.
+/// A timer that fires at the instant it was last polled with.
 #[derive(Default)]
 pub(crate) struct Timer(Option<(Mono, BoxFuture<'static, ()>)>);
 
 impl Timer {
-    /// Waits until `at`. The end of all time needs no timer.
+    /// Waits until `at`. The maximum instant means never and needs no timer.
     pub(crate) fn poll(&mut self, world: &dyn World, at: Mono, cx: &mut Context<'_>) -> Poll<()> {
         if at.0 == u64::MAX {
             return Poll::Pending;

@@ -11,53 +11,53 @@ pub enum Part {
     Timeout,
     /// The retry.
     Retry,
-    /// The breaker, and where it stands.
+    /// The breaker, with its phase.
     Breaker(Phase),
 }
 
-/// Observes what a policy does. Called often, so it must be quick.
+/// Observes a policy's decisions. Called often, so it must be fast.
 pub trait Watch: fmt::Debug + Send + Sync {
-    /// A call is under this part: timeout and retry once per call, the breaker once per attempt.
+    /// The part applies to a call: reported once per call for timeout and retry, once per attempt for the breaker.
     fn applied(&self, part: Part);
-    /// The part did something: cut an attempt off, made another one, came to stand elsewhere.
+    /// The part acted: an attempt timed out, a retry was scheduled, or the breaker changed its phase.
     fn activated(&self, part: Part);
-    /// A decision was made about a call that is not the usual one; see [`crate::reason`].
+    /// The policy made a decision other than simply passing the call; see [`crate::reason`].
     fn decided(&self, reason: &'static str) {
         let _ = reason;
     }
 }
 
-/// Watches a breaker between the beginning and the end of what it admitted.
+/// Reports a change of a breaker's phase between the beginning and the end of an attempt.
 #[derive(Clone, Copy, Debug)]
 pub struct BreakerWatch<'a> {
     watched: Option<(&'a dyn Watch, &'a Breaker)>,
-    stood: Phase,
+    phase_before: Phase,
 }
 
 impl<'a> BreakerWatch<'a> {
-    /// Begins, before the breaker is asked.
+    /// Begins watching. Call it before the breaker admits the attempt.
     #[must_use]
     #[inline]
     pub fn begin(watch: Option<&'a dyn Watch>, breaker: Option<&'a Breaker>, now: Mono) -> Self {
         let watched = watch.zip(breaker);
-        let stood = watched.map_or(Phase::Closed, |(_, breaker)| breaker.status(now).phase);
+        let phase_before = watched.map_or(Phase::Closed, |(_, breaker)| breaker.status(now).phase);
         if let Some((watch, _)) = watched {
-            watch.applied(Part::Breaker(stood));
+            watch.applied(Part::Breaker(phase_before));
         }
-        Self { watched, stood }
+        Self { watched, phase_before }
     }
 
-    /// Ends, after the breaker was told the outcome.
+    /// Ends watching. Call it after the outcome is recorded in the breaker.
     pub fn end(self, now: Mono) {
         let Some((watch, breaker)) = self.watched else { return };
-        let stands = breaker.status(now).phase;
-        if stands != self.stood {
-            watch.activated(Part::Breaker(stands));
+        let phase = breaker.status(now).phase;
+        if phase != self.phase_before {
+            watch.activated(Part::Breaker(phase));
         }
     }
 }
 
-/// Tells of what a policy holds against every call.
+/// Reports the parts of a policy that apply to every call.
 #[inline]
 pub(crate) fn begin(watch: Option<&Arc<dyn Watch>>, policy: &Policy) {
     let Some(watch) = watch else { return };

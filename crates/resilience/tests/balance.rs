@@ -95,13 +95,13 @@ fn run(fleet: &Fleet, settings: BalanceSettings, seed: u64) -> (Outcome, Balance
     balancer.update((0..fleet.replicas).map(endpoint), at(0.0));
     let mut random = Stream(seed);
     let mut events = BinaryHeap::new();
-    let mut happening: HashMap<u64, Event> = HashMap::new();
+    let mut scheduled: HashMap<u64, Event> = HashMap::new();
     let mut numbered = 0_u64;
     let mut schedule =
-        |when: f64, event: Event, events: &mut BinaryHeap<_>, happening: &mut HashMap<_, _>| {
+        |when: f64, event: Event, events: &mut BinaryHeap<_>, scheduled: &mut HashMap<_, _>| {
             numbered += 1;
             events.push(Reverse(((when * 1e9) as u64, numbered)));
-            happening.insert(numbered, event);
+            scheduled.insert(numbered, event);
         };
     let mut waiting: Vec<VecDeque<Call>> = (0..fleet.replicas).map(|_| VecDeque::new()).collect();
     let mut busy: Vec<VecDeque<(f64, Call)>> =
@@ -109,14 +109,14 @@ fn run(fleet: &Fleet, settings: BalanceSettings, seed: u64) -> (Outcome, Balance
     let seconds = fleet.seconds.ceil() as usize + 1;
     let mut outcome =
         Outcome { sent: vec![vec![0; seconds]; fleet.replicas], ..Outcome::default() };
-    schedule(0.0, Event::Arrival, &mut events, &mut happening);
+    schedule(0.0, Event::Arrival, &mut events, &mut scheduled);
     while let Some(Reverse((nanos, number))) = events.pop() {
         let now = nanos as f64 / 1e9;
-        let replica = match happening.remove(&number).expect("every event is known") {
+        let replica = match scheduled.remove(&number).expect("every event is known") {
             Event::Arrival => {
                 let next = now + random.exponential(1.0 / fleet.rate_per_s);
                 if next < fleet.seconds {
-                    schedule(next, Event::Arrival, &mut events, &mut happening);
+                    schedule(next, Event::Arrival, &mut events, &mut scheduled);
                 }
                 let pick = balancer
                     .pick(Ask::default(), at(now), random.next())
@@ -142,7 +142,7 @@ fn run(fleet: &Fleet, settings: BalanceSettings, seed: u64) -> (Outcome, Balance
             let Some(call) = waiting[replica].pop_front() else { break };
             let ends = now + random.lognormal(SERVICE_S) * (fleet.slowness)(replica, now);
             busy[replica].push_back((ends, call));
-            schedule(ends, Event::Done { replica }, &mut events, &mut happening);
+            schedule(ends, Event::Done { replica }, &mut events, &mut scheduled);
         }
         if now > fleet.seconds + 5.0 {
             break;
@@ -179,7 +179,7 @@ fn one_slow_replica_of_five_is_hardly_noticed() {
         assert!(p99 <= 1.5 * usual, "p99 {p99:.1} ms, healthy {usual:.1} ms, seed {seed}");
         assert_eq!(outcome.unfinished, 0);
 
-        // What has no eye for latency loses a fifth of the calls in the queue of the slow one.
+        // Strategies that ignore latency lose a fifth of the calls in the slow replica's queue.
         for strategy in [Strategy::RoundRobin, Strategy::Random] {
             let settings = BalanceSettings { outliers: None, ..by(strategy) };
             assert!(run(&slow, settings, seed).0.percentile_ms(0.99) > 10.0 * usual);
@@ -198,7 +198,7 @@ fn a_healed_replica_is_taken_back() {
 }
 
 #[test]
-fn without_an_eye_for_latency_the_slow_one_is_ejected() {
+fn round_robin_ejects_a_slow_replica() {
     let slow = five(|replica, now| if replica == 3 && now > 5.0 { 4.0 } else { 1.0 });
     let (outcome, balancer) = run(&slow, by(Strategy::RoundRobin), 5);
     assert!(balancer.totals().ejected_slow >= 1);
@@ -207,7 +207,7 @@ fn without_an_eye_for_latency_the_slow_one_is_ejected() {
 }
 
 #[test]
-fn one_of_ten_with_errors_is_out_within_two_intervals() {
+fn a_failing_replica_of_ten_is_ejected_within_two_intervals() {
     let fleet = Fleet {
         replicas: 10,
         rate_per_s: 1_000.0,
@@ -224,7 +224,7 @@ fn one_of_ten_with_errors_is_out_within_two_intervals() {
 
 #[test]
 fn hours_of_base_errors_eject_no_endpoint() {
-    // Two hours of ten-second intervals, each endpoint judged on some 100 calls.
+    // Two hours of ten-second intervals, with some 100 calls per endpoint in each.
     let settings = BalanceSettings {
         outliers: Some(OutlierSettings { consecutive_failures: 5, ..OutlierSettings::default() }),
         ..by(Strategy::RoundRobin)

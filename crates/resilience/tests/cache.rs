@@ -1,4 +1,4 @@
-//! Caching as a whole, in simulated time: how often the backend is asked, and who waits for it.
+//! Caching as a whole, in simulated time: how often the backend is called, and which readers wait for it.
 
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_resilience::cache::{
@@ -60,7 +60,7 @@ fn world(seed: u64) -> Arc<dyn World> {
     SimWorld::new(seed)
 }
 
-/// As many readers at once, each a task of its own; their answers and how long each waited.
+/// Runs `count` concurrent readers, each as its own task. Returns each result and how long the reader waited.
 async fn readers(
     world: &Arc<dyn World>,
     cache: &Cache,
@@ -94,13 +94,13 @@ async fn ten_thousand_readers_of_an_expired_entry_are_one_call() {
         cold.iter().all(|(answer, waited)| answer.as_ref().unwrap().value == 1 && *waited == LOAD)
     );
 
-    // Expired, and past the grace: all wait for one load.
+    // Expired, and past the stale period: all readers wait for one load.
     world.sleep(Duration::from_secs(20)).await;
     let expired = readers(&world, &cache, &backend, 10_000).await;
     assert_eq!(backend.calls.load(SeqCst), 2, "expired");
     assert!(expired.iter().all(|(answer, _)| answer.as_ref().unwrap().value == 2));
 
-    // Expired, within the grace: one load, and no reader waits for it.
+    // Expired, within the stale period: one load, and no reader waits for it.
     world.sleep(Duration::from_secs(12)).await;
     let graced = readers(&world, &cache, &backend, 10_000).await;
     assert!(
@@ -152,13 +152,13 @@ async fn when_the_backend_is_down_the_last_good_answer_serves() {
         );
     }
     assert_eq!(backend.calls.load(SeqCst), 2);
-    // For a moment no reader asks again, then one does.
+    // While the error is cached no reader calls the backend; then one does.
     readers(&world, &cache, &backend, 1_000).await;
     assert_eq!(backend.calls.load(SeqCst), 2);
     world.sleep(Duration::from_millis(101)).await;
     readers(&world, &cache, &backend, 1_000).await;
     assert_eq!(backend.calls.load(SeqCst), 3);
-    // In the end the truth.
+    // After the stale-on-error period the readers get the error.
     world.sleep(Duration::from_secs(60)).await;
     let answers = readers(&world, &cache, &backend, 100).await;
     assert!(answers.iter().all(|(answer, _)| *answer == Err(Missed::Failed("down"))));
@@ -168,7 +168,7 @@ async fn when_the_backend_is_down_the_last_good_answer_serves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_load_that_hangs_ends_in_time() {
+async fn a_hanging_load_times_out() {
     let settings = ReadThroughSettings { load_within: Duration::from_secs(2), ..settings() };
     let (world, backend, cache) = (world(4), Arc::<Backend>::default(), Cache::new(settings));
     backend.hangs.store(3_600, SeqCst);
@@ -182,14 +182,14 @@ async fn a_load_that_hangs_ends_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removal_voids_the_load_under_way() {
+async fn a_removal_invalidates_the_load_in_flight() {
     let (world, backend, cache) = (world(5), Arc::<Backend>::default(), Cache::new(settings()));
     let (own, early, load) = (Arc::clone(&world), cache.clone(), backend.load(&world));
     let (sender, reader) = tokio::sync::oneshot::channel();
     let task = async move { drop(sender.send(early.get(&own, "key", load).await)) };
     drop(world.spawn("reader", Box::pin(task)));
     world.sleep(LOAD / 2).await;
-    // The write that the load under way has not seen.
+    // A write that the load in flight has not seen.
     cache.remove(&"key");
     assert_eq!(reader.await.unwrap().unwrap().value, 1);
     assert!(cache.is_empty(), "what was loaded before the write is not kept after it");

@@ -21,15 +21,15 @@ use std::{
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// What goes wrong here.
+/// The error of the test services.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Down;
 
 /// A service made of a function, which counts its calls.
 #[derive(Clone)]
-struct Answers<F>(F, Arc<AtomicU32>);
+struct FnService<F>(F, Arc<AtomicU32>);
 
-impl<R, T, F> Service<R> for Answers<F>
+impl<R, T, F> Service<R> for FnService<F>
 where
     F: Fn(R, u32) -> BoxFuture<'static, Result<T, Down>>,
 {
@@ -63,7 +63,7 @@ fn world() -> Arc<dyn World> {
 async fn equal_requests_are_one_call() {
     let (world, calls) = (world(), Arc::<AtomicU32>::default());
     let own = Arc::clone(&world);
-    let slow = Answers(
+    let slow = FnService(
         move |request: u32, _| {
             let sleep = own.sleep(Duration::from_millis(100));
             let answer: BoxFuture<'static, Result<u32, Down>> = Box::pin(async move {
@@ -110,15 +110,17 @@ fn no_header<'a>(_: &'a u32, _: &str) -> Option<&'a str> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn faults_strike_and_stop() {
+async fn faults_are_injected_and_expire() {
     let (world, faults) = (world(), Arc::new(Faults::default()));
     let echo = |request: u32, _| -> BoxFuture<'static, Result<u32, Down>> {
         Box::pin(async move { Ok(request) })
     };
     let calls = Arc::<AtomicU32>::default();
-    let answer = |said: u32, plan: FaultPlan| if plan.corrupt.is_some() { said ^ 1 } else { said };
+    let answer = |response: u32, plan: FaultPlan| {
+        if plan.corrupt.is_some() { response ^ 1 } else { response }
+    };
     let layer = FaultLayer::new(Arc::clone(&world), Arc::clone(&faults), no_header, answer);
-    let mut service = layer.layer(Answers(echo, Arc::clone(&calls)));
+    let mut service = layer.layer(FnService(echo, Arc::clone(&calls)));
     assert_eq!(call(&mut service, 2).await, Ok(2));
 
     let start = |fault| {
@@ -142,7 +144,7 @@ async fn faults_strike_and_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_go_round_and_avoid_what_fails() {
+async fn round_robin_avoids_a_failing_endpoint() {
     let (world, balancer) = (
         world(),
         Balancer::new(BalanceSettings {
@@ -156,7 +158,7 @@ async fn requests_go_round_and_avoid_what_fails() {
     let endpoint = |n: usize| {
         let make: Make =
             Arc::new(move |(), _| Box::pin(async move { if n == 1 { Err(Down) } else { Ok(n) } }));
-        Endpoint::new(format!("e{n}"), Answers(move |r, c| make(r, c), Arc::clone(&counts[n])))
+        Endpoint::new(format!("e{n}"), FnService(move |r, c| make(r, c), Arc::clone(&counts[n])))
     };
     let verdict = |answer: &Result<usize, Down>| {
         Some(if answer.is_ok() { Verdict::Success } else { Verdict::Failure })
@@ -172,8 +174,8 @@ async fn requests_go_round_and_avoid_what_fails() {
     assert!(balancer.status(world.mono()).iter().all(|one| one.in_flight == 0));
 }
 
-/// An origin whose answers are set by the test, and what it was asked.
-type Asked = Arc<Mutex<Vec<Option<String>>>>;
+/// The `If-None-Match` header of each request that the origin received.
+type Received = Arc<Mutex<Vec<Option<String>>>>;
 
 fn origin(
     world: &Arc<dyn World>,
@@ -183,10 +185,10 @@ fn origin(
     + Clone
     + Send
     + 'static,
-    Asked,
+    Received,
 ) {
-    let (world, asked) = (Arc::clone(world), Asked::default());
-    let seen = Arc::clone(&asked);
+    let (world, received) = (Arc::clone(world), Received::default());
+    let seen = Arc::clone(&received);
     let origin = move |request: Request<()>, number: u32| {
         let tag = request
             .headers()
@@ -206,7 +208,7 @@ fn origin(
         });
         answer
     };
-    (Answers(origin, Arc::default()), asked)
+    (FnService(origin, Arc::default()), received)
 }
 
 fn get(headers: &[(&'static str, &str)]) -> Request<()> {
@@ -221,7 +223,7 @@ fn cache_layer(world: &Arc<dyn World>) -> CacheLayer<String, Down> {
     CacheLayer::new(Arc::clone(world), settings, String::len)
 }
 
-/// Status, body and age of the answers to as many equal requests at once.
+/// The status, body and age of the responses to `count` concurrent equal requests.
 async fn ask<S>(
     world: &Arc<dyn World>,
     service: &S,
@@ -253,9 +255,9 @@ where
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_asks_once_confirms_and_rescues() {
+async fn the_cache_loads_once_revalidates_and_serves_stale_on_error() {
     let world = world();
-    let (origin, asked) = origin(&world, |number, conditional| match (number, conditional) {
+    let (origin, received) = origin(&world, |number, conditional| match (number, conditional) {
         (1, false) => (200, "max-age=10, stale-if-error=60", "\"v1\""),
         (2, true) => (304, "max-age=10, stale-if-error=60", "\"v1\""),
         (3 | 4, true) => (0, "", ""),
@@ -264,7 +266,7 @@ async fn a_cache_asks_once_confirms_and_rescues() {
     let service = cache_layer(&world).layer(origin);
     let first = ask(&world, &service, 1_000, &[]).await;
     assert!(first.iter().all(|answer| *answer == (StatusCode::OK, "answer 1".to_owned(), 0)));
-    assert_eq!(asked.lock().unwrap().len(), 1, "one call for a thousand");
+    assert_eq!(received.lock().unwrap().len(), 1, "one call for a thousand");
     world.sleep(Duration::from_secs(5)).await;
     assert_eq!(ask(&world, &service, 1, &[]).await[0].2, 5);
     let has_it = ask(&world, &service, 1, &[("if-none-match", "\"v1\"")]).await;
@@ -273,18 +275,18 @@ async fn a_cache_asks_once_confirms_and_rescues() {
     world.sleep(Duration::from_secs(5)).await;
     let confirmed = ask(&world, &service, 100, &[]).await;
     assert!(confirmed.iter().all(|answer| *answer == (StatusCode::OK, "answer 1".to_owned(), 0)));
-    assert_eq!(*asked.lock().unwrap(), [None, Some("\"v1\"".to_owned())]);
+    assert_eq!(*received.lock().unwrap(), [None, Some("\"v1\"".to_owned())]);
 
     world.sleep(Duration::from_secs(20)).await;
     let rescued = ask(&world, &service, 100, &[]).await;
     assert!(rescued.iter().all(|answer| *answer == (StatusCode::OK, "answer 1".to_owned(), 20)));
-    assert_eq!(asked.lock().unwrap().len(), 3);
+    assert_eq!(received.lock().unwrap().len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_it_refreshes_no_call_waits() {
+async fn no_call_waits_during_a_background_refresh() {
     let world = world();
-    let (origin, asked) =
+    let (origin, received) =
         origin(&world, |_, _| (200, "max-age=10, stale-while-revalidate=30", "\"v\""));
     let service = cache_layer(&world).layer(origin);
     ask(&world, &service, 1, &[]).await;
@@ -294,20 +296,20 @@ async fn while_it_refreshes_no_call_waits() {
     assert!(stale.iter().all(|answer| answer.1 == "answer 1") && world.mono() == begun);
     world.sleep(Duration::from_secs(1)).await;
     assert_eq!(ask(&world, &service, 1, &[]).await[0].1, "answer 2");
-    assert_eq!(asked.lock().unwrap().len(), 2);
+    assert_eq!(received.lock().unwrap().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_not_be_shared_is_sent_for_each() {
+async fn private_responses_are_not_shared_between_waiters() {
     let world = world();
-    let (origin, asked) = origin(&world, |_, _| (200, "private, max-age=10", "\"v\""));
+    let (origin, received) = origin(&world, |_, _| (200, "private, max-age=10", "\"v\""));
     let service = cache_layer(&world).layer(origin);
     let answers = ask(&world, &service, 5, &[]).await;
     let mut bodies: Vec<&str> = answers.iter().map(|answer| answer.1.as_str()).collect();
     bodies.sort_unstable();
     bodies.dedup();
     assert_eq!(
-        (bodies.len(), asked.lock().unwrap().len()),
+        (bodies.len(), received.lock().unwrap().len()),
         (5, 5),
         "each has an answer of its own"
     );

@@ -17,28 +17,28 @@ const SECONDS: u64 = 30;
 /// Runs for half a minute; for each quiet tenant, the share of its calls that was served.
 fn served(cells: &CellBulkhead) -> Vec<f64> {
     let hands: Vec<Hand> = (0..TENANTS).map(|tenant| cells.hand(&tenant.to_be_bytes())).collect();
-    let mut under_way: BTreeMap<Reverse<(u64, u64)>, BulkheadPermit> = BTreeMap::new();
+    let mut in_flight: BTreeMap<Reverse<(u64, u64)>, BulkheadPermit> = BTreeMap::new();
     let mut counts = vec![(0_u32, 0_u32); TENANTS as usize];
     let mut number = 0;
     for ms in 0..SECONDS * 1_000 {
         let now = Mono(ms * MS);
-        while let Some(first) = under_way.last_entry()
+        while let Some(first) = in_flight.last_entry()
             && first.key().0.0 <= now.0
         {
             drop(first.remove());
         }
-        // The noisy one every millisecond, the others every 200, each in its own.
+        // The noisy tenant calls every millisecond, the others every 200 ms, staggered.
         let quiet = (1..TENANTS).filter(|tenant| ms % 200 == u64::from(*tenant) % 200);
         for tenant in std::iter::once(0).chain(quiet) {
             let took = if tenant == 0 { 30_000 } else { 20 };
             let entry = cells.enter_hand(&hands[tenant as usize], &Entrant::default(), now);
             let count = &mut counts[tenant as usize];
             count.1 += 1;
-            // A call that would have to wait here waits for permits that are not given back, so it counts as lost at once.
+            // A queued call would wait for permits that are never released, so it counts as lost at once.
             if let Ok(Entry::Seated(permit)) = entry {
                 count.0 += 1;
                 number += 1;
-                under_way.insert(Reverse((now.0 + took * MS, number)), permit);
+                in_flight.insert(Reverse((now.0 + took * MS, number)), permit);
             }
         }
     }
@@ -50,7 +50,7 @@ fn mean(shares: &[f64]) -> f64 {
 }
 
 #[test]
-fn shuffled_cells_keep_the_others_out_of_it() {
+fn shuffle_sharding_isolates_a_noisy_tenant() {
     for seed in 0..5 {
         let settings = CellBulkheadSettings { seed, ..CellBulkheadSettings::default() };
         let shares = served(&CellBulkhead::new(settings));
@@ -63,7 +63,7 @@ fn shuffled_cells_keep_the_others_out_of_it() {
 }
 
 #[test]
-fn one_pool_for_all_is_the_noisy_ones() {
+fn a_noisy_tenant_exhausts_a_single_pool() {
     let cell = BulkheadSettings { seats: Concurrency::Fixed(160), ..BulkheadSettings::default() };
     let settings = CellBulkheadSettings { cells: 1, hand: 1, cell, seed: 0 };
     let shares = served(&CellBulkhead::new(settings));

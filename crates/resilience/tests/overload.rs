@@ -1,8 +1,8 @@
-//! Ten times the load that a server can bear, in simulated time: it goes on doing all it can, for those who matter most.
+//! A server at ten times its capacity, in simulated time: it keeps its goodput and serves the most critical calls.
 //!
-//! The server has ten workers and takes 10 ms a call (log-normal, spread 0.4): 1000 calls a second. Callers come at random
-//! times, whatever happened to those before them, and want their answer within 500 ms. In front of it stands a bulkhead with its defaults, told
-//! nothing of all this. Times are from arrival to answer.
+//! The server has ten workers and takes 10 ms a call (log-normal, spread 0.4): 1000 calls a second. Calls arrive at
+//! random times (open loop) with a deadline of 500 ms. In front of the server is a bulkhead with default settings.
+//! Times are from arrival to response.
 
 use outrigger_kernel::{Deadline, Mono};
 use outrigger_resilience::{
@@ -28,10 +28,10 @@ const LOCK: &str = "no thread panics under it";
 enum Event {
     Arrives,
     Ends { call: usize },
-    Tires { call: usize },
+    WaitExpires { call: usize },
 }
 
-/// Whose waiters were woken.
+/// The calls whose waiters were woken.
 #[derive(Default)]
 struct Woken(Mutex<Vec<usize>>);
 
@@ -107,7 +107,7 @@ impl Simulation {
         (SERVICE_MS * (normal * 0.4 - 0.08).exp() * 1e6) as u64
     }
 
-    /// Runs at this many calls a second, forgetting what was counted before.
+    /// Resets the counts and runs at `per_second` calls a second.
     fn run(&mut self, seconds: f64, per_second: f64) {
         self.per_class = Default::default();
         self.took_ms.clear();
@@ -127,14 +127,14 @@ impl Simulation {
                     self.arrives();
                 }
                 Event::Ends { call } => self.ends(call),
-                Event::Tires { call } => self.asks(call),
+                Event::WaitExpires { call } => self.poll_waiter(call),
             }
             loop {
                 let woken = std::mem::take(&mut *self.woken.0.lock().expect(LOCK));
                 if woken.is_empty() {
                     break;
                 }
-                woken.into_iter().for_each(|call| self.asks(call));
+                woken.into_iter().for_each(|call| self.poll_waiter(call));
             }
         }
         self.now = until;
@@ -150,7 +150,7 @@ impl Simulation {
         self.offer(class, cohort);
     }
 
-    /// One call comes now; its number.
+    /// Offers one call now and returns its number.
     fn offer(&mut self, class: Criticality, cohort: u8) -> usize {
         let now = Mono(self.now);
         let entrant = Entrant {
@@ -169,17 +169,17 @@ impl Simulation {
                 self.begins(call, permit);
             }
             Ok(Entry::Queued(waiter)) => {
-                self.events.push(Reverse((waiter.until().0, Event::Tires { call })));
+                self.events.push(Reverse((waiter.until().0, Event::WaitExpires { call })));
                 let waker = Waker::from(Arc::new(CallWaker { call, woken: self.woken.clone() }));
                 self.calls.insert(call, Call { waiter: Some((waiter, waker)), ..known });
-                self.asks(call);
+                self.poll_waiter(call);
             }
             Err(_) => self.per_class[class.index()].refused += 1,
         }
         call
     }
 
-    fn asks(&mut self, call: usize) {
+    fn poll_waiter(&mut self, call: usize) {
         let Some(known) = self.calls.get_mut(&call) else { return };
         let Some((waiter, waker)) = &mut known.waiter else { return };
         match waiter.poll_acquire(Mono(self.now), waker) {
@@ -234,7 +234,7 @@ impl Simulation {
 }
 
 #[test]
-fn ten_times_the_load_is_answered_by_all_that_can_be_done() {
+fn goodput_holds_at_ten_times_the_capacity() {
     let mut simulation = Simulation::new(BulkheadSettings::for_server());
     simulation.run(20.0, 300.0);
     simulation.run(20.0, 300.0);
@@ -254,7 +254,7 @@ fn ten_times_the_load_is_answered_by_all_that_can_be_done() {
     assert!(goodput >= 0.90, "goodput {goodput:.3}");
     assert!(p99 <= 2.0 * unloaded, "p99 of the admitted {p99:.1} ms, unloaded {unloaded:.1} ms");
     assert!(payment >= 0.99, "critical-plus {payment:.4}");
-    // What is left after the payments, for a quarter of all calls.
+    // Critical calls, a quarter of all, share the capacity that the payments leave.
     assert!((0.12..=0.22).contains(&page), "critical {page:.3}");
     assert!(crawl < 0.005, "sheddable {crawl:.5}");
 
@@ -297,8 +297,8 @@ fn a_load_that_changes_is_followed_within_a_second() {
     let served = f64::from(simulation.good()) / (5.0 * 0.9 * CAPACITY);
     assert!(served >= 0.97, "after an overload {served:.3}");
 
-    // Three times what can be served for a tenth of a second, then a fifth of it for two: a hundred find a permit in the
-    // time of the burst, forty after it, and few more by waiting.
+    // Three times the capacity for 100 ms, then a fifth of it for 200 ms: a hundred calls get a permit during the
+    // burst, forty after it, and a few more by waiting.
     let mut served = 0;
     for _ in 0..60 {
         simulation.run(0.1, 3.0 * CAPACITY);
@@ -311,12 +311,12 @@ fn a_load_that_changes_is_followed_within_a_second() {
     assert!(served >= 0.95, "bursts {served:.3}");
 }
 
-/// Pages that need a call to each of four servers, twice as many as they can serve: the share that gets all four, when a
-/// page's calls are of one cohort, and when each has its own.
+/// Pages that need a call to each of four servers, at twice their capacity. Returns the share of pages that get all
+/// four responses; `one_cohort` puts a page's calls into the same cohort.
 ///
-/// A half is what there is; 0.44 is what is reached. Were the four thresholds the same, and known from the beginning, it would be
-/// 0.456: what is missing to a half is that each server has nothing to do for a twentieth of the time, since no call may
-/// wait for long, and that of the few who are let in too many each refuses its own.
+/// The optimum is 0.5, and 0.44 is reached. With four equal thresholds known from the start it would be 0.456. The rest
+/// is lost because each server idles a twentieth of the time, since no call may wait long, and because each refuses
+/// different ones of the few excess calls that it admitted.
 fn pages(one_cohort: bool, seed: u64) -> f64 {
     let mut servers: Vec<Simulation> = (0..4_u64)
         .map(|server| {
@@ -329,7 +329,7 @@ fn pages(one_cohort: bool, seed: u64) -> f64 {
     let mut dice = Simulation::new(BulkheadSettings::default());
     dice.draws = seed << 50;
     let (mut all, mut whole, mut now) = (0, 0, 0_u64);
-    let mut asked: Vec<[usize; 4]> = Vec::new();
+    let mut measured_pages: Vec<[usize; 4]> = Vec::new();
     while now < 30_000 * MS {
         now += (-dice.random().max(1e-12).ln() / (2.0 * CAPACITY) * 1e9) as u64;
         let cohort = (dice.random() * 128.0) as u8;
@@ -340,11 +340,11 @@ fn pages(one_cohort: bool, seed: u64) -> f64 {
             *call = server.offer(Criticality::Critical, cohort);
         }
         if now > 10_000 * MS {
-            asked.push(page);
+            measured_pages.push(page);
         }
     }
     servers.iter_mut().for_each(|server| server.advance(now + 1_000 * MS, 0.0));
-    for page in asked {
+    for page in measured_pages {
         all += 1;
         whole += u32::from(
             servers.iter().zip(page).all(|(server, call)| server.answered.contains(&call)),

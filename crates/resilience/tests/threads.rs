@@ -1,4 +1,4 @@
-//! Balancer and flights under real threads: what is counted adds up, and no caller waits for ever.
+//! Balancer and single flight under real threads: the counts add up, and no caller waits forever.
 
 use outrigger_kernel::{BoxFuture, Mono, World};
 use outrigger_resilience::{
@@ -44,8 +44,8 @@ fn calls_in_flight_add_up_while_the_set_changes() {
     assert!(status.iter().all(|one| one.in_flight == 0), "{status:?}");
 }
 
-/// Ready at once, but only after it was polled some more times.
-async fn turns(mut count: u64) {
+/// Yields `count` times.
+async fn yield_times(mut count: u64) {
     std::future::poll_fn(move |context| {
         if count == 0 {
             return std::task::Poll::Ready(());
@@ -70,7 +70,7 @@ async fn waiters_that_stay_are_answered_when_others_leave() {
         let task: BoxFuture<'static, ()> = Box::pin(async move {
             let load = move || async move {
                 loads.fetch_add(1, SeqCst);
-                turns(50).await;
+                yield_times(50).await;
                 n / 100
             };
             let joined = flights.join(n / 100, Mono(0), load).expect("below the limit of waiters");
@@ -78,7 +78,7 @@ async fn waiters_that_stay_are_answered_when_others_leave() {
                 tokio::select! {
                     biased;
                     answer = joined => { let _sent = sender.send(answer); }
-                    () = turns(n % 40) => {}
+                    () = yield_times(n % 40) => {}
                 }
             } else {
                 let _sent = sender.send(joined.await);

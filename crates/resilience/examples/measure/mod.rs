@@ -22,7 +22,7 @@ impl Bench {
         Self { filter: std::env::args().nth(1).unwrap_or_default() }
     }
 
-    /// Measures `work`, which is told how often it has been called.
+    /// Measures `work`, which receives the number of calls so far.
     #[expect(clippy::print_stdout, reason = "the output of a program")]
     pub(crate) fn case(&self, name: &str, mut work: impl FnMut(u64)) {
         if !name.contains(&self.filter) {

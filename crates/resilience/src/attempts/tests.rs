@@ -1,4 +1,4 @@
-//! The scheduler alone: what it decides, over random courses of a call.
+//! Tests of the attempt scheduler's decisions, by example and over random histories of a call.
 
 use super::{After, Attempts, Rules, TRIED_MAX, Tried};
 use crate::{
@@ -20,7 +20,7 @@ fn within(ms: u32) -> CallContext {
     CallContext::until(Deadline(Mono(0).plus(ms * MS))).idempotent(Idempotency::Method)
 }
 
-/// What is decided after a first attempt that ended in `report`.
+/// The decision after a first attempt that ended with `report`.
 fn after(context: &CallContext, report: Report) -> After {
     let (retry, restraint) = (retry(2), Restraint::default());
     let rules = Rules { retry: Some(&retry), restraint: Some(&restraint), usual: None };
@@ -30,22 +30,25 @@ fn after(context: &CallContext, report: Report) -> After {
 }
 
 #[test]
-fn a_callee_is_believed() {
-    let says = |pushback| Report { pushback, ..Report::from(Class::Http(503)) };
+fn pushback_is_obeyed() {
+    let with_pushback = |pushback| Report { pushback, ..Report::from(Class::Http(503)) };
     let far = within(60_000);
     let (refused, none) = (After::HandBack(Some(reason::RETRY_REFUSED)), reason::RETRY_TOO_LATE);
-    assert_eq!(after(&far, says(Pushback::No)), refused);
-    assert_eq!(after(&far, says(Pushback::After(21_000 * MS))), refused);
-    let asked = after(&far, says(Pushback::After(3_000 * MS)));
-    let After::Retry { wait, pushed_back: true, .. } = asked else { panic!("{asked:?}") };
-    // What is asked for, and at the least the shortest wait on top.
+    assert_eq!(after(&far, with_pushback(Pushback::No)), refused);
+    assert_eq!(after(&far, with_pushback(Pushback::After(21_000 * MS))), refused);
+    let decision = after(&far, with_pushback(Pushback::After(3_000 * MS)));
+    let After::Retry { wait, pushed_back: true, .. } = decision else { panic!("{decision:?}") };
+    // The requested delay, plus at least the minimum backoff.
     assert!(wait > 3_000 * MS && wait <= 4_000 * MS, "{wait:?}");
     let soon = within(2_000);
-    assert_eq!(after(&soon, says(Pushback::After(3_000 * MS))), After::HandBack(Some(none)));
+    assert_eq!(
+        after(&soon, with_pushback(Pushback::After(3_000 * MS))),
+        After::HandBack(Some(none))
+    );
 }
 
 #[test]
-fn an_order_is_not_placed_twice() {
+fn a_non_idempotent_call_is_retried_only_if_not_sent() {
     let order = within(60_000).idempotent(Idempotency::Unknown);
     let lost = Report::from(Class::Failure);
     assert_eq!(after(&order, lost), After::HandBack(Some(reason::RETRY_UNSAFE)));
@@ -56,7 +59,7 @@ fn an_order_is_not_placed_twice() {
 }
 
 #[test]
-fn overload_is_waited_out_for_longer() {
+fn overload_gets_a_longer_backoff() {
     let context = within(60_000);
     let (retry, restraint) = (retry(2), Restraint::default());
     let rules = Rules { retry: Some(&retry), restraint: Some(&restraint), usual: None };
@@ -73,7 +76,7 @@ fn overload_is_waited_out_for_longer() {
 }
 
 #[test]
-fn nothing_starts_that_usually_could_not_end() {
+fn no_retry_with_less_time_left_than_the_median_latency() {
     let (retry, context) = (retry(2), within(100));
     for (usual, retried) in [(50 * MS, true), (95 * MS, false)] {
         let rules = Rules { retry: Some(&retry), restraint: None, usual: Some(usual) };
@@ -85,7 +88,7 @@ fn nothing_starts_that_usually_could_not_end() {
 }
 
 #[test]
-fn what_may_not_be_repeated_is_not_hedged() {
+fn non_idempotent_calls_and_hedges_are_not_hedged() {
     let rules = Rules { retry: None, restraint: None, usual: None };
     let due = |context: CallContext| {
         let mut attempts = Attempts::default();
@@ -110,21 +113,21 @@ fn the_last_endpoints_tried_are_remembered() {
     assert!(tried.contains(19) && tried.contains(14) && !tried.contains(13));
 }
 
-/// What happens next in a random course: (after how many ms, failed, whether the hedge ends rather than the first).
-type Turn = (u64, bool);
+/// One step of a random history: (milliseconds until an attempt ends, whether it failed).
+type Step = (u64, bool);
 
 proptest! {
-    /// However a call goes: never more attempts than allowed, never more than two at once, none at or past the deadline,
-    /// and no hedge without an attempt beside it.
+    /// In any history: no more attempts than allowed, at most two at once, none at or past the deadline, and no hedge
+    /// without another attempt in flight.
     #[test]
-    fn bounds_hold_in_every_course(
+    fn bounds_hold_in_every_history(
         turns in proptest::collection::vec((0_u64..200, any::<bool>()), 1..40),
         max_retries in 0_u32..5,
         deadline_ms in 1_u32..2_000,
         hedge_ms in proptest::option::of(1_u32..100),
         seed: u64,
     ) {
-        let turns: Vec<Turn> = turns;
+        let turns: Vec<Step> = turns;
         let (context, retry) = (within(deadline_ms), retry(max_retries));
         let rules = Rules { retry: Some(&retry), restraint: None, usual: None };
         let mut attempts = Attempts::default();

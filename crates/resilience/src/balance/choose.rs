@@ -1,25 +1,25 @@
 //! Load balancing strategies over a pool of candidates, each looking at as few of them as it can.
 //!
-//! A candidate is drawn by weight and then asked whether it fits; only when several draws in a row did not fit, all
-//! candidates are looked through. So the common case costs the same for three endpoints as for a thousand.
+//! A candidate is drawn by weight and then checked for eligibility; only after several ineligible draws in a row are
+//! all candidates scanned. So the common case costs the same for three endpoints as for a thousand.
 
 use super::{Ask, NoEndpoint, Strategy, set::EndpointSet, set::Member, sticky};
 use crate::rng::Rng;
 use outrigger_kernel::Mono;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How often a candidate is drawn before all are looked through.
+/// The number of random draws before all candidates are scanned.
 const DRAWS_MAX: usize = 6;
 
 /// How much more than its share of usable weight a zone is trusted to carry.
 const OVERPROVISIONING: f64 = 1.4;
 
-/// Some of the set's members, ready to be drawn from by weight.
+/// A subset of the set's members, prepared for weighted random draws.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
-    /// Positions in the set; those with a weight only.
+    /// The indexes in the set of the members with a non-zero weight.
     members: Box<[u32]>,
-    /// The weights added up to and with each; empty when all are the same.
+    /// The cumulative weights; empty if all weights are equal.
     sums: Box<[u64]>,
     weight_max: u32,
 }
@@ -81,7 +81,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
             return Err(NoEndpoint::None);
         }
         let steps = [(false, false), (false, true), (true, false), (true, true)];
-        let first = if self.panics() { 2 } else { 0 };
+        let first = if self.is_in_panic_mode() { 2 } else { 0 };
         for (ejected, tried) in &steps[first..] {
             if *tried && self.ask.tried.is_empty() {
                 continue;
@@ -94,7 +94,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
     }
 
     /// Whether ejections leave so little weight that they are ignored (panic mode).
-    fn panics(&self) -> bool {
+    fn is_in_panic_mode(&self) -> bool {
         if self.set.shared.ejected_until.load(Relaxed) == 0 {
             return false;
         }
@@ -102,66 +102,72 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         for member in &self.set.members {
             let weight = u64::from(member.endpoint.weight);
             whole += weight;
-            if (self.usable)(&member.endpoint.value) && !member.state.is_out(self.now) {
+            if (self.usable)(&member.endpoint.value) && !member.state.is_ejected(self.now) {
                 left += weight;
             }
         }
         (left as f64) < whole as f64 * self.set.settings.panic_share
     }
 
-    fn by_zone(&mut self, leave: Tolerance) -> Option<usize> {
+    fn by_zone(&mut self, tolerance: Tolerance) -> Option<usize> {
         let set = self.set;
-        let Some((own, others)) = &set.zones else { return self.from(&set.all, leave) };
-        let (first, second) = if self.stays(own, leave) { (own, others) } else { (others, own) };
-        let chosen = self.from(first, leave).or_else(|| self.from(second, leave))?;
-        Some(self.look_outside(chosen, others, leave))
+        let Some((own, others)) = &set.zones else { return self.from(&set.all, tolerance) };
+        let (first, second) =
+            if self.stays_in_zone(own, tolerance) { (own, others) } else { (others, own) };
+        let chosen = self.from(first, tolerance).or_else(|| self.from(second, tolerance))?;
+        Some(self.cheaper_in_other_zone(chosen, others, tolerance))
     }
 
-    /// Whether this call is one of those that the own zone can carry.
-    fn stays(&mut self, own: &Pool, leave: Tolerance) -> bool {
+    /// Whether this call stays in the local zone, drawn by the zone's share of usable weight.
+    fn stays_in_zone(&mut self, own: &Pool, tolerance: Tolerance) -> bool {
         let (mut left, mut whole) = (0, 0);
         for index in &own.members {
             let weight = u64::from(self.set.members[*index as usize].endpoint.weight);
             whole += weight;
-            if self.fits(*index as usize, Tolerance { tried: true, ..leave }) {
+            if self.is_eligible(*index as usize, Tolerance { tried: true, ..tolerance }) {
                 left += weight;
             }
         }
         self.rng.unit() < left as f64 / whole.max(1) as f64 * OVERPROVISIONING
     }
 
-    /// An endpoint of another zone instead, when its cost is low enough to pay for crossing zones.
-    fn look_outside(&mut self, chosen: usize, others: &Pool, leave: Tolerance) -> usize {
+    /// Replaces `chosen` with an endpoint of another zone if that one's cost is low enough to justify crossing zones.
+    fn cheaper_in_other_zone(
+        &mut self,
+        chosen: usize,
+        others: &Pool,
+        tolerance: Tolerance,
+    ) -> usize {
         let Some(locality) = &self.set.settings.locality else { return chosen };
         let is_own = self.set.members[chosen].endpoint.zone.as_ref() == Some(&locality.zone);
         if self.set.settings.strategy != Strategy::PeakEwma || !is_own {
             return chosen;
         }
-        let Some(other) = self.fitting(others, leave, None) else { return chosen };
+        let Some(other) = self.draw_eligible(others, tolerance, None) else { return chosen };
         let (own_cost, other_cost) = self.costs(chosen, other);
         let factor = locality.cross_zone_cost.max(1.0) as f32;
         if own_cost > other_cost * factor { other } else { chosen }
     }
 
-    fn from(&mut self, pool: &Pool, leave: Tolerance) -> Option<usize> {
+    fn from(&mut self, pool: &Pool, tolerance: Tolerance) -> Option<usize> {
         if pool.is_empty() {
             return None;
         }
         match (self.set.settings.strategy, self.ask.key) {
-            (Strategy::Random, _) => self.fitting(pool, leave, None),
-            (Strategy::RoundRobin, _) => self.round_robin(pool, leave),
-            (Strategy::LeastLoaded, _) => self.least_loaded(pool, leave),
+            (Strategy::Random, _) => self.draw_eligible(pool, tolerance, None),
+            (Strategy::RoundRobin, _) => self.round_robin(pool, tolerance),
+            (Strategy::LeastLoaded, _) => self.least_loaded(pool, tolerance),
             (Strategy::Sticky { load_factor }, Some(key)) => {
-                self.sticky(pool, leave, key, load_factor)
+                self.sticky(pool, tolerance, key, load_factor)
             }
-            (Strategy::PeakEwma | Strategy::Sticky { .. }, _) => self.of_two(pool, leave),
+            (Strategy::PeakEwma | Strategy::Sticky { .. }, _) => self.best_of_two(pool, tolerance),
         }
     }
 
-    fn fits(&self, index: usize, leave: Tolerance) -> bool {
+    fn is_eligible(&self, index: usize, tolerance: Tolerance) -> bool {
         let member = &self.set.members[index];
-        (leave.ejected || !member.state.is_out(self.now))
-            && (leave.tried || !self.ask.tried.contains(&member.state.id))
+        (tolerance.ejected || !member.state.is_ejected(self.now))
+            && (tolerance.tried || !self.ask.tried.contains(&member.state.id))
             && (self.usable)(&member.endpoint.value)
     }
 
@@ -169,16 +175,21 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         member.state.slow_start_share(self.now, self.set.settings.slow_start)
     }
 
-    /// One that fits, drawn by weight; not `but`.
-    fn fitting(&mut self, pool: &Pool, leave: Tolerance, but: Option<usize>) -> Option<usize> {
+    /// Draws an eligible endpoint by weight, other than `except`.
+    fn draw_eligible(
+        &mut self,
+        pool: &Pool,
+        tolerance: Tolerance,
+        except: Option<usize>,
+    ) -> Option<usize> {
         if pool.members.len() == 1 {
             let only = pool.at(0);
-            return (Some(only) != but && self.fits(only, leave)).then_some(only);
+            return (Some(only) != except && self.is_eligible(only, tolerance)).then_some(only);
         }
         let mut held_back = false;
         for _ in 0..DRAWS_MAX {
             let index = pool.draw(&mut self.rng);
-            if Some(index) == but || !self.fits(index, leave) {
+            if Some(index) == except || !self.is_eligible(index, tolerance) {
                 continue;
             }
             let slow_start_share = self.slow_start_share(&self.set.members[index]);
@@ -187,29 +198,29 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
             }
             held_back = true;
         }
-        if held_back && but.is_some() {
-            // There is one already; slow start must not end because there are few others.
+        if held_back && except.is_some() {
+            // The caller has a candidate already; a small pool must not cut slow start short.
             return None;
         }
         let start = self.rng.below(pool.members.len() as u64) as usize;
         let mut around = (start..start + pool.members.len()).map(|position| pool.at(position));
-        around.find(|index| Some(*index) != but && self.fits(*index, leave))
+        around.find(|index| Some(*index) != except && self.is_eligible(*index, tolerance))
     }
 
-    fn of_two(&mut self, pool: &Pool, leave: Tolerance) -> Option<usize> {
-        let one = self.fitting(pool, leave, None)?;
-        let Some(two) = self.fitting(pool, leave, Some(one)) else { return Some(one) };
+    fn best_of_two(&mut self, pool: &Pool, tolerance: Tolerance) -> Option<usize> {
+        let one = self.draw_eligible(pool, tolerance, None)?;
+        let Some(two) = self.draw_eligible(pool, tolerance, Some(one)) else { return Some(one) };
         let (one_cost, two_cost) = self.costs(one, two);
         Some(if two_cost < one_cost { two } else { one })
     }
 
-    /// What two endpoints cost, in seconds of expected waiting.
+    /// The costs of two endpoints, in seconds of expected waiting.
     fn costs(&self, one: usize, two: usize) -> (f32, f32) {
         let decay = self.set.settings.decay;
         let (one, two) = (&self.set.members[one], &self.set.members[two]);
         let (one_latency, two_latency) =
             (one.state.latency(self.now, decay), two.state.latency(self.now, decay));
-        // What is not measured yet counts as quick as the other.
+        // An endpoint without a latency sample counts as equally fast as the other.
         let usual = one_latency.or(two_latency).unwrap_or(1.0);
         let cost = |member: &Member<T>, latency: Option<f32>| {
             let failing = member.state.failing(self.now, decay);
@@ -219,24 +230,25 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         (cost(one, one_latency), cost(two, two_latency))
     }
 
-    /// Calls in flight, with the one to come, for the weight.
+    /// Calls in flight, including the new one, divided by the weight.
     fn load(&self, member: &Member<T>) -> f32 {
         (member.state.in_flight.load(Relaxed) + 1) as f32 / member.endpoint.weight as f32
     }
 
-    fn least_loaded(&mut self, pool: &Pool, leave: Tolerance) -> Option<usize> {
-        // From anywhere, so that the first of many equals is not always the same.
+    fn least_loaded(&mut self, pool: &Pool, tolerance: Tolerance) -> Option<usize> {
+        // Start at a random position, so that ties do not always go to the same endpoint.
         let start = self.rng.below(pool.members.len() as u64) as usize;
         let around = (start..start + pool.members.len()).map(|position| pool.at(position));
-        let loaded = around.filter(|index| self.fits(*index, leave)).map(|index| {
+        let loaded = around.filter(|index| self.is_eligible(*index, tolerance)).map(|index| {
             let member = &self.set.members[index];
             (self.load(member) / self.slow_start_share(member), index)
         });
         loaded.min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, index)| index)
     }
 
-    /// The next in turn. Of every round an endpoint takes part in the share of rounds that its weight is of the largest.
-    fn round_robin(&mut self, pool: &Pool, leave: Tolerance) -> Option<usize> {
+    /// Weighted round robin: an endpoint takes part in a share of the rounds equal to its weight over the largest
+    /// weight.
+    fn round_robin(&mut self, pool: &Pool, tolerance: Tolerance) -> Option<usize> {
         const WHOLE: u64 = 1 << 16;
         let count = pool.members.len() as u64;
         for _ in 0..(4 * count).max(8) {
@@ -248,22 +260,29 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
                 (share * f64::from(self.slow_start_share(member)) * WHOLE as f64).ceil() as u64;
             let round = (turn / count).wrapping_add(index as u64 / 2);
             let passes = share.wrapping_mul(round) % WHOLE;
-            if passes >= WHOLE - share.min(WHOLE) && self.fits(index, leave) {
+            if passes >= WHOLE - share.min(WHOLE) && self.is_eligible(index, tolerance) {
                 return Some(index);
             }
         }
         let start = self.set.shared.turn.load(Relaxed) % count;
         let mut around = (start..start + count).map(|position| pool.at(position as usize));
-        around.find(|index| self.fits(*index, leave))
+        around.find(|index| self.is_eligible(*index, tolerance))
     }
 
-    fn sticky(&self, pool: &Pool, leave: Tolerance, key: u64, load_factor: f64) -> Option<usize> {
-        let fitting = pool.members.iter().map(|index| *index as usize);
-        let candidates = fitting.filter(|index| self.fits(*index, leave)).map(|index| {
-            let member = &self.set.members[index];
-            let (name_hash, weight) = (member.name_hash, member.endpoint.weight);
-            sticky::Candidate { index, name_hash, weight, state: &member.state }
-        });
+    fn sticky(
+        &self,
+        pool: &Pool,
+        tolerance: Tolerance,
+        key: u64,
+        load_factor: f64,
+    ) -> Option<usize> {
+        let draw_eligible = pool.members.iter().map(|index| *index as usize);
+        let candidates =
+            draw_eligible.filter(|index| self.is_eligible(*index, tolerance)).map(|index| {
+                let member = &self.set.members[index];
+                let (name_hash, weight) = (member.name_hash, member.endpoint.weight);
+                sticky::Candidate { index, name_hash, weight, state: &member.state }
+            });
         sticky::place(key, load_factor, candidates)
     }
 }

@@ -1,8 +1,8 @@
 //! Per-endpoint statistics of the load balancer: a few atomics that survive every change of the endpoint set.
 //!
-//! Counters that decide about correctness (calls in flight) are exact. Those that only feed averages are written without
-//! read-modify-write: two outcomes in the same nanosecond may count as one, which no average notices and every call
-//! gains from.
+//! Counters that matter for correctness (calls in flight) are exact. Counters that only feed averages are written
+//! without read-modify-write: two simultaneous outcomes may count as one, which barely affects an average and makes
+//! every call cheaper.
 
 use outrigger_kernel::Mono;
 use std::{
@@ -16,7 +16,7 @@ const FAILING_STEP: f32 = 1.0 / 32.0;
 /// The state of one endpoint.
 #[derive(Debug, Default)]
 pub(super) struct EndpointState {
-    /// Unlike any other endpoint's of this balancer, ever.
+    /// Unique among all endpoints that this balancer has ever had.
     pub(super) id: u64,
     pub(super) in_flight: AtomicU32,
     pub(super) picks: AtomicU64,
@@ -24,20 +24,20 @@ pub(super) struct EndpointState {
     failing: Decaying,
     pub(super) consecutive_failures: AtomicU32,
     pub(super) window: IntervalStats,
-    /// Ejected until then; 0 for not.
+    /// The end of the ejection, in monotonic nanoseconds; 0 if not ejected.
     pub(super) ejected_until: AtomicU64,
-    /// Ejections not yet forgiven.
+    /// The ejection count; each interval without an ejection lowers it by one.
     pub(super) ejections: AtomicU32,
     /// Back from ejection, with no success yet: one call at a time.
     pub(super) probation: AtomicBool,
-    /// Since when it comes up to its weight; 0 for being there.
-    rising_since: AtomicU64,
+    /// The beginning of slow start, in monotonic nanoseconds; 0 at full weight.
+    slow_start_since: AtomicU64,
 }
 
 impl EndpointState {
-    pub(super) fn new(id: u64, rising_since: Option<Mono>) -> Self {
+    pub(super) fn new(id: u64, slow_start_since: Option<Mono>) -> Self {
         let state = Self { id, ..Self::default() };
-        if let Some(now) = rising_since {
+        if let Some(now) = slow_start_since {
             state.begin_slow_start(now);
         }
         state
@@ -45,25 +45,25 @@ impl EndpointState {
 
     /// Begins slow start.
     pub(super) fn begin_slow_start(&self, now: Mono) {
-        self.rising_since.store(now.0.max(1), Relaxed);
+        self.slow_start_since.store(now.0.max(1), Relaxed);
     }
 
-    /// The share of its weight that it has come up to, from 0.1 to 1.
+    /// The share of the endpoint's weight that slow start has reached, from 0.1 to 1.
     pub(super) fn slow_start_share(&self, now: Mono, slow_start: Duration) -> f32 {
-        let since = self.rising_since.load(Relaxed);
+        let since = self.slow_start_since.load(Relaxed);
         if since == 0 {
             return 1.0;
         }
         let passed = now.since(Mono(since));
         if passed >= slow_start {
-            self.rising_since.store(0, Relaxed);
+            self.slow_start_since.store(0, Relaxed);
             return 1.0;
         }
         (passed.as_secs_f32() / slow_start.as_secs_f32()).clamp(0.1, 1.0)
     }
 
-    /// Whether ejection keeps it from being picked at `now`.
-    pub(super) fn is_out(&self, now: Mono) -> bool {
+    /// Whether ejection or probation keeps the endpoint from being picked at `now`.
+    pub(super) fn is_ejected(&self, now: Mono) -> bool {
         let until = self.ejected_until.load(Relaxed);
         if until == 0 {
             return false;
@@ -71,30 +71,30 @@ impl EndpointState {
         now.0 < until || (self.probation.load(Relaxed) && self.in_flight.load(Relaxed) > 0)
     }
 
-    /// The latency expected of it in seconds; `None` before the first sample.
+    /// The expected latency in seconds; `None` before the first sample.
     pub(super) fn latency(&self, now: Mono, decay: Duration) -> Option<f32> {
-        self.latency.faded(now, decay)
+        self.latency.decayed(now, decay)
     }
 
     /// The share of recent failures, from 0 to 1.
     pub(super) fn failing(&self, now: Mono, decay: Duration) -> f32 {
-        self.failing.faded(now, decay).unwrap_or(0.0)
+        self.failing.decayed(now, decay).unwrap_or(0.0)
     }
 
     /// Records a latency: the peak EWMA jumps up and decays slowly.
     pub(super) fn record_latency(&self, seconds: f32, now: Mono, decay: Duration) {
-        let Some((old, kept)) = self.latency.read(now, decay) else {
+        let Some((old, factor)) = self.latency.read(now, decay) else {
             return self.latency.write(seconds, now);
         };
-        let new = if seconds >= old { seconds } else { old * kept + seconds * (1.0 - kept) };
+        let new = if seconds >= old { seconds } else { old * factor + seconds * (1.0 - factor) };
         self.latency.write(new, now);
     }
 
-    /// A call ended well or badly.
+    /// Records a success or failure in the share of recent failures.
     pub(super) fn record_outcome(&self, ok: bool, now: Mono, decay: Duration) {
-        let share = self.failing.faded(now, decay);
+        let share = self.failing.decayed(now, decay);
         match (share, ok) {
-            // The common case: never failed, and did not now.
+            // The common case: a success at an endpoint that has never failed.
             (None, true) => {}
             (share, false) => {
                 let share = share.unwrap_or(0.0);
@@ -105,7 +105,7 @@ impl EndpointState {
     }
 }
 
-/// A number and the instant it was written, in one word, so that readers never see halves of two.
+/// A number and the instant it was written, packed into one word so that reads are never torn.
 #[derive(Debug, Default)]
 struct Decaying(AtomicU64);
 
@@ -113,7 +113,7 @@ impl Decaying {
     /// An instant is kept in units of 2^18 ns (0.26 ms), of which 32 bits hold 13 days.
     const UNIT_BITS: u32 = 18;
 
-    /// The number as written, and the share of it that is left; `None` when nothing was ever written.
+    /// The number as written and its decay factor at `now`; `None` if nothing was ever written.
     fn read(&self, now: Mono, decay: Duration) -> Option<(f32, f32)> {
         let word = self.0.load(Relaxed);
         if word == 0 {
@@ -127,14 +127,14 @@ impl Decaying {
         Some((value, 1.0 / (1.0 + x * (1.0 + x * (0.5 + x / 6.0)))))
     }
 
-    /// What is left of the number. The fall is `1 / (1 + x + x^2/2 + x^3/6)`, which follows `e^-x` closely where it
-    /// matters and costs no call of a library.
-    fn faded(&self, now: Mono, decay: Duration) -> Option<f32> {
-        self.read(now, decay).map(|(value, kept)| value * kept)
+    /// The decayed number. The factor is `1 / (1 + x + x^2/2 + x^3/6)`, which approximates `e^-x` closely where it
+    /// matters and needs no library call.
+    fn decayed(&self, now: Mono, decay: Duration) -> Option<f32> {
+        self.read(now, decay).map(|(value, factor)| value * factor)
     }
 
     fn write(&self, value: f32, now: Mono) {
-        // Never the word that stands for nothing: the smallest number is not zero.
+        // A word of 0 means "never written", so the stored number is never zero.
         let bits = value.max(f32::MIN_POSITIVE).to_bits();
         self.0.store(u64::from(bits) << 32 | u64::from(Self::stamp(now)), Relaxed);
     }
@@ -146,7 +146,7 @@ impl Decaying {
 
 const BUCKETS: usize = 52;
 
-/// How the calls of one judging interval ended: failures, and latencies in buckets half a power of two wide.
+/// The outcomes of one evaluation interval: failures, and latencies in buckets half a power of two wide.
 #[derive(Debug)]
 pub(super) struct IntervalStats {
     failures: AtomicU32,
@@ -182,7 +182,7 @@ impl IntervalStats {
         Duration::from_nanos(units << 11)
     }
 
-    /// Empties it: failures, successes, and the latency that nine of ten successes stayed below.
+    /// Resets the statistics and returns failures, successes, and the 90th percentile of the successes' latency.
     pub(super) fn take(&self) -> (u32, u32, Option<Duration>) {
         let counts: [u32; BUCKETS] = std::array::from_fn(|i| self.latencies[i].swap(0, Relaxed));
         let successes = counts.iter().fold(0_u32, |sum, count| sum.saturating_add(*count));
@@ -196,7 +196,7 @@ impl IntervalStats {
     }
 }
 
-/// One more, or in a race the same again.
+/// Adds one; a concurrent increment may be lost.
 fn increment(counter: &AtomicU32) {
     counter.store(counter.load(Relaxed).saturating_add(1), Relaxed);
 }
@@ -210,14 +210,14 @@ mod tests {
     const DECAY: Duration = Duration::from_secs(5);
 
     #[test]
-    fn the_fall_follows_the_exponential() {
+    fn decay_approximates_the_exponential() {
         let number = Decaying::default();
-        assert_eq!(number.faded(Mono(5), DECAY), None);
+        assert_eq!(number.decayed(Mono(5), DECAY), None);
         number.write(1.0, Mono(0));
         for (seconds, least, most) in
             [(0, 0.999, 1.0), (1, 0.81, 0.83), (5, 0.36, 0.39), (50, 0.0, 0.01)]
         {
-            let left = number.faded(Mono(0).plus(Duration::from_secs(seconds)), DECAY).unwrap();
+            let left = number.decayed(Mono(0).plus(Duration::from_secs(seconds)), DECAY).unwrap();
             assert!((least..=most).contains(&left), "{left} after {seconds} s");
         }
     }
@@ -235,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn an_old_write_does_not_age_backwards() {
+    fn a_read_with_an_earlier_time_sees_no_decay() {
         let state = EndpointState::new(1, None);
         state.record_latency(0.5, Mono(10 << 30), DECAY);
         assert_eq!(state.latency(Mono(9 << 30), DECAY), Some(0.5));
     }
 
     #[test]
-    fn buckets_hold_what_falls_into_them() {
+    fn a_latency_lies_within_its_bucket() {
         for nanos in [0, 1, 4_096, 8_191, 8_192, 1_000_000, 5_000_000, 7_300_000, 900_000_000] {
             let latency = Duration::from_nanos(nanos);
             let bucket = IntervalStats::bucket(latency);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_emptied_by_taking() {
+    fn take_resets_the_interval_statistics() {
         let window = IntervalStats::default();
         (0..95).for_each(|_| window.success(Duration::from_millis(5)));
         (0..5).for_each(|_| window.success(Duration::from_secs(5)));

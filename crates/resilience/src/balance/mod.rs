@@ -6,9 +6,9 @@
 //!                                       +--------------------------------------------+
 //! ```
 //!
-//! A [`Balancer`] holds a set of endpoints that may change under it; what is known of those that stay is kept. A pick is
-//! a guard: while it lives it counts as one call in flight, its [`Pick::record`] says how the call ended, and dropping it
-//! says nothing but that the call is over.
+//! A [`Balancer`] holds a set of endpoints that may change; the statistics of endpoints that stay are kept. A pick is a
+//! guard: while it lives it counts as one call in flight, [`Pick::record`] records the call's outcome, and dropping it
+//! ends the call without an outcome.
 //!
 //! | strategy | picks | use |
 //! |---|---|---|
@@ -19,14 +19,14 @@
 //! | [`Strategy::Sticky`] | the one the call's key belongs to, unless that one is full | caches and sessions at the callee |
 //!
 //! **Cost** of an endpoint is `(latency + penalty * failing^2) * (in flight + 1) / weight`. *latency* jumps up to any
-//! sample above it and sinks towards the samples below it with a time constant of `decay` (5 s); without samples it
-//! sinks towards nothing, so that an endpoint that was slow is asked again. *failing* is the share of recent failures: a
-//! failure in a hundred hardly counts, one in two outweighs any latency, so that an endpoint which fails fast does not
-//! draw the traffic of all the others. An endpoint not measured yet counts as quick as the one it is compared with.
+//! higher sample and decays towards lower samples with a time constant of `decay` (5 s); without samples it decays
+//! towards zero, so that a once slow endpoint is tried again. *failing* is the share of recent failures: one failure in
+//! a hundred hardly counts, one in two outweighs any latency, so that an endpoint that fails fast does not attract all
+//! traffic. An endpoint without a sample counts as equally fast as the one it is compared with.
 //!
-//! **What is passed over**, while there is another: endpoints tried before by the same call, and ejected ones
-//! (`outlier.rs`). When less than `panic_share` (a half) of the usable weight would be left, ejections are ignored:
-//! then the fault is not with the endpoints. What the caller's own condition rejects is never picked.
+//! **Skipped endpoints**, while there is an alternative: endpoints that the same call has tried, and ejected ones
+//! (`outlier.rs`). When less than `panic_share` (a half) of the usable weight would be left, ejections are ignored,
+//! because then the endpoints are not at fault. An endpoint that the caller's predicate rejects is never picked.
 //!
 //! **Slow start**: a new endpoint, and one back from ejection, is drawn with a probability that grows from a tenth to
 //! one over `slow_start` (15 s). The first set of a balancer starts at full weight, and sticky keys go where they belong.
@@ -57,22 +57,22 @@ pub use sticky::{sticky_key, sticky_score};
 
 use std::{sync::Arc, time::Duration};
 
-/// How many endpoints one balancer holds at most; more are left out.
+/// The maximum number of endpoints of one balancer; further ones are ignored.
 pub const ENDPOINTS_MAX: usize = 10_000;
 
-/// The largest weight an endpoint can have; more counts as this.
+/// The maximum weight of an endpoint; larger weights are clamped.
 pub const WEIGHT_MAX: u32 = 1_000_000;
 
 /// An endpoint as its source describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint<T> {
-    /// Its name, by which it is known again in the next set: usually address and port.
+    /// The name that identifies the endpoint across updates of the set: usually address and port.
     pub name: Arc<str>,
     /// Its share of the traffic in relation to the others; 0 for no new calls.
     pub weight: u32,
     /// Its zone, if that is known.
     pub zone: Option<Arc<str>>,
-    /// What the caller needs to reach it.
+    /// The caller's handle for reaching the endpoint.
     pub value: T,
 }
 
@@ -95,46 +95,47 @@ pub enum Strategy {
     RoundRobin,
     /// Weighted random choice.
     Random,
-    /// By the key of the call. No endpoint has more than `load_factor` times the average of calls in flight; who would
-    /// exceed that passes on to the next in the key's order. A call without a key goes by [`Strategy::PeakEwma`].
+    /// Consistent hashing by the call's key. No endpoint has more than `load_factor` times the average of calls in
+    /// flight; a call that would exceed that goes to the next endpoint in the key's order. A call without a key uses
+    /// [`Strategy::PeakEwma`].
     Sticky {
-        /// At least 1; 1.25 is usual. Lower values spread better and keep fewer calls at home.
+        /// At least 1; 1.25 is usual. Lower values spread load better and keep fewer calls at their key's endpoint.
         load_factor: f64,
     },
 }
 
-/// Own zone first.
+/// Zone-aware routing: prefers endpoints in the caller's zone.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Locality {
     /// The zone of the caller.
     pub zone: Arc<str>,
-    /// How many times the cost of an endpoint outside one of the own zone may have before a call leaves the zone.
+    /// A call leaves the zone when the local endpoint costs more than this many times an endpoint outside.
     pub cross_zone_cost: f64,
 }
 
 impl Locality {
-    /// The zone, left at three times the cost.
+    /// Prefers `zone`, with a cross-zone cost of 3.
     pub fn new(zone: impl Into<Arc<str>>) -> Self {
         Self { zone: zone.into(), cross_zone_cost: 3.0 }
     }
 }
 
-/// How a balancer behaves.
+/// Load balancer settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BalanceSettings {
     /// How an endpoint is chosen.
     pub strategy: Strategy,
-    /// The time constant with which latency and failures are forgotten; at least a millisecond.
+    /// The time constant with which latency and failures decay; at least a millisecond.
     pub decay: Duration,
-    /// What an endpoint that only fails costs, and the most that a pushback can make it cost.
+    /// The cost of an endpoint that always fails, and the largest latency that a pushback can record.
     pub penalty: Duration,
-    /// How long an endpoint takes to come up to its weight; zero for at once.
+    /// How long a new endpoint takes to reach its full weight; zero disables slow start.
     pub slow_start: Duration,
-    /// Own zone first, if there is one.
+    /// Zone-aware routing, if any.
     pub locality: Option<Locality>,
-    /// Below which usable share ejections are ignored.
+    /// Ejections are ignored when less than this share of the weight is usable.
     pub panic_share: f64,
-    /// When endpoints are ejected, if ever.
+    /// Outlier ejection; `None` disables it.
     pub outliers: Option<OutlierSettings>,
 }
 
@@ -155,9 +156,9 @@ impl Default for BalanceSettings {
 /// The constraints of one pick.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ask<'a> {
-    /// The [`Pick::id`]s of the endpoints that the same call has tried; passed over while there is another.
+    /// The [`Pick::id`]s of the endpoints that the same call has tried; they are skipped while there is an alternative.
     pub tried: &'a [u64],
-    /// What a sticky call belongs to, as [`sticky_key`] makes it.
+    /// The key of a sticky call, from [`sticky_key`].
     pub key: Option<u64>,
 }
 
@@ -167,7 +168,7 @@ pub enum NoEndpoint {
     /// The set is empty, or every weight in it is 0.
     #[error("there is no endpoint")]
     None,
-    /// There are endpoints, and the caller's condition rejects each.
+    /// There are endpoints, but the caller's predicate rejects them all.
     #[error("none of the endpoints can be used")]
     Unusable,
 }

@@ -13,13 +13,13 @@
 //! | failing | per interval: the share of failures is *surely* (Wilson, three sigma) above the set's median by a margin, or by three times the spread | 10 s, margin 0.05, 3 endpoints of 20 calls |
 //! | slow | per interval: nine of ten calls take more than a multiple of the set's median of the same | 3 times, at least 5 ms |
 //!
-//! Median and median deviation, not mean and sigma: of five endpoints, two bad ones move the mean so far that no one is an
-//! outlier any more, and the z-score of a single one cannot exceed 2. The lower Wilson bound keeps a handful of unlucky
-//! calls from being taken for a fault.
+//! Median and median deviation, not mean and sigma: of five endpoints, two bad ones move the mean so far that neither
+//! is an outlier, and the z-score of a single one cannot exceed 2. The lower Wilson bound keeps a few unlucky calls
+//! from being taken for a fault.
 //!
-//! The time out is `ejection_base` (10 s) times the number of ejections not yet forgiven, at most `ejection_max` (300 s),
-//! give or take a tenth, so that many callers do not come back together. Every interval without ejection forgives one.
-//! At most `ejected_share_max` (0.3) of the endpoints is out at a time, but one may always be, and never the last.
+//! An ejection lasts `ejection_base` (10 s) times the ejection count, at most `ejection_max` (300 s), give or take a
+//! tenth, so that many callers do not return together. Every interval without an ejection lowers the count by one. At
+//! most `ejected_share_max` (0.3) of the endpoints are ejected at a time, but one may always be, and never the last.
 //!
 //! The base is a third of Envoy's: a probation of one call at a time makes an early return cheap.
 //!
@@ -32,21 +32,21 @@ use std::time::Duration;
 pub struct OutlierSettings {
     /// Ejected after this many failures in a row; 0 for never.
     pub consecutive_failures: u32,
-    /// How often the set is compared; at least 100 ms.
+    /// How often the endpoints are compared; at least 100 ms.
     pub interval: Duration,
     /// How far the share of failures must be above the set's median; 1 or more turns this off.
     pub failure_margin: f64,
     /// How many times the set's median an endpoint's latency must be; 0 turns this off.
     pub latency_factor: f64,
-    /// How many calls an endpoint must have had in an interval to be judged.
+    /// The minimum number of calls in an interval for an endpoint to be evaluated.
     pub requests_min: u32,
-    /// How many endpoints must have had so many calls.
+    /// The minimum number of endpoints with `requests_min` calls.
     pub endpoints_min: usize,
     /// How long the first ejection lasts.
     pub ejection_base: Duration,
     /// How long an ejection lasts at most.
     pub ejection_max: Duration,
-    /// The share of the endpoints that may be out at a time.
+    /// The share of the endpoints that may be ejected at a time.
     pub ejected_share_max: f64,
 }
 
@@ -67,14 +67,14 @@ impl Default for OutlierSettings {
 }
 
 impl OutlierSettings {
-    /// How many of `count` endpoints may be out at a time.
+    /// How many of `count` endpoints may be ejected at a time.
     pub(super) fn ejected_max(&self, count: usize) -> usize {
         let share = self.ejected_share_max.clamp(0.0, 1.0) * count as f64;
         (share as usize).max(1).min(count.saturating_sub(1))
     }
 
-    /// How long the `nth` unforgiven ejection lasts, from 1, given random bits.
-    pub(super) fn time_out(&self, nth: u32, random: u64) -> Duration {
+    /// How long an ejection lasts at an ejection count of `nth` (from 1), given random bits.
+    pub(super) fn ejection_time(&self, nth: u32, random: u64) -> Duration {
         let nominal = self.ejection_base.saturating_mul(nth.max(1)).min(self.ejection_max);
         let spread = 0.9 + 0.2 * (random >> 40) as f64 / f64::from(1 << 24);
         Duration::try_from_secs_f64(nominal.as_secs_f64() * spread).unwrap_or(nominal)
@@ -92,7 +92,7 @@ pub enum Cause {
     Slow,
 }
 
-/// What one endpoint did in one interval.
+/// The outcomes of one endpoint in one interval.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct IntervalReport {
     pub(super) index: usize,
@@ -110,7 +110,7 @@ impl IntervalReport {
         f64::from(self.failures) / f64::from(self.calls().max(1))
     }
 
-    /// What the true share of failures is at least, but for one case in seven hundred.
+    /// The Wilson lower bound of the true share of failures (three sigma: wrong once in seven hundred).
     fn failure_share_lower_bound(&self) -> f64 {
         const SIGMAS: f64 = 3.0;
         let (calls, share) = (f64::from(self.calls().max(1)), self.failure_share());
@@ -121,19 +121,22 @@ impl IntervalReport {
     }
 }
 
-/// The outliers among the endpoints, those that fail first, the worst first.
-pub(super) fn judge(reports: &[IntervalReport], settings: &OutlierSettings) -> Vec<(usize, Cause)> {
+/// The outliers among the endpoints: failing ones before slow ones, worst first.
+pub(super) fn find_outliers(
+    reports: &[IntervalReport],
+    settings: &OutlierSettings,
+) -> Vec<(usize, Cause)> {
     let enough = |report: &&IntervalReport| report.calls() >= settings.requests_min.max(1);
-    let judged: Vec<&IntervalReport> = reports.iter().filter(enough).collect();
-    if judged.len() < settings.endpoints_min.max(2) {
+    let evaluated: Vec<&IntervalReport> = reports.iter().filter(enough).collect();
+    if evaluated.len() < settings.endpoints_min.max(2) {
         return Vec::new();
     }
     let mut bad: Vec<(f64, usize, Cause)> = Vec::new();
 
-    let middle = median(judged.iter().map(|report| report.failure_share()));
-    let deviation = median(judged.iter().map(|report| (report.failure_share() - middle).abs()));
+    let middle = median(evaluated.iter().map(|report| report.failure_share()));
+    let deviation = median(evaluated.iter().map(|report| (report.failure_share() - middle).abs()));
     let limit = middle + settings.failure_margin.max(3.0 * 1.4826 * deviation);
-    for report in &judged {
+    for report in &evaluated {
         let share = report.failure_share_lower_bound();
         if share > limit {
             bad.push((1.0 + share, report.index, Cause::Failing));
@@ -141,9 +144,9 @@ pub(super) fn judge(reports: &[IntervalReport], settings: &OutlierSettings) -> V
     }
 
     let latency = |report: &&IntervalReport| report.p90.map(|p90| p90.as_secs_f64());
-    let usual = median(judged.iter().filter_map(latency));
+    let usual = median(evaluated.iter().filter_map(latency));
     let limit = (usual * settings.latency_factor).max(0.005);
-    for report in judged.iter().filter(|_| settings.latency_factor > 0.0) {
+    for report in evaluated.iter().filter(|_| settings.latency_factor > 0.0) {
         let slow = latency(report).filter(|latency| *latency > limit);
         if let Some(latency) = slow
             && !bad.iter().any(|(_, index, _)| *index == report.index)
@@ -167,7 +170,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cause, IntervalReport, OutlierSettings, judge};
+    use super::{Cause, IntervalReport, OutlierSettings, find_outliers};
     use crate::rng::mixed;
     use std::time::Duration;
 
@@ -177,24 +180,24 @@ mod tests {
     }
 
     #[test]
-    fn two_bad_ones_of_five_are_both_found() {
+    fn two_outliers_among_five_endpoints_are_both_found() {
         let settings = OutlierSettings::default();
         let mut reports: Vec<IntervalReport> = (0..5).map(|i| report(i, 1, 199, 20)).collect();
         reports[1] = report(1, 100, 100, 20);
         reports[3] = report(3, 160, 40, 20);
-        assert_eq!(judge(&reports, &settings), [(3, Cause::Failing), (1, Cause::Failing)]);
+        assert_eq!(find_outliers(&reports, &settings), [(3, Cause::Failing), (1, Cause::Failing)]);
         reports[1] = report(1, 0, 200, 200);
-        assert_eq!(judge(&reports, &settings), [(3, Cause::Failing), (1, Cause::Slow)]);
+        assert_eq!(find_outliers(&reports, &settings), [(3, Cause::Failing), (1, Cause::Slow)]);
     }
 
     #[test]
     fn when_all_are_bad_none_is_an_outlier() {
         let settings = OutlierSettings::default();
         let reports: Vec<IntervalReport> = (0..5).map(|i| report(i, 200, 0, 0)).collect();
-        assert_eq!(judge(&reports, &settings), []);
+        assert_eq!(find_outliers(&reports, &settings), []);
         let reports: Vec<IntervalReport> =
             (0..5).map(|i| report(i, 60 + i as u32, 140, 500)).collect();
-        assert_eq!(judge(&reports, &settings), []);
+        assert_eq!(find_outliers(&reports, &settings), []);
     }
 
     #[test]
@@ -211,22 +214,22 @@ mod tests {
                 report(index, failures, 100 - failures, 20)
             };
             let reports: Vec<IntervalReport> = (0..10).map(&mut report).collect();
-            assert_eq!(judge(&reports, &settings), [], "{reports:?}");
+            assert_eq!(find_outliers(&reports, &settings), [], "{reports:?}");
         }
     }
 
     #[test]
-    fn few_calls_prove_nothing() {
+    fn few_calls_eject_no_endpoint() {
         let settings = OutlierSettings::default();
         let mut reports: Vec<IntervalReport> = (0..5).map(|i| report(i, 0, 100, 20)).collect();
         reports[2] = report(2, 3, 17, 20);
-        assert_eq!(judge(&reports, &settings), []);
+        assert_eq!(find_outliers(&reports, &settings), []);
         reports[2] = report(2, 19, 0, 20);
-        assert_eq!(judge(&reports, &settings), []);
+        assert_eq!(find_outliers(&reports, &settings), []);
     }
 
     #[test]
-    fn one_may_always_be_out_and_never_all() {
+    fn one_endpoint_may_always_be_ejected_but_never_all() {
         let settings = OutlierSettings::default();
         let most: Vec<usize> = [0, 1, 2, 5, 10, 100].map(|n| settings.ejected_max(n)).into();
         assert_eq!(most, [0, 0, 1, 1, 3, 30]);
@@ -235,9 +238,9 @@ mod tests {
     }
 
     #[test]
-    fn the_time_out_grows_to_its_bound() {
+    fn ejection_time_grows_to_its_maximum() {
         let settings = OutlierSettings::default();
-        let seconds = |nth, random| settings.time_out(nth, random).as_secs();
+        let seconds = |nth, random| settings.ejection_time(nth, random).as_secs();
         assert_eq!((seconds(0, 0), seconds(1, u64::MAX)), (9, 10));
         assert_eq!((seconds(3, 1 << 63), seconds(u32::MAX, 1 << 63)), (30, 300));
     }

@@ -15,15 +15,15 @@ use std::{
 /// The outcome of a call, as the balancer counts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It was answered, be it that the caller was wrong.
+    /// The endpoint responded, even if with a client error.
     Success,
-    /// It failed, or we gave it up.
+    /// The call failed, or the client gave up on it.
     Failure,
-    /// The endpoint asked for less: 429 or 503, and for how long, if it said so.
+    /// The endpoint pushed back (429 or 503), with its `Retry-After` if it sent one.
     PushedBack(Option<Duration>),
 }
 
-/// An endpoint with one call in flight. Dropping it ends the call without saying how.
+/// An endpoint with one call in flight. Dropping the pick ends the call without an outcome.
 #[must_use = "a pick that is dropped at once picks nothing"]
 pub struct Pick<T> {
     set: Arc<EndpointSet<T>>,
@@ -45,31 +45,31 @@ impl<T> Pick<T> {
         &self.member().endpoint
     }
 
-    /// What the caller needs to reach it.
+    /// The caller's handle for reaching the endpoint.
     #[must_use]
     pub fn value(&self) -> &T {
         &self.member().endpoint.value
     }
 
-    /// What [`super::Ask::tried`] knows it by.
+    /// The endpoint's id, for [`super::Ask::tried`].
     #[must_use]
     pub fn id(&self) -> u64 {
         self.member().state.id
     }
 
-    /// The endpoint, for what goes on there once the call is answered.
+    /// A handle to the endpoint that outlives the pick, for work that continues after the response.
     #[must_use]
     pub fn answerer(&self) -> Answerer<T> {
         Answerer { set: Arc::clone(&self.set), index: self.index }
     }
 
-    /// Ends the call. Answers why the endpoint is ejected now, if it is.
+    /// Ends the call with `verdict`. Returns the cause if this ejects the endpoint.
     pub fn record(self, verdict: Verdict, now: Mono) -> Option<Cause> {
         let (settings, state) = (&self.set.settings, &self.member().state);
         let took = now.since(self.started);
         let sample = match verdict {
             Verdict::Success => took,
-            // How quickly it failed says nothing about how quickly it works.
+            // A fast failure says nothing about the latency of successful calls.
             Verdict::Failure => {
                 took.max(state.latency(now, settings.decay).map_or(took, Duration::from_secs_f32))
             }
@@ -87,7 +87,7 @@ impl<T> Pick<T> {
         }
     }
 
-    /// Ends the call because its caller went away. It counts only if it had taken longer than usual already.
+    /// Ends a call that its caller cancelled. Its latency is recorded only if it already exceeded the estimate.
     pub fn cancelled(self, now: Mono) {
         let (settings, state) = (&self.set.settings, &self.member().state);
         let took = now.since(self.started).as_secs_f32();
@@ -96,14 +96,14 @@ impl<T> Pick<T> {
         }
     }
 
-    /// Ends the call because a second copy that was sent later was answered first. How long it would have taken no caller
-    /// will know, so it counts as twice what was believed, up to eight times what it had taken: otherwise hedges would
-    /// hide a slow endpoint from the balancer, which would go on choosing it.
+    /// Ends a call whose hedge responded first. Its true latency is unknown, so twice the estimate is recorded, up to
+    /// eight times the elapsed time: otherwise hedges would hide a slow endpoint, and the balancer would keep choosing
+    /// it.
     pub fn overtaken(self, now: Mono) {
         let (settings, state) = (&self.set.settings, &self.member().state);
         let took = now.since(self.started).as_secs_f32();
-        let believed = state.latency(now, settings.decay).unwrap_or_default().max(took);
-        state.record_latency((2.0 * believed).min(8.0 * took).max(took), now, settings.decay);
+        let estimate = state.latency(now, settings.decay).unwrap_or_default().max(took);
+        state.record_latency((2.0 * estimate).min(8.0 * took).max(took), now, settings.decay);
     }
 
     fn member(&self) -> &Member<T> {
@@ -117,15 +117,15 @@ impl<T> Drop for Pick<T> {
     }
 }
 
-/// An endpoint that was picked.
+/// A handle to an endpoint that was picked.
 pub struct Answerer<T> {
     set: Arc<EndpointSet<T>>,
     index: usize,
 }
 
 impl<T> Answerer<T> {
-    /// Counts as a call in flight there until it is dropped: for an answer whose body is still on its way when the call as such
-    /// has ended. Taken before that end, the endpoint is never believed to be idle in between.
+    /// Counts a call in flight at the endpoint until the guard is dropped: for a response body that still streams after
+    /// the call has ended. Take the guard before the call ends, so that the endpoint never appears idle in between.
     pub fn busy(&self) -> Busy<T> {
         self.set.members[self.index].state.in_flight.fetch_add(1, Relaxed);
         Busy(self.clone())

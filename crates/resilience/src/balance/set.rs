@@ -1,13 +1,13 @@
 //! The load balancer's endpoint set, replaced atomically so that picks never block.
 //!
-//! Readers take a snapshot, writers replace it whole. A snapshot holds the settings as well, so that a call is judged by
-//! the settings it began under.
+//! Readers take a snapshot, writers replace it whole. A snapshot holds the settings as well, so that a call is
+//! evaluated under the settings it began with.
 
 use super::{
     Ask, BalanceSettings, ENDPOINTS_MAX, Endpoint, NoEndpoint, Pick, WEIGHT_MAX,
     choose::{Choice, Pool},
     member::EndpointState,
-    outlier::{Cause, IntervalReport, judge},
+    outlier::{Cause, IntervalReport, find_outliers},
     sticky::sticky_key,
 };
 use crate::rng::{Rng, mixed};
@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-/// A balancer. Clones are the same balancer.
+/// A load balancer. Clones share their state.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -51,12 +51,12 @@ struct BalancerInner<T> {
     changing: Mutex<()>,
 }
 
-/// A set of endpoints under some settings.
+/// A snapshot of the endpoints and the settings.
 pub(super) struct EndpointSet<T> {
     pub(super) settings: BalanceSettings,
     pub(super) members: Vec<Member<T>>,
     pub(super) all: Pool,
-    /// The own zone's and the others, if both have any.
+    /// The pools of the local zone and of all other zones, if neither is empty.
     pub(super) zones: Option<(Pool, Pool)>,
     pub(super) shared: Arc<BalancerShared>,
 }
@@ -67,13 +67,13 @@ pub(super) struct Member<T> {
     pub(super) state: Arc<EndpointState>,
 }
 
-/// What outlives every set.
+/// The state that survives replacements of the set.
 #[derive(Debug, Default)]
 pub(super) struct BalancerShared {
     pub(super) turn: AtomicU64,
-    /// When the last ejection known ends; 0 while none is.
+    /// The end of the latest ejection; 0 if no endpoint is ejected.
     pub(super) ejected_until: AtomicU64,
-    judged_next: AtomicU64,
+    next_evaluation: AtomicU64,
     ids: AtomicU64,
     ejecting: Mutex<()>,
     ejected_consecutive: AtomicU64,
@@ -81,7 +81,7 @@ pub(super) struct BalancerShared {
     ejected_slow: AtomicU64,
 }
 
-/// What a balancer has done since it was made.
+/// A balancer's counters since its creation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BalanceTotals {
     /// Ejections because of failures in a row.
@@ -105,13 +105,13 @@ pub struct EndpointStatus {
     pub in_flight: u32,
     /// How often it was picked.
     pub picks: u64,
-    /// The latency expected of it; `None` before the first sample.
+    /// Its expected latency; `None` before the first sample.
     pub latency: Option<Duration>,
     /// The share of recent failures.
     pub failing: f32,
     /// For how much longer it is ejected, if it is.
     pub ejected_for: Option<Duration>,
-    /// The share of its weight that it has come up to.
+    /// The share of its weight that slow start has reached.
     pub risen: f32,
 }
 
@@ -124,12 +124,12 @@ impl<T> Balancer<T> {
         Self(Arc::new(BalancerInner { set, changing: Mutex::new(()) }))
     }
 
-    /// Replaces the set. Endpoints known by their name keep their state; of two with the same name the first holds.
+    /// Replaces the set. Endpoints with a known name keep their state; of two with the same name the first is used.
     pub fn update(&self, endpoints: impl IntoIterator<Item = Endpoint<T>>, now: Mono) {
         let _changing = self.0.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let old = self.0.set.load_full();
-        // The first set is not late: there is no other endpoint that could carry the load meanwhile.
-        let rising = (!old.members.is_empty()).then_some(now);
+        // No slow start for the first set: no other endpoint could carry the load meanwhile.
+        let slow_start_since = (!old.members.is_empty()).then_some(now);
         let named =
             |member: &Member<T>| (Arc::clone(&member.endpoint.name), Arc::clone(&member.state));
         let mut known: HashMap<Arc<str>, Arc<EndpointState>> =
@@ -143,7 +143,7 @@ impl<T> Balancer<T> {
             endpoint.weight = endpoint.weight.min(WEIGHT_MAX);
             let state = known.remove(&endpoint.name).unwrap_or_else(|| {
                 let id = old.shared.ids.fetch_add(1, Relaxed) + 1;
-                Arc::new(EndpointState::new(id, rising))
+                Arc::new(EndpointState::new(id, slow_start_since))
             });
             let name_hash = sticky_key(endpoint.name.as_bytes());
             members.push(Member { endpoint: Arc::new(endpoint), name_hash, state });
@@ -152,11 +152,11 @@ impl<T> Balancer<T> {
         self.0.set.store(Arc::new(set));
     }
 
-    /// Replaces the settings; endpoints and what is known of them stay.
+    /// Replaces the settings; the endpoints and their statistics stay.
     pub fn configure(&self, settings: BalanceSettings) {
         let _changing = self.0.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let old = self.0.set.load_full();
-        let members = old.members.iter().map(Member::again).collect();
+        let members = old.members.iter().map(Member::duplicate).collect();
         self.0.set.store(Arc::new(EndpointSet::new(settings, members, Arc::clone(&old.shared))));
     }
 
@@ -168,7 +168,7 @@ impl<T> Balancer<T> {
         self.pick_where(ask, now, random, |_| true)
     }
 
-    /// The same among those that `usable` accepts: healthy, connected, with a breaker that lets through.
+    /// Like [`Self::pick`], among the endpoints that `usable` accepts: for example healthy, connected, breaker closed.
     ///
     /// # Errors
     /// [`NoEndpoint`].
@@ -180,7 +180,7 @@ impl<T> Balancer<T> {
         usable: impl Fn(&T) -> bool,
     ) -> Result<Pick<T>, NoEndpoint> {
         let set = self.0.set.load_full();
-        set.judge_if_due(now);
+        set.evaluate_if_due(now);
         let choice = Choice { set: &set, ask, now, rng: Rng(random), usable };
         let index = choice.choose()?;
         Ok(Pick::new(set, index, now))
@@ -192,20 +192,20 @@ impl<T> Balancer<T> {
         self.0.set.load().members.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no endpoints.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How each endpoint stands at `now`, in the order of the set.
+    /// The status of each endpoint at `now`, in the order of the set.
     #[must_use]
     pub fn status(&self, now: Mono) -> Vec<EndpointStatus> {
         let set = self.0.set.load();
         set.members.iter().map(|member| member.status(&set.settings, now)).collect()
     }
 
-    /// What it has done since it was made.
+    /// The balancer's counters since its creation.
     #[must_use]
     pub fn totals(&self) -> BalanceTotals {
         let shared = &self.0.set.load().shared;
@@ -237,7 +237,7 @@ impl<T> EndpointSet<T> {
         Self { settings, members, all, zones, shared }
     }
 
-    /// A call to `index` ended well.
+    /// Records a successful call to the endpoint `index`.
     pub(super) fn succeeded(&self, index: usize, took: Duration, now: Mono) {
         let state = &self.members[index].state;
         if self.settings.outliers.is_none() {
@@ -248,16 +248,16 @@ impl<T> EndpointSet<T> {
             state.consecutive_failures.store(0, Relaxed);
         }
         let until = state.ejected_until.load(Relaxed);
-        // A success that was under way when it was ejected proves nothing about now.
+        // The success of a call that was in flight during the ejection does not end it.
         if until != 0 && now.0 >= until {
             state.ejected_until.store(0, Relaxed);
             state.probation.store(false, Relaxed);
             state.begin_slow_start(now);
-            self.forget_ejections();
+            self.clear_ejection_marker();
         }
     }
 
-    /// A call to `index` failed. Answers why it is ejected now, if it is.
+    /// Records a failed call to the endpoint `index`. Returns the cause if this ejects the endpoint.
     pub(super) fn failed(&self, index: usize, now: Mono) -> Option<Cause> {
         let settings = self.settings.outliers.as_ref()?;
         let state = &self.members[index].state;
@@ -270,8 +270,8 @@ impl<T> EndpointSet<T> {
         None
     }
 
-    /// A call to `index` was turned away. That is no fault of the endpoint, and to eject for it would only burden the
-    /// others; but it is not the success that ends a probation either.
+    /// Records a pushback from the endpoint `index`. That is no fault of the endpoint, and ejecting it would only
+    /// burden the others; but it is not the success that ends a probation either.
     pub(super) fn pushed_back(&self, index: usize, now: Mono) -> Option<Cause> {
         let back_too_early = self.is_on_probation(index, now);
         back_too_early.then(|| self.eject(index, Cause::ConsecutiveFailures, now)).flatten()
@@ -294,7 +294,7 @@ impl<T> EndpointSet<T> {
             return None;
         }
         let times = state.ejections.fetch_add(1, Relaxed).saturating_add(1);
-        let until = now.plus(settings.time_out(times, mixed(now.0 ^ state.id)));
+        let until = now.plus(settings.ejection_time(times, mixed(now.0 ^ state.id)));
         state.probation.store(true, Relaxed);
         state.ejected_until.store(until.0.max(1), Relaxed);
         state.consecutive_failures.store(0, Relaxed);
@@ -308,36 +308,36 @@ impl<T> EndpointSet<T> {
         Some(cause)
     }
 
-    /// With no endpoint ejected any more, picks need not look for panic.
-    fn forget_ejections(&self) {
-        // An endpoint that is ejected meanwhile must not be forgotten with the others.
+    /// Clears the ejection marker once no endpoint is ejected, so that picks skip the check for panic mode.
+    fn clear_ejection_marker(&self) {
+        // The lock keeps a concurrent ejection from being cleared too.
         let _one_at_a_time = self.shared.ejecting.lock().unwrap_or_else(PoisonError::into_inner);
         if self.members.iter().all(|member| member.state.ejected_until.load(Relaxed) == 0) {
             self.shared.ejected_until.store(0, Relaxed);
         }
     }
 
-    /// Compares the set once per interval; the first caller after its end does it.
-    fn judge_if_due(&self, now: Mono) {
+    /// Looks for outliers once per interval, in the first pick after the interval's end.
+    fn evaluate_if_due(&self, now: Mono) {
         let Some(settings) = &self.settings.outliers else { return };
-        let due = self.shared.judged_next.load(Relaxed);
+        let due = self.shared.next_evaluation.load(Relaxed);
         if now.0 < due {
             return;
         }
         let next = now.plus(settings.interval.max(Duration::from_millis(100))).0;
-        if self.shared.judged_next.compare_exchange(due, next, Relaxed, Relaxed).is_err() {
+        if self.shared.next_evaluation.compare_exchange(due, next, Relaxed, Relaxed).is_err() {
             return;
         }
         let reports: Vec<IntervalReport> =
             (0..self.members.len()).map(|index| self.report(index)).collect();
-        for (index, cause) in judge(&reports, settings) {
+        for (index, cause) in find_outliers(&reports, settings) {
             self.eject(index, cause, now);
         }
         for member in &self.members {
             let state = &member.state;
-            let forgiven = state.ejections.load(Relaxed).saturating_sub(1);
+            let lowered = state.ejections.load(Relaxed).saturating_sub(1);
             if state.ejected_until.load(Relaxed) == 0 {
-                state.ejections.store(forgiven, Relaxed);
+                state.ejections.store(lowered, Relaxed);
             }
         }
     }
@@ -349,7 +349,7 @@ impl<T> EndpointSet<T> {
 }
 
 impl<T> Member<T> {
-    fn again(&self) -> Self {
+    fn duplicate(&self) -> Self {
         let (endpoint, state) = (Arc::clone(&self.endpoint), Arc::clone(&self.state));
         Self { endpoint, name_hash: self.name_hash, state }
     }

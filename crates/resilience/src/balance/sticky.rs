@@ -11,8 +11,8 @@ use super::member::EndpointState;
 use crate::rng::{mixed, unit};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The key of a sticky call from whatever identifies it: a header's value, a cookie, a session. The same for all
-/// processes and versions.
+/// Hashes the identifier of a sticky call (a header value, a cookie, a session) into its key. The hash is the same in
+/// all processes and versions.
 ///
 /// ```
 /// use outrigger_resilience::sticky_key;
@@ -22,21 +22,21 @@ use std::sync::atomic::Ordering::Relaxed;
 /// ```
 #[must_use]
 pub fn sticky_key(bytes: &[u8]) -> u64 {
-    // FNV-1a has a good start and a poor finish; the mixing of SplitMix64 makes up for the latter.
+    // FNV-1a mixes its last bytes poorly; the finaliser of SplitMix64 makes up for that.
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     mixed(bytes.iter().fold(0xcbf2_9ce4_8422_2325, step))
 }
 
-/// The score that something with a name and a weight has for a key, both as [`sticky_key`]s; of several, the one with the
-/// greatest score is the key's. Each gets a share of keys by its weight. A weight that grows takes keys from the others and
-/// gives none away.
+/// The rendezvous score of a weighted node for a key; `key` and `name` come from [`sticky_key`]. The key belongs to the
+/// node with the highest score, so each node gets a share of the keys by its weight. Raising a node's weight only moves
+/// keys to that node.
 #[must_use]
 pub fn sticky_score(key: u64, name: u64, weight: f64) -> f64 {
-    // In (0, 1): neither end may be reached, for the logarithm's sake.
-    -weight / drawn(key, name).ln()
+    // The logarithm needs a value strictly between 0 and 1.
+    -weight / unit_hash(key, name).ln()
 }
 
-fn drawn(key: u64, name: u64) -> f64 {
+fn unit_hash(key: u64, name: u64) -> f64 {
     unit(mixed(key ^ name)).max(f64::MIN_POSITIVE)
 }
 
@@ -76,7 +76,7 @@ pub(super) fn place<'a>(
 
 fn score(key: u64, candidate: &Candidate<'_>, even: bool) -> f64 {
     if even {
-        return drawn(key, candidate.name_hash);
+        return unit_hash(key, candidate.name_hash);
     }
     sticky_score(key, candidate.name_hash, f64::from(candidate.weight))
 }

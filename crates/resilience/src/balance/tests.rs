@@ -29,7 +29,7 @@ fn name(balancer: &Balancer<()>, ask: Ask<'_>, now: Mono, random: u64) -> String
     balancer.pick(ask, now, random).unwrap().endpoint().name.to_string()
 }
 
-/// How often each was picked in `count` picks that end at once and well.
+/// How often each endpoint is picked in `count` calls that succeed at once.
 fn spread(balancer: &Balancer<()>, now: Mono, count: u64) -> HashMap<String, u64> {
     let mut picked = HashMap::new();
     for n in 0..count {
@@ -45,7 +45,7 @@ fn near(actual: u64, wanted: u64) -> bool {
 }
 
 #[test]
-fn no_endpoints_is_said_and_not_chosen() {
+fn picking_without_a_usable_endpoint_is_an_error() {
     let empty = balancer(BalanceSettings::default(), &[]);
     assert_eq!(empty.pick(Ask::default(), START, 1).unwrap_err(), NoEndpoint::None);
     let drained = balancer(BalanceSettings::default(), &[("a", 0), ("b", 0)]);
@@ -56,7 +56,7 @@ fn no_endpoints_is_said_and_not_chosen() {
 }
 
 #[test]
-fn turns_are_taken_in_order_and_by_weight() {
+fn round_robin_goes_in_order_and_by_weight() {
     let even = balancer(by(Strategy::RoundRobin), &[("a", 1), ("b", 1), ("c", 1)]);
     let turns: String = (0..6).map(|n| name(&even, Ask::default(), START, n)).collect();
     assert_eq!(turns, "abcabc");
@@ -66,30 +66,32 @@ fn turns_are_taken_in_order_and_by_weight() {
 }
 
 #[test]
-fn chance_and_two_choices_follow_the_weights() {
+fn random_and_peak_ewma_follow_the_weights() {
     for strategy in [Strategy::Random, Strategy::PeakEwma] {
         let uneven = balancer(by(strategy), &[("a", 1), ("b", 1), ("c", 2)]);
         let mut held = Vec::new();
         for n in 0..4_000 {
             held.push(uneven.pick(Ask::default(), START, mixed(n)).unwrap());
         }
-        let picks: Vec<u32> = uneven.status(START).iter().map(|one| one.in_flight).collect();
+        let picks: Vec<u32> =
+            uneven.status(START).iter().map(|endpoint_status| endpoint_status.in_flight).collect();
         assert!(near(picks[0].into(), 1_000) && near(picks[2].into(), 2_000), "{picks:?}");
         drop(held);
-        assert!(uneven.status(START).iter().all(|one| one.in_flight == 0));
+        assert!(uneven.status(START).iter().all(|endpoint_status| endpoint_status.in_flight == 0));
     }
 }
 
 #[test]
-fn the_least_loaded_gets_the_next() {
+fn least_loaded_balances_calls_in_flight_by_weight() {
     let three = balancer(by(Strategy::LeastLoaded), &[("a", 1), ("b", 1), ("c", 2)]);
     let _held: Vec<_> = (0..40).map(|n| three.pick(Ask::default(), START, n).unwrap()).collect();
-    let picks: Vec<u32> = three.status(START).iter().map(|one| one.in_flight).collect();
+    let picks: Vec<u32> =
+        three.status(START).iter().map(|endpoint_status| endpoint_status.in_flight).collect();
     assert_eq!(picks, [10, 10, 20]);
 }
 
 #[test]
-fn what_was_tried_is_passed_over_while_there_is_another() {
+fn tried_endpoints_are_skipped_while_there_is_another() {
     for strategy in [
         Strategy::PeakEwma,
         Strategy::Random,
@@ -112,7 +114,7 @@ fn what_was_tried_is_passed_over_while_there_is_another() {
 }
 
 #[test]
-fn those_that_stay_keep_what_is_known_of_them() {
+fn endpoints_keep_their_statistics_across_updates() {
     let three = balancer(BalanceSettings::default(), &[("a", 1), ("b", 1), ("c", 1)]);
     let pick = three.pick(Ask::default(), START, 1).unwrap();
     let (stays, id) = (pick.endpoint().name.clone(), pick.id());
@@ -136,7 +138,7 @@ fn those_that_stay_keep_what_is_known_of_them() {
 }
 
 #[test]
-fn a_newcomer_comes_up_slowly() {
+fn a_new_endpoint_gets_slow_start() {
     for strategy in [Strategy::Random, Strategy::PeakEwma, Strategy::RoundRobin] {
         let three = balancer(by(strategy), &[("a", 1), ("b", 1), ("c", 1)]);
         three.update(set(&[("a", 1), ("b", 1), ("c", 1), ("new", 1)]), START);
@@ -147,15 +149,15 @@ fn a_newcomer_comes_up_slowly() {
         assert!(early < half && half < late, "{strategy:?}: {early} {half} {late}");
         assert!(late > 700, "{strategy:?}: {late}");
     }
-    // Nor does it matter that there is only one other.
-    let one = balancer(BalanceSettings::default(), &[("a", 1)]);
-    one.update(set(&[("a", 1), ("new", 1)]), START);
-    assert!(spread(&one, START, 1_000)["new"] < 200);
+    // Slow start also applies with only one other endpoint.
+    let endpoint_status = balancer(BalanceSettings::default(), &[("a", 1)]);
+    endpoint_status.update(set(&[("a", 1), ("new", 1)]), START);
+    assert!(spread(&endpoint_status, START, 1_000)["new"] < 200);
 }
 
 #[test]
 fn failing_fast_does_not_draw_traffic() {
-    // Without ejection, so that cost alone has to do it.
+    // Without ejection, so that only the cost keeps traffic away.
     let settings = BalanceSettings { outliers: None, ..BalanceSettings::default() };
     let five = balancer(settings, &[("hole", 1), ("b", 1), ("c", 1), ("d", 1), ("e", 1)]);
     let (mut now, mut to_hole) = (START, [0_u32; 2]);
@@ -210,7 +212,7 @@ fn five_failures_in_a_row_eject_and_a_success_brings_back() {
     assert!(out >= Duration::from_secs(9) && out <= Duration::from_secs(11));
     assert_eq!(spread(&fleet, START, 100).get("e3"), None);
 
-    // Back on probation: one call at a time, and a failure ends it at once, for longer.
+    // On probation: one call at a time, and a failure ejects the endpoint again, for longer.
     let back = START.plus(Duration::from_secs(11));
     let usable = |pick: &super::Pick<()>| &*pick.endpoint().name == "e3";
     let probe = (0..20).map(|n| fleet.pick(Ask::default(), back, n).unwrap()).find(usable);
@@ -226,7 +228,7 @@ fn five_failures_in_a_row_eject_and_a_success_brings_back() {
 }
 
 #[test]
-fn when_everything_fails_enough_stays_in() {
+fn ejections_are_limited_when_all_endpoints_fail() {
     let six = balancer(
         by(Strategy::Random),
         &[("a", 1), ("b", 1), ("c", 1), ("d", 1), ("e", 1), ("f", 1)],
@@ -236,21 +238,30 @@ fn when_everything_fails_enough_stays_in() {
         six.pick(Ask::default(), now, mixed(n)).unwrap().record(Verdict::Failure, now);
     }
     let now = START.plus(Duration::from_secs(10));
-    assert_eq!(six.status(now).iter().filter(|one| one.ejected_for.is_some()).count(), 1);
+    assert_eq!(
+        six.status(now)
+            .iter()
+            .filter(|endpoint_status| endpoint_status.ejected_for.is_some())
+            .count(),
+        1
+    );
 }
 
 #[test]
-fn being_busy_is_no_illness() {
+fn pushback_does_not_eject() {
     let three = balancer(by(Strategy::Random), &[("a", 1), ("b", 1), ("c", 1)]);
     for n in 0..300 {
         let pick = three.pick(Ask::default(), START, mixed(n)).unwrap();
         assert_eq!(pick.record(Verdict::PushedBack(None), START), None);
     }
-    assert!(three.status(START).iter().all(|one| one.ejected_for.is_none() && one.failing > 0.5));
+    assert!(
+        three.status(START).iter().all(|endpoint_status| endpoint_status.ejected_for.is_none()
+            && endpoint_status.failing > 0.5)
+    );
 }
 
 #[test]
-fn panic_brings_the_ejected_back() {
+fn panic_mode_ignores_ejections() {
     let outliers = OutlierSettings { ejected_share_max: 1.0, ..OutlierSettings::default() };
     let settings = BalanceSettings { outliers: Some(outliers), ..by(Strategy::Random) };
     let four = balancer(settings, &[("a", 1), ("b", 1), ("c", 1), ("d", 1)]);
@@ -281,7 +292,7 @@ fn zoned(zones: &[(&str, &str)], settings: BalanceSettings) -> Balancer<()> {
 }
 
 #[test]
-fn the_own_zone_comes_first_and_spills_what_it_cannot_carry() {
+fn the_local_zone_is_preferred_and_excess_spills_over() {
     let locality = Some(Locality::new("here"));
     let zones = [("a", "here"), ("b", "here"), ("c", "here"), ("d", "there"), ("e", "there")];
     for strategy in [Strategy::Random, Strategy::PeakEwma, Strategy::RoundRobin] {
@@ -290,7 +301,7 @@ fn the_own_zone_comes_first_and_spills_what_it_cannot_carry() {
         let picked = spread(&fleet, START, 1_000);
         assert!(!picked.contains_key("d") && !picked.contains_key("e"), "{strategy:?}");
     }
-    // One of three left carries 1.4 / 3 of the calls.
+    // The one usable local endpoint of three gets 1.4 / 3 of the calls.
     let settings = BalanceSettings { locality, panic_share: 0.0, ..by(Strategy::Random) };
     let fleet = Balancer::new(settings);
     let endpoint = |(name, zone): &(&'static str, &str)| Endpoint {
@@ -323,11 +334,11 @@ fn a_call_leaves_the_zone_when_staying_costs_too_much() {
 
 #[test]
 fn a_slow_endpoint_does_not_hide_behind_hedges() {
-    let one = balancer(BalanceSettings::default(), &[("a", 1)]);
-    let pick = |now| one.pick(Ask::default(), now, 1).unwrap();
+    let endpoint_status = balancer(BalanceSettings::default(), &[("a", 1)]);
+    let pick = |now| endpoint_status.pick(Ask::default(), now, 1).unwrap();
     let ms = |count| START.plus(Duration::from_millis(count));
     pick(ms(0)).record(Verdict::Success, ms(10));
-    let latency = |now| one.status(now)[0].latency.unwrap().as_millis();
+    let latency = |now| endpoint_status.status(now)[0].latency.unwrap().as_millis();
     pick(ms(10)).overtaken(ms(35));
     assert_eq!(latency(ms(35)), 50, "twice what it had taken");
     pick(ms(35)).overtaken(ms(60));
@@ -340,11 +351,11 @@ fn a_slow_endpoint_does_not_hide_behind_hedges() {
 
 #[test]
 fn a_cancelled_call_counts_only_when_it_was_slow() {
-    let one = balancer(BalanceSettings::default(), &[("a", 1)]);
-    let pick = |now| one.pick(Ask::default(), now, 1).unwrap();
+    let endpoint_status = balancer(BalanceSettings::default(), &[("a", 1)]);
+    let pick = |now| endpoint_status.pick(Ask::default(), now, 1).unwrap();
     pick(START).record(Verdict::Success, START.plus(Duration::from_millis(10)));
     let now = START.plus(Duration::from_millis(10));
-    let latency = |now| one.status(now)[0].latency.unwrap().as_millis();
+    let latency = |now| endpoint_status.status(now)[0].latency.unwrap().as_millis();
     pick(now).cancelled(now.plus(Duration::from_millis(2)));
     assert_eq!(latency(now), 10);
     pick(now).cancelled(now.plus(Duration::from_millis(200)));
@@ -369,12 +380,12 @@ proptest! {
     }
 
     #[test]
-    fn whatever_happens_calls_in_flight_add_up(steps in proptest::collection::vec((0_u8..6, any::<u64>()), 1..200)) {
+    fn calls_in_flight_add_up_in_any_history(steps in proptest::collection::vec((0_u8..6, any::<u64>()), 1..200)) {
         let fleet = balancer(BalanceSettings::default(), &[("a", 1), ("b", 2), ("c", 0), ("d", 7)]);
         let (mut held, mut now) = (Vec::new(), START);
-        for (what, random) in steps {
+        for (operation, random) in steps {
             now = now.plus(Duration::from_millis(random % 3_000));
-            match (what, held.pop()) {
+            match (operation, held.pop()) {
                 (0..=2, rest) => {
                     held.extend(rest);
                     held.push(fleet.pick(Ask::default(), now, random).unwrap());
@@ -383,7 +394,7 @@ proptest! {
                 (4, Some(pick)) => drop(pick.record(Verdict::Success, now)),
                 (_, pick) => drop(pick),
             }
-            let in_flight: u32 = fleet.status(now).iter().map(|one| one.in_flight).sum();
+            let in_flight: u32 = fleet.status(now).iter().map(|endpoint_status| endpoint_status.in_flight).sum();
             prop_assert_eq!(in_flight as usize, held.len());
             prop_assert_eq!(fleet.status(now)[2].picks, 0);
         }

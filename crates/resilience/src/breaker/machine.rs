@@ -1,7 +1,7 @@
 //! The state machine of the circuit breaker ([`super::Breaker`]).
 //!
-//! Its state is behind a lock, except for the fast path: while a closed breaker judges by rates over a
-//! window of time, calls are admitted and counted as well without it. One word says whether that holds, and for which generation.
+//! The state is behind a lock, except on the fast path: a closed breaker that uses rates over a time window admits and
+//! counts calls without the lock. One atomic word says whether the fast path is on, and for which generation.
 
 use super::{
     BreakerSettings, BreakerStatus, Counts, Forced, Open, Outcome, Phase, Rates, Trip, Window,
@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-/// What an admitted call brings back.
+/// The generation and start time of an admitted call, passed back with its outcome.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Admitted {
     pub(super) generation: u64,
@@ -30,10 +30,10 @@ pub(super) struct Admitted {
 
 /// The state that the clones of a breaker share.
 pub struct Core {
-    /// The generation that takes calls without the lock; 0 for none.
-    unlocked: AtomicU64,
+    /// The generation that admits calls without the lock; 0 if the fast path is off.
+    fast_path: AtomicU64,
     /// Failures since the last success.
-    row: AtomicU64,
+    consecutive_failures: AtomicU64,
     slow_after_ns: AtomicU64,
     window: Option<LastTime>,
     settings: BreakerSettings,
@@ -43,25 +43,25 @@ pub struct Core {
 #[derive(Default)]
 pub(super) struct BreakerState {
     phase: Phase,
-    /// 0 until the first call: before it there is nothing to forget.
+    /// 0 until the first call.
     generation: u64,
     /// When this generation ends by itself, if it does.
     ends: Option<Mono>,
     forced: Option<Forced>,
-    /// Calls admitted in this generation; those admitted without the lock are none of them.
+    /// Calls admitted in this generation, excluding those on the fast path.
     admitted: u64,
     counts: Counts,
     last: Option<LastCalls>,
     opened: u64,
-    /// How often it opened without having been well in between; what the open time grows by.
-    relapses: u32,
-    /// How long it was open last.
+    /// How often the breaker reopened without a stable closed period in between; the open time doubles with each.
+    reopenings: u32,
+    /// The last open time.
     open_for: Duration,
     closed_since: Mono,
-    /// Until when the other side asked to be left alone.
+    /// The end of the delay that the target asked for (`Retry-After`).
     not_before: Mono,
     ramp_until: Option<Mono>,
-    /// What the calls of the ramp have saved up, in thousandths of a call.
+    /// The ramp's accumulated credit, in thousandths of a call.
     credit: u32,
     seed: u64,
 }
@@ -81,8 +81,8 @@ impl Core {
             }
         }
         Self {
-            unlocked: AtomicU64::new(0),
-            row: AtomicU64::new(0),
+            fast_path: AtomicU64::new(0),
+            consecutive_failures: AtomicU64::new(0),
             slow_after_ns: AtomicU64::new(slow_ns(slow_after)),
             window,
             settings,
@@ -92,24 +92,24 @@ impl Core {
 
     #[inline]
     pub(super) fn admit(&self, now: Mono) -> Result<Admitted, Open> {
-        match self.unlocked.load(Acquire) {
-            0 => self.admit_slowly(now),
+        match self.fast_path.load(Acquire) {
+            0 => self.admit_locked(now),
             generation => Ok(Admitted { generation, since: now }),
         }
     }
 
     #[cold]
-    fn admit_slowly(&self, now: Mono) -> Result<Admitted, Open> {
+    fn admit_locked(&self, now: Mono) -> Result<Admitted, Open> {
         let mut state = self.state();
         if state.generation == 0 {
             self.enter(&mut state, Phase::Closed, now);
         }
-        self.age(&mut state, now);
+        self.advance(&mut state, now);
         if let Some(open) = self.refusal(&state, now) {
             return Err(open);
         }
         if state.phase == Phase::Closed && state.forced.is_none() {
-            self.ramp_on(&mut state, now)?;
+            self.admit_during_ramp(&mut state, now)?;
         }
         state.admitted += 1;
         Ok(Admitted { generation: state.generation, since: now })
@@ -121,21 +121,21 @@ impl Core {
         if let Some(window) = &self.window
             && outcome == Outcome::Success
             && !slow
-            && self.unlocked.load(Acquire) == admitted.generation
+            && self.fast_path.load(Acquire) == admitted.generation
         {
             window.add(Mark::OK, now);
-            if self.row.load(Relaxed) != 0 {
-                self.row.store(0, Relaxed);
+            if self.consecutive_failures.load(Relaxed) != 0 {
+                self.consecutive_failures.store(0, Relaxed);
             }
             return;
         }
-        self.settle_slowly(admitted, outcome, slow, now);
+        self.settle_locked(admitted, outcome, slow, now);
     }
 
     #[cold]
-    fn settle_slowly(&self, admitted: Admitted, outcome: Outcome, slow: bool, now: Mono) {
+    fn settle_locked(&self, admitted: Admitted, outcome: Outcome, slow: bool, now: Mono) {
         let mut state = self.state();
-        self.age(&mut state, now);
+        self.advance(&mut state, now);
         if admitted.generation != state.generation || state.forced == Some(Forced::Disabled) {
             return;
         }
@@ -167,27 +167,27 @@ impl Core {
             Outcome::Success => {
                 state.counts.total_successes += 1;
                 state.counts.consecutive_successes += 1;
-                self.row.store(0, Relaxed);
+                self.consecutive_failures.store(0, Relaxed);
             }
             Outcome::Failure { .. } => {
                 state.counts.total_failures += 1;
                 state.counts.consecutive_successes = 0;
-                self.row.fetch_add(1, Relaxed);
+                self.consecutive_failures.fetch_add(1, Relaxed);
             }
             Outcome::Refused { .. } => state.counts.total_failures += 1,
         }
     }
 
     fn trips(&self, state: &BreakerState, now: Mono) -> bool {
-        let row = self.row.load(Relaxed);
+        let consecutive_failures = self.consecutive_failures.load(Relaxed);
         match &self.settings.trip {
-            Trip::ConsecutiveFailures(most) => row > *most,
+            Trip::ConsecutiveFailures(max) => consecutive_failures > *max,
             Trip::Custom { says, .. } => says(&self.counts(state, now)),
-            Trip::Rates(rates) => rates.are_met(row, self.sums(state, now)),
+            Trip::Rates(rates) => rates.are_met(consecutive_failures, self.sums(state, now)),
         }
     }
 
-    /// What the window holds; nothing where there is none.
+    /// The sums of the window; zeros if there is no window.
     fn sums(&self, state: &BreakerState, now: Mono) -> Sums {
         let last = state.last.as_ref().map(LastCalls::sums);
         last.or(self.window.as_ref().map(|window| window.sums(now))).unwrap_or_default()
@@ -198,10 +198,10 @@ impl Core {
         let BreakerSettings { interval, ramp, ref trip, .. } = self.settings;
         match phase {
             Phase::Open => {
-                let was_well =
+                let was_stable =
                     state.phase == Phase::Closed && now.since(state.closed_since) >= state.open_for;
-                let relapsed = state.opened > 0 && !was_well;
-                state.relapses = if relapsed { state.relapses.saturating_add(1) } else { 0 };
+                let reopened = state.opened > 0 && !was_stable;
+                state.reopenings = if reopened { state.reopenings.saturating_add(1) } else { 0 };
                 state.opened += 1;
                 state.open_for = self.open_for(state, now);
                 state.ends = Some(now.plus(state.open_for));
@@ -209,7 +209,7 @@ impl Core {
             Phase::Closed => {
                 if state.phase == Phase::HalfOpen {
                     state.closed_since = now;
-                    state.ramp_from(now, ramp);
+                    state.begin_ramp(now, ramp);
                 }
                 self.window.iter().for_each(LastTime::clear);
                 state.last.iter_mut().for_each(LastCalls::clear);
@@ -221,41 +221,41 @@ impl Core {
         state.phase = phase;
         state.generation += 1;
         (state.admitted, state.counts) = (0, Counts::default());
-        self.row.store(0, Relaxed);
-        self.show(state);
+        self.consecutive_failures.store(0, Relaxed);
+        self.update_fast_path(state);
     }
 
-    /// Says whether calls need the lock.
-    fn show(&self, state: &BreakerState) {
-        let unlocked = self.window.is_some()
+    /// Switches the lock-free fast path on or off to match `state`.
+    fn update_fast_path(&self, state: &BreakerState) {
+        let fast_path = self.window.is_some()
             && state.phase == Phase::Closed
             && state.ramp_until.is_none()
             && !matches!(state.forced, Some(Forced::Open | Forced::Disabled));
-        self.unlocked.store(if unlocked { state.generation } else { 0 }, Release);
+        self.fast_path.store(if fast_path { state.generation } else { 0 }, Release);
     }
 
-    /// How long to stay open now.
+    /// The open time for an opening at `now`.
     fn open_for(&self, state: &BreakerState, now: Mono) -> Duration {
         let BreakerSettings { timeout, timeout_max, .. } = self.settings;
-        let asked = state.not_before.since(now);
+        let requested = state.not_before.since(now);
         if timeout_max <= timeout {
-            return timeout.max(asked);
+            return timeout.max(requested);
         }
-        let grown = timeout.saturating_mul(1 << state.relapses.min(20)).min(timeout_max);
+        let grown = timeout.saturating_mul(1 << state.reopenings.min(20)).min(timeout_max);
         let drawn = unit(mixed(state.seed ^ mixed(state.opened)));
-        (grown / 2).saturating_add(grown.mul_f64(drawn / 2.0)).max(asked)
+        (grown / 2).saturating_add(grown.mul_f64(drawn / 2.0)).max(requested)
     }
 
     /// Ends the generation, and the ramp, if its time is up.
-    fn age(&self, state: &mut BreakerState, now: Mono) {
+    fn advance(&self, state: &mut BreakerState, now: Mono) {
         if state.ends.is_some_and(|ends| now >= ends) {
             let next = if state.phase == Phase::Open { Phase::HalfOpen } else { Phase::Closed };
             self.enter(state, next, now);
         }
         if state.ramp_until.is_some_and(|until| now >= until) {
-            // Same generation: what the ramp's calls have to say still counts.
+            // Keep the generation, so that outcomes of calls admitted during the ramp still count.
             state.ramp_until = None;
-            self.show(state);
+            self.update_fast_path(state);
         }
     }
 
@@ -265,7 +265,7 @@ impl Core {
         }
         match state.phase {
             Phase::Closed => None,
-            // Nothing left to wait: by then it is half-open and has all its probes to give.
+            // Once the open time has passed, the breaker is half-open with all probes available.
             Phase::Open => Some(state.wait(at))
                 .filter(|wait| !wait.is_zero())
                 .map(|wait| Open::Tripped { wait }),
@@ -276,7 +276,7 @@ impl Core {
     }
 
     pub(super) fn peek(&self, at: Mono) -> Result<(), Open> {
-        match self.unlocked.load(Acquire) {
+        match self.fast_path.load(Acquire) {
             0 => self.refusal(&self.state(), at).map_or(Ok(()), Err),
             _ => Ok(()),
         }
@@ -284,7 +284,7 @@ impl Core {
 
     pub(super) fn status(&self, now: Mono) -> BreakerStatus {
         let mut state = self.state();
-        self.age(&mut state, now);
+        self.advance(&mut state, now);
         BreakerStatus {
             phase: match state.forced {
                 Some(Forced::Open) => Phase::Open,
@@ -300,7 +300,7 @@ impl Core {
     }
 
     fn counts(&self, state: &BreakerState, now: Mono) -> Counts {
-        let consecutive_failures = self.row.load(Relaxed);
+        let consecutive_failures = self.consecutive_failures.load(Relaxed);
         let counts = Counts { consecutive_failures, ..state.counts };
         match self.settings.trip {
             Trip::Rates(_) if state.phase == Phase::Closed => {
@@ -327,10 +327,10 @@ impl Core {
         }
         let reopened = state.forced == Some(Forced::Open) && forced.is_none();
         state.forced = forced;
-        // A new generation, in which calls from before count for nothing.
+        // Begin a new generation, so that outcomes of earlier calls are ignored.
         self.enter(&mut state, Phase::Closed, now);
-        state.ramp_from(now, if reopened { self.settings.ramp } else { Duration::ZERO });
-        self.show(&state);
+        state.begin_ramp(now, if reopened { self.settings.ramp } else { Duration::ZERO });
+        self.update_fast_path(&state);
     }
 
     pub(super) fn set_slow_after(&self, slow_after: Duration) {
@@ -342,29 +342,29 @@ impl Core {
         now.0.saturating_sub(admitted.since.0) >= self.slow_after_ns.load(Relaxed)
     }
 
-    /// Records a call given up on if it had been slow already; whether it did.
+    /// Records a cancelled call as a failure if it was already slow. Returns whether it was.
     pub(super) fn cancelled(&self, admitted: Admitted, now: Mono) -> bool {
         let slow = self.is_slow(admitted, now);
         if slow {
-            self.settle_slowly(admitted, Outcome::FAILURE, true, now);
+            self.settle_locked(admitted, Outcome::FAILURE, true, now);
         }
         slow
     }
 
-    pub(super) fn give_back(&self, admitted: Admitted) {
+    pub(super) fn release(&self, admitted: Admitted) {
         let mut state = self.state();
         if admitted.generation == state.generation {
             state.admitted = state.admitted.saturating_sub(1);
         }
     }
 
-    pub(super) fn shown(&self) -> (Phase, u64) {
+    pub(super) fn phase_and_generation(&self) -> (Phase, u64) {
         let state = self.state();
         (state.phase, state.generation)
     }
 
     fn state(&self) -> MutexGuard<'_, BreakerState> {
-        // A panic inside a custom trip leaves the machine between two consistent states, either of which will do.
+        // A panic in a custom trip condition leaves the state consistent, so a poisoned lock is safe to use.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -380,8 +380,8 @@ impl Core {
         }
     }
 
-    /// Admits the share of the ramp, evenly spread over the calls.
-    fn ramp_on(&self, state: &mut BreakerState, now: Mono) -> Result<(), Open> {
+    /// Admits the ramp's share of the calls, evenly spread.
+    fn admit_during_ramp(&self, state: &mut BreakerState, now: Mono) -> Result<(), Open> {
         let Some(share) = self.ramp_share(state, now) else { return Ok(()) };
         state.credit += share;
         if state.credit < 1_000 {
@@ -393,28 +393,28 @@ impl Core {
 }
 
 impl BreakerState {
-    fn ramp_from(&mut self, now: Mono, ramp: Duration) {
+    fn begin_ramp(&mut self, now: Mono, ramp: Duration) {
         self.ramp_until = (!ramp.is_zero()).then(|| now.plus(ramp));
         self.credit = 1_000;
     }
 
-    /// How long it goes on as it is.
+    /// The time from `at` until this generation ends.
     fn wait(&self, at: Mono) -> Duration {
         self.ends.map_or(Duration::ZERO, |ends| ends.since(at))
     }
 }
 
 impl Rates {
-    /// Whether so many failures in a row, or the shares of the window, are too many.
-    fn are_met(&self, row: u64, sums: Sums) -> bool {
-        self.consecutive > 0 && row >= self.consecutive.into()
+    /// Whether the consecutive failures or the window's shares reach a threshold.
+    fn are_met(&self, consecutive_failures: u64, sums: Sums) -> bool {
+        self.consecutive > 0 && consecutive_failures >= self.consecutive.into()
             || sums.calls >= u64::from(self.calls_min.max(1))
                 && (reaches(sums.failed, sums.calls, self.failure_share)
                     || reaches(sums.slow, sums.calls, self.slow_share))
     }
 }
 
-/// Whether `part` of `all` is at least this share; compared without dividing, so that exactly a half is a half.
+/// Whether `part` is at least `share` of `all`. Compares without dividing, so that exactly a half is not rounded.
 fn reaches(part: u64, all: u64, share: f64) -> bool {
     #[expect(clippy::cast_precision_loss, reason = "sums of a window are small")]
     let (part, all) = (part as f64, all as f64);

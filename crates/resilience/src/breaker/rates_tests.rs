@@ -81,7 +81,7 @@ fn a_burst_and_a_trickle_get_the_same_verdict() {
 }
 
 #[test]
-fn below_the_minimum_the_shares_say_nothing() {
+fn shares_are_ignored_below_the_minimum_of_calls() {
     let breaker = Breaker::new(with(share(Window::Time(10 * SECOND), 0.5)));
     for _ in 0..19 {
         assert!(call(&breaker, false, at(0)));
@@ -92,7 +92,7 @@ fn below_the_minimum_the_shares_say_nothing() {
 }
 
 #[test]
-fn slow_answers_open_it_and_so_do_slow_cancellations() {
+fn slow_responses_and_slow_cancellations_open_the_breaker() {
     for window in [Window::Calls(50), Window::Time(10 * SECOND)] {
         for cancels in [false, true] {
             let breaker = Breaker::new(with(Rates { window, consecutive: 0, ..Rates::default() }));
@@ -153,7 +153,7 @@ fn an_absurd_retry_after_is_bounded() {
 }
 
 #[test]
-fn the_open_time_grows_within_its_band_and_starts_over_after_a_good_while() {
+fn the_open_time_grows_with_jitter_and_resets_after_a_stable_period() {
     let settings = BreakerSettings { ramp: Duration::ZERO, ..BreakerSettings::recommended() };
     let breaker = Breaker::seeded(settings, 42);
     let mut now = at(0);
@@ -197,7 +197,7 @@ fn seeds_spread_the_probes() {
 }
 
 #[test]
-fn it_ramps_up_after_closing() {
+fn the_breaker_ramps_up_after_closing() {
     let settings = BreakerSettings { ramp: 9 * SECOND, ..with(Rates::default()) };
     let breaker = Breaker::new(settings);
     for _ in 0..5 {
@@ -218,7 +218,7 @@ fn it_ramps_up_after_closing() {
 }
 
 #[test]
-fn a_relapse_within_the_ramp_opens_again() {
+fn failures_during_the_ramp_reopen_the_breaker() {
     let breaker = Breaker::new(BreakerSettings { ramp: 9 * SECOND, ..with(Rates::default()) });
     for _ in 0..5 {
         call(&breaker, false, at(0));
@@ -232,7 +232,7 @@ fn a_relapse_within_the_ramp_opens_again() {
 }
 
 #[test]
-fn an_operator_has_the_last_word() {
+fn an_override_takes_precedence() {
     let breaker = Breaker::new(with(Rates::default()));
     breaker.force(Some(Forced::Closed), at(0));
     for n in 0..100 {
@@ -259,13 +259,13 @@ fn an_operator_has_the_last_word() {
 }
 
 #[test]
-fn it_is_small() {
+fn the_state_fits_in_512_bytes() {
     let bytes = std::mem::size_of::<super::Core>();
     assert!(bytes <= 512, "{bytes} bytes");
 }
 
 #[test]
-fn many_threads_lose_nothing() {
+fn concurrent_outcomes_are_all_counted() {
     let breaker = Breaker::new(BreakerSettings {
         trip: Trip::Custom { condition: "never".into(), says: std::sync::Arc::new(|_| false) },
         ..BreakerSettings::default()

@@ -3,26 +3,26 @@
 use super::Counts;
 use std::{fmt, sync::Arc, time::Duration};
 
-/// How long an open breaker refuses everything when nothing is set.
+/// The default open time.
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-/// The longest wait that a target's `Retry-After` can bring about.
+/// The longest open time that a target's `Retry-After` can cause.
 pub(super) const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
-/// How a breaker behaves.
+/// Circuit breaker settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BreakerSettings {
     /// How many calls a half-open breaker admits, and how many of them must succeed for it to close; 0 counts as 1.
     pub max_requests: u32,
-    /// After how long a closed breaker forgets its counts; zero for never. [`Trip::Rates`] has windows of its own and
-    /// leaves this alone.
+    /// The interval after which a closed breaker resets its counts; zero for never. [`Trip::Rates`] has its own window
+    /// and ignores this.
     pub interval: Duration,
-    /// How long an open breaker refuses everything; zero counts as 60 s.
+    /// How long the breaker stays open; zero counts as 60 s.
     pub timeout: Duration,
-    /// When a closed breaker opens; asked after each failure and each slow call.
+    /// When a closed breaker opens; checked after each failure and each slow call.
     pub trip: Trip,
-    /// The most that `timeout` grows to: it doubles each time the breaker opens again before it has been closed for as
-    /// long as it was open, and then half of it is drawn at random, so that many breakers do not probe in one instant.
-    /// At or below `timeout` (the default) it neither grows nor varies.
+    /// The maximum open time. `timeout` doubles each time the breaker reopens before it has been closed for as long as
+    /// it was open, and half of it is random, so that many breakers do not probe at once. At or below `timeout` (the
+    /// default) the open time neither grows nor varies.
     pub timeout_max: Duration,
     /// For how long after closing only a part of the calls is admitted: 10 % in the first third, 25 % in the second, 50 %
     /// in the last. Zero (the default) for all at once.
@@ -30,7 +30,7 @@ pub struct BreakerSettings {
 }
 
 impl Default for BreakerSettings {
-    /// What the machine this one is compatible with does: one probe, no interval, 60 s, more than 5 failures in a row.
+    /// The defaults of sony/gobreaker: one probe, no interval, 60 s, more than 5 failures in a row.
     fn default() -> Self {
         Self {
             max_requests: 1,
@@ -44,8 +44,8 @@ impl Default for BreakerSettings {
 }
 
 impl BreakerSettings {
-    /// What to use when nothing has to be compatible with anything: [`Rates`] with their defaults, three probes, open for
-    /// 5 s growing to 300 s, 10 s of ramp.
+    /// The settings to use if compatibility does not matter: the default [`Rates`], three probes, open for 5 s growing
+    /// to 300 s, a ramp of 10 s.
     #[must_use]
     pub fn recommended() -> Self {
         Self {
@@ -64,11 +64,12 @@ impl BreakerSettings {
 pub enum Trip {
     /// On more than this many failures in a row.
     ConsecutiveFailures(u64),
-    /// When the function says so. It is called with the breaker locked: it must be quick and not ask the breaker.
+    /// When the predicate returns true. It runs under the breaker's lock, so it must be fast and must not call the
+    /// breaker.
     Custom {
-        /// The condition in words; two conditions of the same words are the same.
+        /// The condition as text; two custom trips with the same text are equal.
         condition: Arc<str>,
-        /// The condition.
+        /// The predicate.
         says: Arc<dyn Fn(&Counts) -> bool + Send + Sync>,
     },
     /// On the first of: failures in a row, the share of failures, the share of slow calls, over a sliding window.
@@ -91,7 +92,7 @@ impl PartialEq for Trip {
 impl fmt::Debug for Trip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ConsecutiveFailures(most) => write!(f, "ConsecutiveFailures({most})"),
+            Self::ConsecutiveFailures(max) => write!(f, "ConsecutiveFailures({max})"),
             Self::Custom { condition, .. } => write!(f, "Custom({condition})"),
             Self::Rates(rates) => rates.fmt(f),
         }
@@ -101,19 +102,20 @@ impl fmt::Debug for Trip {
 /// Conditions over a sliding window. Any one of them opens the breaker; each can be switched off.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rates {
-    /// What is looked back on.
+    /// The sliding window.
     pub window: Window,
-    /// Below this many calls in the window the two shares say nothing. Held at or above 1.
+    /// The minimum number of calls in the window for the two shares to apply; at least 1.
     pub calls_min: u32,
-    /// From this share of failures on; above 1 (or not a number) for never.
+    /// The share of failures at which the breaker opens; above 1 (or NaN) for never.
     pub failure_share: f64,
-    /// From this share of slow calls on; above 1 (or not a number) for never.
+    /// The share of slow calls at which the breaker opens; above 1 (or NaN) for never.
     pub slow_share: f64,
-    /// A call that took this long is slow, whatever came of it. Zero for none is ever. Can be moved while the breaker
-    /// runs, for instance to three times the usual 99th percentile: [`super::Breaker::set_slow_after`].
+    /// The duration from which a call is slow, whatever its outcome; zero disables slow calls.
+    /// [`super::Breaker::set_slow_after`] changes it at run time, for instance to three times the usual 99th
+    /// percentile.
     pub slow_after: Duration,
-    /// From this many hard failures in a row on; 0 for never. Refusals for overload ([`super::Outcome::Refused`]) neither
-    /// count here nor end a row.
+    /// The number of consecutive failures at which the breaker opens; 0 for never. Rejections for overload
+    /// ([`super::Outcome::Refused`]) neither count here nor reset the count.
     pub consecutive: u32,
 }
 
@@ -134,8 +136,8 @@ impl Default for Rates {
 /// The sliding window over which a breaker computes rates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Window {
-    /// The last so many calls, exactly; held within 1 and 100 000. One byte of memory each.
+    /// Exactly the last N calls; clamped to 1..=100 000. One byte of memory each.
     Calls(u32),
-    /// The last so much time, a tenth of it at a time: never more, never less than nine tenths of it.
+    /// The last span of time, in ten buckets: the window covers between 90 % and 100 % of the span.
     Time(Duration),
 }

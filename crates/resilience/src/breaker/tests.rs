@@ -41,7 +41,7 @@ fn defaults_open_on_the_sixth_failure_in_a_row() {
 }
 
 #[test]
-fn a_long_healthy_life_does_not_slow_the_opening() {
+fn a_long_healthy_history_does_not_delay_opening() {
     let breaker = breaker(1, 0, 4);
     for second in 0..100_000 {
         breaker.admit(at(second)).unwrap().record(true, at(second));
@@ -106,7 +106,7 @@ fn a_permit_of_an_earlier_generation_is_not_given_back_to_a_later_one() {
 }
 
 #[test]
-fn an_interval_forgets() {
+fn an_interval_resets_the_counts() {
     let breaker = breaker(1, 10, 2);
     fail(&breaker, 2, at(0));
     fail(&breaker, 2, at(10));
@@ -136,7 +136,7 @@ fn a_custom_trip_sees_all_counts() {
 }
 
 #[test]
-fn a_panicking_trip_does_not_take_the_breaker_with_it() {
+fn the_breaker_survives_a_panicking_trip_condition() {
     let settings = BreakerSettings {
         trip: Trip::Custom { condition: "panics".into(), says: Arc::new(|_| panic!("planted")) },
         ..BreakerSettings::default()
@@ -157,7 +157,7 @@ fn peeking_ahead_changes_nothing() {
     assert_eq!(breaker.status(at(59)).phase, Phase::Open);
 }
 
-/// A step of a random history. Outcomes and cancels pick one of the calls under way.
+/// A step of a random history. Outcomes and cancellations pick one of the calls in flight.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Admit,
@@ -177,14 +177,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Whatever happens: probes stay within their number, an open breaker admits nothing, and once everything under way
-    /// has ended and the timeout has passed, the breaker admits again. Nothing can wedge it.
+    /// In any history: probes stay within their limit, an open breaker admits nothing, and once all calls have ended
+    /// and the timeout has passed, the breaker admits calls again.
     #[test]
-    fn never_wedged_never_too_many_probes(max_requests in 0_u32..4, interval_s in 0_u64..30, more_than in 0_u64..3, steps in steps()) {
+    fn the_breaker_never_gets_stuck_or_exceeds_its_probes(max_requests in 0_u32..4, interval_s in 0_u64..30, more_than in 0_u64..3, steps in steps()) {
         let breaker = breaker(max_requests, interval_s, more_than);
         let probes_max = u64::from(max_requests.max(1));
         let mut now = at(0);
-        let mut under_way: Vec<Permit> = Vec::new();
+        let mut in_flight: Vec<Permit> = Vec::new();
         for step in steps {
             let before = breaker.status(now);
             match step {
@@ -195,15 +195,15 @@ proptest! {
                         Phase::Open => false,
                         Phase::HalfOpen => before.counts.requests < probes_max,
                     });
-                    under_way.extend(admitted);
+                    in_flight.extend(admitted);
                 }
-                Step::Record { which, ok } if !under_way.is_empty() => {
-                    let index = which % under_way.len();
-                    under_way.swap_remove(index).record(ok, now);
+                Step::Record { which, ok } if !in_flight.is_empty() => {
+                    let index = which % in_flight.len();
+                    in_flight.swap_remove(index).record(ok, now);
                 }
-                Step::Cancel { which } if !under_way.is_empty() => {
-                    let index = which % under_way.len();
-                    drop(under_way.swap_remove(index));
+                Step::Cancel { which } if !in_flight.is_empty() => {
+                    let index = which % in_flight.len();
+                    drop(in_flight.swap_remove(index));
                 }
                 Step::Wait { seconds } => now = now.plus(Duration::from_secs(seconds)),
                 Step::Record { .. } | Step::Cancel { .. } => {}
@@ -216,7 +216,7 @@ proptest! {
                 prop_assert!(counts.requests <= probes_max);
             }
         }
-        under_way.clear();
+        in_flight.clear();
         now = now.plus(60 * SECOND);
         for _ in 0..probes_max {
             breaker.admit(now).unwrap().record(true, now);

@@ -17,12 +17,12 @@ use std::{
     time::Duration,
 };
 
-/// Most calls that [`LastCalls`] looks back on.
+/// The maximum size of [`LastCalls`].
 pub(crate) const CALLS_MAX: u32 = 100_000;
 /// How many buckets [`LastTime`] has.
 pub(crate) const BUCKETS: usize = 10;
 
-/// What is counted of one call; a call may be both slow and failed.
+/// The outcome flags of one call; a call may be both slow and failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark(u8);
 
@@ -33,7 +33,7 @@ impl Mark {
         Self(1 | (failed as u8) << 1 | (slow as u8) << 2)
     }
 
-    /// Three counters of 21 bits in one word, so that one addition counts all of it.
+    /// Three counters of 21 bits in one word, so that one addition updates them all.
     const fn packed(self) -> u64 {
         (self.0 & 1) as u64 | ((self.0 >> 1 & 1) as u64) << 21 | ((self.0 >> 2 & 1) as u64) << 42
     }
@@ -48,7 +48,7 @@ pub(crate) struct Sums {
 }
 
 const FIELD: u64 = (1 << 21) - 1;
-/// What a halved word may have set: without it the lowest bit of a field would fall into its neighbour.
+/// The mask for a halved word: without it the lowest bit of a field would shift into its neighbour.
 const HALVES: u64 = (FIELD >> 1) * (1 | 1 << 21 | 1 << 42);
 
 impl Sums {
@@ -57,7 +57,7 @@ impl Sums {
     }
 }
 
-/// The last N calls: a ring, and what is in it.
+/// The last N calls: a ring buffer and its sums.
 #[derive(Debug)]
 pub(crate) struct LastCalls {
     ring: VecDeque<Mark>,
@@ -92,12 +92,12 @@ impl LastCalls {
 #[derive(Debug)]
 pub(crate) struct LastTime {
     width_ns: u64,
-    /// When the bucket of now ends; 0 before the first call.
+    /// The end of the current bucket; 0 before the first call.
     ends: AtomicU64,
-    /// Which bucket it is, counted from the first.
+    /// The sequence number of the current bucket.
     epoch: AtomicU64,
     cells: [AtomicU64; BUCKETS],
-    turning: Mutex<()>,
+    rotating: Mutex<()>,
 }
 
 impl LastTime {
@@ -108,7 +108,7 @@ impl LastTime {
             ends: AtomicU64::new(0),
             epoch: AtomicU64::new(0),
             cells: [const { AtomicU64::new(0) }; BUCKETS],
-            turning: Mutex::new(()),
+            rotating: Mutex::new(()),
         }
     }
 
@@ -116,7 +116,7 @@ impl LastTime {
         self.count(mark.packed(), now);
     }
 
-    /// Counts three small numbers at once.
+    /// Adds three packed counters to the current bucket.
     pub(crate) fn count(&self, packed: u64, now: Mono) {
         if now.0 >= self.ends.load(Relaxed) {
             self.rotate(now);
@@ -124,7 +124,7 @@ impl LastTime {
         let Some(cell) = self.cells.get(self.cell_index(self.epoch.load(Relaxed))) else { return };
         let before = cell.fetch_add(packed, Relaxed);
         if before & FIELD >= FIELD / 2 {
-            // Half a million adds fit into what is left, so no counter overflows while this is done.
+            // Halve the bucket. There is room for half a million more additions, so no counter overflows meanwhile.
             let _previous = cell.try_update(Relaxed, Relaxed, |word| {
                 (word & FIELD >= FIELD / 2).then_some((word >> 1) & HALVES)
             });
@@ -155,16 +155,16 @@ impl LastTime {
         usize::try_from(epoch % BUCKETS as u64).unwrap_or_default()
     }
 
-    /// Makes the bucket of `now` the present one and empties all that fell out.
+    /// Makes the bucket of `now` the current one and clears the expired buckets.
     #[cold]
     fn rotate(&self, now: Mono) {
-        let _turning = self.turning.lock().unwrap_or_else(PoisonError::into_inner);
+        let _rotating = self.rotating.lock().unwrap_or_else(PoisonError::into_inner);
         let ends = self.ends.load(Relaxed);
         if now.0 < ends {
             return;
         }
         let epoch = self.epoch.load(Relaxed);
-        // Buckets lie on multiples of their width: two windows that started at other times turn together.
+        // Buckets are aligned to multiples of their width, so windows that started at different times rotate together.
         let steps = if ends == 0 { 1 } else { (now.0 - ends) / self.width_ns + 1 };
         for step in 1..=steps.min(BUCKETS as u64) {
             if let Some(cell) = self.cells.get(self.cell_index(epoch.wrapping_add(step))) {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_time_is_harmless() {
+    fn the_maximum_instant_does_not_overflow() {
         let window = LastTime::new(Duration::MAX);
         window.add(Mark::OK, Mono(u64::MAX));
         window.add(Mark::OK, Mono(u64::MAX));
@@ -207,7 +207,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_last_calls_are_exactly_the_last_calls(size in 1_u32..40, calls in proptest::collection::vec(any::<(bool, bool)>(), 0..200)) {
+        fn a_call_window_holds_exactly_the_last_calls(size in 1_u32..40, calls in proptest::collection::vec(any::<(bool, bool)>(), 0..200)) {
             let mut window = LastCalls::new(size);
             let mut model = VecDeque::new();
             for (failed, slow) in calls {
@@ -227,9 +227,9 @@ mod tests {
             prop_assert_eq!(window.sums(), Sums::default());
         }
 
-        /// Never counts what is older than the span, always counts what is younger than nine tenths of it.
+        /// The window never counts calls older than the span, and always those younger than nine tenths of it.
         #[test]
-        fn the_last_time_slides(steps in proptest::collection::vec((0_u64..3_000, any::<bool>()), 0..200)) {
+        fn a_time_window_slides(steps in proptest::collection::vec((0_u64..3_000, any::<bool>()), 0..200)) {
             let window = LastTime::new(Duration::from_nanos(1_000));
             let mut calls: Vec<(u64, bool)> = Vec::new();
             let mut now = 0;

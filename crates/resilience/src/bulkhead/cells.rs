@@ -7,19 +7,20 @@ use super::{Bulkhead, BulkheadSettings, Concurrency, Entrant, Entry, Refused};
 use crate::{Hand, ShuffleShard};
 use outrigger_kernel::Mono;
 
-/// Most cells.
+/// The maximum number of cells.
 const CELLS_MAX: u32 = 1_024;
 
-/// How many cells there are, and how each behaves.
+/// The settings of a shuffle-sharded bulkhead.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CellBulkheadSettings {
-    /// How many cells there are; held within 1 and 1024.
+    /// The number of cells; clamped to 1..=1024.
     pub cells: u32,
-    /// How many of them a tenant has; held within 1 and [`crate::HAND_MAX`].
+    /// The number of cells per tenant; clamped to between 1 and [`crate::HAND_MAX`].
     pub hand: usize,
-    /// Each cell. [`Default`] gives each ten permits: cells fill one by one only if they have a size.
+    /// The settings of each cell. [`Default`] gives each a fixed ten permits: cells fill one by one only if they have a
+    /// size.
     pub cell: BulkheadSettings,
-    /// What the draw depends on; nodes that must agree use the same.
+    /// The seed of the assignment of cells; nodes that must agree use the same seed.
     pub seed: u64,
 }
 
@@ -32,7 +33,7 @@ impl Default for CellBulkheadSettings {
     }
 }
 
-/// Bulkheads in cells.
+/// A shuffle-sharded bulkhead: one bulkhead per cell.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -50,7 +51,7 @@ pub struct CellBulkhead {
 }
 
 impl CellBulkhead {
-    /// Empty cells.
+    /// A bulkhead whose cells are all empty.
     #[must_use]
     pub fn new(settings: CellBulkheadSettings) -> Self {
         let cells = (0..settings.cells.clamp(1, CELLS_MAX)).map(|_| Bulkhead::new(settings.cell));
@@ -72,12 +73,12 @@ impl CellBulkhead {
     /// Asks for a permit in one of the tenant's cells.
     ///
     /// # Errors
-    /// [`Refused`] when none of them has one, nor room to wait.
+    /// [`Refused`] if none of the tenant's cells has a permit or room in its queue.
     pub fn enter(&self, tenant: &[u8], entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
         self.enter_hand(&self.hand(tenant), entrant, now)
     }
 
-    /// The same for a caller that keeps the tenant's hand.
+    /// Like [`CellBulkhead::enter`], for a caller that caches the tenant's hand.
     ///
     /// # Errors
     /// As [`CellBulkhead::enter`].
@@ -88,12 +89,12 @@ impl CellBulkhead {
         emptiest.enter(entrant, now)
     }
 
-    /// The cell of a hand that has the most room now, for a caller that asks it for permits itself.
+    /// The least loaded cell of a hand, for a caller that acquires the permit itself.
     #[must_use]
     pub fn emptiest(&self, hand: &Hand, now: Mono) -> Option<&Bulkhead> {
         let load = |cell: &&Bulkhead| {
             let status = cell.status(now);
-            // Permits are what counts; of full cells the one with the shorter queue.
+            // Load is permits in use plus waiters, so among full cells the shorter queue wins.
             (u64::from(status.seated) + u64::from(status.waiting)) * 1_000
                 / u64::from(status.seats.max(1))
         };

@@ -1,5 +1,5 @@
-//! Bulkhead (concurrency limit): at most so many calls to one target at a time, so that one slow target cannot take
-//! everything with it.
+//! Bulkhead (concurrency limit): limits the concurrent calls to one target, so that one slow target cannot use up all
+//! resources.
 //!
 //! ```text
 //!   enter --> rank below the threshold? --> SHED         (shed/, when switched on)
@@ -23,8 +23,8 @@
 //! | wait | at most 50 ms and 10 % of the time left, and never into the time a call needs | |
 //! | pressure | 5 ms, or as long as a call takes, once the queue has not been empty for 100 ms, or while calls are shed; not for critical-plus | zero for no such limit |
 //!
-//! One atomic operation to take a free permit and one to give it back; everything else takes a short lock. Memory: some 700
-//! bytes, 2 KiB more when it sheds by rank, some 64 bytes for each that waits.
+//! Taking a free permit and releasing it cost one atomic operation each; everything else takes a short lock. Memory:
+//! some 700 bytes, 2 KiB more when it sheds by rank, some 64 bytes per waiter.
 
 mod cells;
 mod permit;
@@ -55,15 +55,16 @@ use std::{
 /// A call that asks for a permit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Entrant {
-    /// What it is worth.
+    /// The call's priority.
     pub rank: Rank,
-    /// After when its answer is of no use.
+    /// The call's deadline.
     pub deadline: Option<Deadline>,
-    /// Health checks and administration: always admitted at once, outside all limits. For traffic that is bounded otherwise.
+    /// Admits the call at once, outside all limits. For health checks, administration and other traffic that is bounded
+    /// elsewhere.
     pub exempt: bool,
 }
 
-/// A bulkhead. Clones are the same one.
+/// A bulkhead. Clones share their state.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -84,18 +85,18 @@ pub struct Entrant {
 #[derive(Clone)]
 pub struct Bulkhead(Arc<BulkheadCore>);
 
-/// A bulkhead as a metric or a console shows it.
+/// A snapshot of a bulkhead, for metrics and consoles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BulkheadStatus {
-    /// How many permits there are now.
+    /// The current number of permits.
     pub seats: u32,
     /// How many permits are in use.
     pub seated: u32,
-    /// How many wait.
+    /// The number of waiting calls.
     pub waiting: u32,
-    /// What a call usually takes; zero when none has ended lately.
+    /// The typical duration of a call; zero if none has ended lately.
     pub service: Duration,
-    /// The lowest rank that is let in, as a number below [`Rank::COUNT`]; 0 when nothing is shed.
+    /// The lowest rank that is admitted, as a number below [`Rank::COUNT`]; 0 if no calls are shed.
     pub level: u16,
 }
 
@@ -104,11 +105,11 @@ pub struct BulkheadStatus {
 pub enum Why {
     /// No permit and no room in the queue, or a call of higher rank needed it.
     Full,
-    /// Waited as long as may be waited.
+    /// The call waited for the maximum time.
     Waited,
-    /// What is left of its time is less than a call usually takes.
+    /// The call has less time left than a call usually takes.
     TooLate,
-    /// Others are worth more while there is not enough for all.
+    /// The call was shed under overload in favour of higher ranks.
     Shed,
 }
 
@@ -125,22 +126,22 @@ impl Why {
     }
 }
 
-/// There was no permit.
+/// A bulkhead rejected a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no room for another call ({}); try again in {retry_after:?}", why.as_str())]
 pub struct Refused {
-    /// Why.
+    /// The reason.
     pub why: Why,
-    /// What to suggest in `Retry-After`: at least a second, longer the more is asked for than can be done.
+    /// The delay to suggest in `Retry-After`: at least a second, growing with the overload.
     pub retry_after: Duration,
 }
 
 /// The result of asking for a permit.
 #[derive(Debug)]
 pub enum Entry {
-    /// It may go ahead.
+    /// The call has a permit.
     Seated(BulkheadPermit),
-    /// It waits.
+    /// The call waits in the queue.
     Queued(Waiter),
 }
 
@@ -157,7 +158,7 @@ impl Bulkhead {
             taken: AtomicU64::new(0),
             limit,
             shedder: settings.sheds.then(Shedder::new),
-            heard: AtomicU64::new(0),
+            latest_time: AtomicU64::new(0),
             queue: Mutex::new(Queue::new(
                 settings.queue_max,
                 settings.pressure_target,
@@ -167,21 +168,21 @@ impl Bulkhead {
         }))
     }
 
-    /// A permit if one is free and no call waits; nothing is queued, measured or shed. What a hedge uses.
+    /// Takes a permit if one is free and no call waits, without queueing, measuring or shedding. Used for hedges.
     #[inline]
     #[must_use]
     pub fn try_acquire(&self) -> Option<BulkheadPermitRef<'_>> {
         self.0.try_take().then(|| BulkheadPermitRef { core: &self.0 })
     }
 
-    /// The same, for a call that outlives the borrow and is to be measured.
+    /// Like [`Self::try_acquire`], but the permit is owned and its call can be measured.
     #[must_use]
     pub fn try_acquire_owned(&self, now: Mono) -> Option<BulkheadPermit> {
         self.0.try_take().then(|| self.new_permit(now, true))
     }
 
-    /// A permit for an answer whose body is still on its way when its call as such ends. It is there whether one is free
-    /// or not: taken before the call gives back its own, it is that one, and no waiter gets it in between.
+    /// Takes a permit even if none is free: for a response body that still streams after its call has ended. Take it
+    /// before the call releases its own permit, so that no waiter gets that permit in between.
     pub fn force_acquire(&self) -> BulkheadPermit {
         self.0.taken.fetch_add(1, AcqRel);
         self.new_permit(Mono(0), true)
@@ -190,7 +191,7 @@ impl Bulkhead {
     /// Asks for a permit.
     ///
     /// # Errors
-    /// [`Refused`] when there is none and no waiting for one.
+    /// [`Refused`] if the call gets no permit and cannot wait for one.
     pub fn enter(&self, entrant: &Entrant, now: Mono) -> Result<Entry, Refused> {
         if entrant.exempt {
             return Ok(Entry::Seated(self.new_permit(now, false)));
@@ -213,10 +214,10 @@ impl Bulkhead {
         self.enqueue(entrant, now)
     }
 
-    /// Asks for a permit, and waits for it if it comes to that.
+    /// Acquires a permit, waiting in the queue if necessary.
     ///
     /// # Errors
-    /// [`Refused`] when there is none.
+    /// [`Refused`] if the call gets no permit.
     pub async fn acquire(
         &self,
         world: &dyn World,
@@ -230,7 +231,7 @@ impl Bulkhead {
         poll_fn(|cx| waiter.poll_in_time(&mut timer, world, cx)).await
     }
 
-    /// Its current status.
+    /// The bulkhead's current status.
     #[must_use]
     pub fn status(&self, now: Mono) -> BulkheadStatus {
         let taken = self.0.taken.load(Relaxed);
@@ -243,7 +244,7 @@ impl Bulkhead {
         }
     }
 
-    /// The lowest rank that is let in now, for callers to know before they ask; 0 when nothing is shed.
+    /// The lowest rank that is admitted now, which callers can check in advance; 0 if no calls are shed.
     #[must_use]
     pub fn level(&self) -> u16 {
         self.0.shedder.as_ref().map_or(0, Shedder::level)
@@ -272,7 +273,7 @@ impl Bulkhead {
     /// The old name of [`Self::acquire`].
     ///
     /// # Errors
-    /// As there.
+    /// As [`Self::acquire`].
     #[deprecated(note = "it is called acquire")]
     pub async fn seat(
         &self,
@@ -295,14 +296,14 @@ impl Bulkhead {
         let core = &self.0;
         let until = core.wait_until(entrant, now);
         let mut queue = core.queue(now);
-        // Those whose time is up make room before a call is refused for want of it.
+        // Remove expired waiters before rejecting a call for a full queue.
         core.grant_waiting(&mut queue, now);
         let may_wait = until > now && core.settings.queue_max > 0;
         let pushed = may_wait.then(|| queue.push(entrant.rank, now, until)).flatten();
         if let Some((answer, evicted)) = pushed {
             core.taken.fetch_add(WAITING, AcqRel);
-            core.gone(evicted);
-            // A permit may have been given back before it could be seen that a call waits.
+            core.count_rejected(evicted);
+            // A permit may have been released before the waiter became visible.
             core.grant_waiting(&mut queue, now);
             return Ok(Entry::Queued(Waiter {
                 bulkhead: self.clone(),
@@ -311,7 +312,7 @@ impl Bulkhead {
             }));
         }
         drop(queue);
-        // One may have left in the meantime.
+        // A permit may have been released in the meantime.
         if core.try_take() {
             return Ok(Entry::Seated(self.new_permit(now, true)));
         }

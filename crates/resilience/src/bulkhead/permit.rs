@@ -16,22 +16,22 @@ use std::{
     task::{Context, Poll, Waker, ready},
 };
 
-/// Permission for one call to be in flight. Given back when it is dropped.
+/// Permission for one call to be in flight. Released on drop.
 #[must_use = "a permit that is dropped at once is free again"]
 pub struct BulkheadPermit {
     pub(super) bulkhead: Option<Bulkhead>,
     pub(super) since: Mono,
-    /// An exempt call's permit is none.
+    /// False for an exempt call, whose permit does not count towards the limit.
     pub(super) counted: bool,
 }
 
 impl BulkheadPermit {
-    /// Gives it back and says how the call ended, which is what an adaptive bulkhead learns from.
+    /// Releases the permit and reports the call's outcome, from which an adaptive bulkhead adjusts its limit.
     pub fn finish(mut self, ended: Ended, now: Mono) {
         let Some(bulkhead) = self.bulkhead.take().filter(|_| self.counted) else { return };
         let core = &bulkhead.0;
         let before = core.taken.fetch_sub(1, AcqRel);
-        core.learn(now.since(self.since), ended, before, now);
+        core.record_call(now.since(self.since), ended, before, now);
         if before >= WAITING {
             core.grant_next(now);
         }
@@ -80,13 +80,13 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Until when it waits at the longest; ask again by then.
+    /// When the wait times out; poll again by then.
     #[must_use]
     pub fn until(&self) -> Mono {
         self.until
     }
 
-    /// Whether there is a permit at `now`. `waker` is woken when that may have changed; only the last one given is.
+    /// Polls for a permit at `now`. The last `waker` given is woken when the result may have changed.
     pub fn poll_acquire(
         &mut self,
         now: Mono,
@@ -97,22 +97,22 @@ impl Waiter {
         };
         let core = &self.bulkhead.0;
         let mut queue = core.queue(now);
-        let answered = match Pin::new(&mut answer).poll(&mut Context::from_waker(waker)) {
-            Poll::Ready(answered) => answered.unwrap_or(Err(Why::Waited)),
+        let result = match Pin::new(&mut answer).poll(&mut Context::from_waker(waker)) {
+            Poll::Ready(result) => result.unwrap_or(Err(Why::Waited)),
             Poll::Pending if now < self.until => {
                 self.answer = Some(answer);
                 return Poll::Pending;
             }
             Poll::Pending => {
                 queue.left();
-                core.gone(1);
+                core.count_rejected(1);
                 Err(Why::Waited)
             }
         };
         drop(answer);
         drop(queue);
-        Poll::Ready(match answered {
-            // The permit came, but too late to be of use: it goes on to the next.
+        Poll::Ready(match result {
+            // The permit came too late: pass it on to the next waiter.
             Ok(()) if now > self.until => {
                 core.release();
                 Err(self.bulkhead.refused(Why::Waited))
@@ -128,7 +128,7 @@ impl Waiter {
         self.poll_acquire(now, waker)
     }
 
-    /// The same for a driver, which comes back when the time is up.
+    /// Like [`Self::poll_acquire`], with a timer that wakes the task when the wait times out.
     pub(crate) fn poll_in_time(
         &mut self,
         timer: &mut Timer,
@@ -149,14 +149,14 @@ impl Drop for Waiter {
         let Some(mut answer) = self.answer.take() else { return };
         let core = &self.bulkhead.0;
         let mut queue = core.queue(Mono(0));
-        let answered = answer.try_recv().ok().flatten();
-        if answered.is_none() {
+        let result = answer.try_recv().ok().flatten();
+        if result.is_none() {
             queue.left();
             core.taken.fetch_sub(WAITING, AcqRel);
         }
         drop(answer);
         drop(queue);
-        if answered == Some(Ok(())) {
+        if result == Some(Ok(())) {
             core.release();
         }
     }

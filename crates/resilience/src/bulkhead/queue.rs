@@ -1,18 +1,18 @@
 //! The wait queue of a bulkhead: priority by criticality, CoDel and adaptive LIFO, as a pure state machine.
 //!
-//! Eight lines for each criticality, by cohort; the highest criticality that has a waiter is served first. Within it:
+//! Each criticality has eight lanes, by cohort; the highest criticality that has a waiter is served first. Within it:
 //!
-//! * usually the one that has waited longest is next, whatever the cohort;
-//! * *under pressure*, when the queue has not been empty for a whole `interval`, the newest of the highest line is next, and
-//!   no call but critical-plus waits longer than `target`, or than a call takes. A queue that never empties gives nothing
-//!   but delay, and serving it in order means to serve exactly those whose time is nearly over;
-//! * while calls are being *shed* on arrival the same holds, but of those who may wait no longer than that the oldest of the
-//!   highest line is next: hardly more come in than can be served, and a call that a newer one overtakes is lost.
+//! * usually the call that has waited longest is next, whatever its cohort;
+//! * *under pressure*, when the queue has not been empty for a whole `interval`, the newest call of the highest lane is
+//!   next, and no call but critical-plus waits longer than `target`, or than a call takes. A queue that never empties
+//!   only adds delay, and serving it in order serves exactly the calls that are about to time out;
+//! * while calls are being *shed* on arrival the same holds, but of the calls with that wait limit the oldest of the
+//!   highest lane is next: hardly more calls arrive than can be served, and an overtaken call would be lost.
 //!
-//! When it is full, room is made by the oldest of the lowest line below the newcomer's criticality, and under pressure below
-//! its cohort or beside it.
+//! A full queue evicts the oldest call of the lowest lane below the new call's criticality; under pressure, of the
+//! lowest lane up to the new call's own.
 //!
-//! All is decided under the lock of the queue, so a waiter that leaves is either still in line or has its answer.
+//! Everything is decided under the queue's lock, so a waiter that leaves is either still queued or has its result.
 //!
 //! Source: CoDel (Nichols and Jacobson 2012) in the form for servers with adaptive last-in-first-out of Maurer, "Fail at
 //! Scale", ACM Queue 2015.
@@ -23,14 +23,14 @@ use futures_channel::oneshot::{Receiver, Sender, channel};
 use outrigger_kernel::Mono;
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
-/// How many lines a class has.
-const BANDS: usize = 8;
-const LINES: usize = Criticality::COUNT * BANDS;
+/// The number of lanes per criticality.
+const LANES_PER_CLASS: usize = 8;
+const LANES: usize = Criticality::COUNT * LANES_PER_CLASS;
 
-/// What becomes of a call that waits: a permit, or none.
+/// The result of waiting: a permit, or the reason for the rejection.
 pub(super) type Answer = Result<(), Why>;
 
-/// A call in line. One that has left still stands there and is passed over.
+/// A queued call. A cancelled call stays in its lane and is skipped.
 #[derive(Debug)]
 struct Waiting {
     since: Mono,
@@ -40,9 +40,9 @@ struct Waiting {
 
 #[derive(Debug)]
 pub(super) struct Queue {
-    lines: [VecDeque<Waiting>; LINES],
+    lanes: [VecDeque<Waiting>; LANES],
     waiting: usize,
-    /// Since when there has been a call waiting.
+    /// Since when the queue has not been empty.
     busy_since: Option<Mono>,
     max: usize,
     target: Duration,
@@ -50,20 +50,20 @@ pub(super) struct Queue {
 }
 
 impl Waiting {
-    fn is_there(&self) -> bool {
+    fn is_waiting(&self) -> bool {
         !self.answer.is_canceled()
     }
 }
 
-/// The lines of a class.
-fn lines(class: usize) -> Range<usize> {
-    class * BANDS..(class + 1) * BANDS
+/// The lanes of a criticality.
+fn lanes(class: usize) -> Range<usize> {
+    class * LANES_PER_CLASS..(class + 1) * LANES_PER_CLASS
 }
 
 impl Queue {
     pub(super) fn new(max: u32, target: Duration, interval: Duration) -> Self {
         Self {
-            lines: Default::default(),
+            lanes: Default::default(),
             waiting: 0,
             busy_since: None,
             max: usize::try_from(max).unwrap_or(usize::MAX),
@@ -76,21 +76,23 @@ impl Queue {
         self.waiting
     }
 
-    fn pressed(&self, now: Mono) -> bool {
+    fn under_pressure(&self, now: Mono) -> bool {
         self.busy_since.is_some_and(|since| now.since(since) >= self.interval)
     }
 
-    /// Lines a call up until `until` at most. How many had to make room, or `None` when there was none to be made.
+    /// Queues a call until `until` at most. Returns its receiver and the number of evicted calls, or `None` if there is
+    /// no room.
     pub(super) fn push(
         &mut self,
         rank: Rank,
         now: Mono,
         until: Mono,
     ) -> Option<(Receiver<Answer>, usize)> {
-        let line = rank.index() * LINES / Rank::COUNT;
+        let lane = rank.index() * LANES / Rank::COUNT;
         let mut evicted = 0;
         if self.waiting >= self.max {
-            let own = if self.pressed(now) { line + 1 } else { line - line % BANDS };
+            let own =
+                if self.under_pressure(now) { lane + 1 } else { lane - lane % LANES_PER_CLASS };
             let victim = self.oldest_below(own)?;
             self.settle(victim, Err(Why::Full));
             evicted = 1;
@@ -99,45 +101,47 @@ impl Queue {
             self.busy_since = Some(now);
         }
         self.waiting += 1;
-        let (answer, answered) = channel();
-        let standing = &mut self.lines[line];
-        if standing.len() >= self.max.saturating_mul(2).max(16) {
-            standing.retain(Waiting::is_there);
+        let (answer, result) = channel();
+        let queued = &mut self.lanes[lane];
+        if queued.len() >= self.max.saturating_mul(2).max(16) {
+            queued.retain(Waiting::is_waiting);
         }
-        standing.push_back(Waiting { since: now, until, answer });
-        Some((answered, evicted))
+        queued.push_back(Waiting { since: now, until, answer });
+        Some((result, evicted))
     }
 
-    /// The first in the lowest of these lines.
-    fn oldest_below(&mut self, lines: usize) -> Option<Waiting> {
-        let mut below = self.lines[..lines.min(LINES)].iter_mut();
-        below.find_map(|line| std::iter::from_fn(|| line.pop_front()).find(Waiting::is_there))
+    /// Removes the oldest call of the lowest non-empty lane below `lanes`.
+    fn oldest_below(&mut self, lanes: usize) -> Option<Waiting> {
+        let mut below = self.lanes[..lanes.min(LANES)].iter_mut();
+        below.find_map(|lane| std::iter::from_fn(|| lane.pop_front()).find(Waiting::is_waiting))
     }
 
-    /// Grants the next one its permit. Those whose time is up on the way there are refused; their number comes with it.
-    /// `shedding` is as good as pressure; `service` is what a call takes.
+    /// Grants a permit to the next call and rejects expired calls on the way. Returns whether a permit was granted, and
+    /// the number rejected. `shedding` counts as pressure; `service` is the typical duration of a call.
     pub(super) fn grant(&mut self, now: Mono, shedding: bool, service: Duration) -> (bool, usize) {
-        let pressed = (shedding || self.pressed(now)).then(|| self.target.max(service));
+        let pressure_limit =
+            (shedding || self.under_pressure(now)).then(|| self.target.max(service));
         let mut refused = 0;
         for class in (0..Criticality::COUNT).rev() {
-            // The first class is served before all others; what keeps it waiting is not a queue of its own making.
-            let spared = class == Criticality::CriticalPlus.index() || self.target.is_zero();
-            let longest = if spared { Duration::MAX } else { pressed.unwrap_or(self.interval) };
-            let is_late = |one: &Waiting| now >= one.until || now.since(one.since) >= longest;
-            // Under pressure the oldest would otherwise stand at the front until their callers give up.
-            for line in lines(class) {
-                let is_over = |one: &mut Waiting| !one.is_there() || is_late(one);
-                while let Some(one) = self.lines[line].pop_front_if(is_over) {
-                    refused += usize::from(one.is_there());
-                    self.settle(one, Err(Why::Waited));
+            // Critical-plus is served before all others, so its wait is not caused by a standing queue.
+            let exempt = class == Criticality::CriticalPlus.index() || self.target.is_zero();
+            let longest =
+                if exempt { Duration::MAX } else { pressure_limit.unwrap_or(self.interval) };
+            let is_late = |call: &Waiting| now >= call.until || now.since(call.since) >= longest;
+            // Under pressure the oldest calls would otherwise stay at the front until their callers give up.
+            for lane in lanes(class) {
+                let is_over = |call: &mut Waiting| !call.is_waiting() || is_late(call);
+                while let Some(call) = self.lanes[lane].pop_front_if(is_over) {
+                    refused += usize::from(call.is_waiting());
+                    self.settle(call, Err(Why::Waited));
                 }
             }
-            while let Some(one) = self.take(class, shedding && !spared, pressed.is_some()) {
-                if !one.is_there() {
+            while let Some(call) = self.take(class, shedding && !exempt, pressure_limit.is_some()) {
+                if !call.is_waiting() {
                     continue;
                 }
-                let late = is_late(&one);
-                self.settle(one, if late { Err(Why::Waited) } else { Ok(()) });
+                let late = is_late(&call);
+                self.settle(call, if late { Err(Why::Waited) } else { Ok(()) });
                 if !late {
                     return (true, refused);
                 }
@@ -147,26 +151,26 @@ impl Queue {
         (false, refused)
     }
 
-    /// Under pressure the newest of the highest line of a class that has any, or `in_order` the oldest of it; otherwise the
-    /// oldest of all its lines.
-    fn take(&mut self, class: usize, in_order: bool, pressed: bool) -> Option<Waiting> {
-        let lines = &mut self.lines[lines(class)];
-        if pressed {
+    /// Removes the next call of a criticality. Under pressure: the newest of the highest non-empty lane, or the oldest
+    /// if `in_order`. Otherwise: the oldest of all its lanes.
+    fn take(&mut self, class: usize, in_order: bool, under_pressure: bool) -> Option<Waiting> {
+        let lanes = &mut self.lanes[lanes(class)];
+        if under_pressure {
             let next = if in_order { VecDeque::pop_front } else { VecDeque::pop_back };
-            return lines.iter_mut().rev().find_map(next);
+            return lanes.iter_mut().rev().find_map(next);
         }
-        let standing = lines.iter_mut().filter(|line| !line.is_empty());
-        standing.min_by_key(|line| line.front().map(|one| one.since))?.pop_front()
+        let queued = lanes.iter_mut().filter(|lane| !lane.is_empty());
+        queued.min_by_key(|lane| lane.front().map(|call| call.since))?.pop_front()
     }
 
-    /// Tells a call that is no longer in line what became of it. One that has left was counted then.
-    fn settle(&mut self, one: Waiting, answer: Answer) {
-        if one.answer.send(answer).is_ok() {
+    /// Sends a dequeued call its result. A cancelled call was already counted when it left.
+    fn settle(&mut self, call: Waiting, answer: Answer) {
+        if call.answer.send(answer).is_ok() {
             self.left();
         }
     }
 
-    /// A call waits no longer.
+    /// Counts that a call has stopped waiting.
     pub(super) fn left(&mut self) {
         self.waiting = self.waiting.saturating_sub(1);
         if self.waiting == 0 {

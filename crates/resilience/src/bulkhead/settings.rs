@@ -3,38 +3,38 @@
 use crate::LimitSettings;
 use std::time::Duration;
 
-/// Most permits a bulkhead can have.
+/// The maximum number of permits of a bulkhead.
 const PERMITS_MAX: u32 = 1_000_000;
-/// Most that can wait at one bulkhead.
+/// The maximum number of waiters of a bulkhead.
 const QUEUE_MAX: u32 = 65_536;
 
-/// How many calls may be under way.
+/// The limit on calls in flight.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Concurrency {
-    /// So many; held within 1 and 1 000 000.
+    /// A fixed limit; clamped to 1..=1 000 000.
     Fixed(u32),
-    /// As many as the target turns out to manage, within bounds.
+    /// A limit that adapts to the target's capacity, within bounds.
     Adaptive(LimitSettings),
 }
 
-/// How a bulkhead behaves.
+/// Bulkhead settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BulkheadSettings {
-    /// How many calls may be under way.
+    /// The limit on calls in flight.
     pub seats: Concurrency,
-    /// How many may wait; 0 for none, at most 65 536.
+    /// The maximum number of waiting calls; 0 disables the queue, at most 65 536.
     pub queue_max: u32,
-    /// How long one may wait.
+    /// The maximum wait of a call.
     pub wait_max: Duration,
-    /// How much of the time left one may wait, in percent; at most 100.
+    /// The maximum wait as a percentage of the call's remaining time; at most 100.
     pub wait_percent: u32,
-    /// How long one may wait once the queue has not been empty for the interval, or while calls are shed. As long as a call
-    /// takes, if that is longer; zero for as long as otherwise. Critical-plus is spared.
+    /// The maximum wait under pressure or while calls are shed, or the typical call duration if that is longer; zero
+    /// disables this limit. Critical-plus calls are exempt.
     pub pressure_target: Duration,
     /// For how long the queue must not have been empty to be under pressure.
     pub pressure_interval: Duration,
-    /// Whether calls of low rank are shed while there is not enough for all. For servers: a caller that limits
-    /// itself does better with [`crate::Throttle`].
+    /// Whether calls of low rank are shed under overload. For servers: a client that limits itself does better with
+    /// [`crate::Throttle`].
     pub sheds: bool,
 }
 

@@ -20,7 +20,7 @@ pub(super) struct BulkheadCore {
     pub(super) limit: AdaptiveLimit,
     pub(super) shedder: Option<Shedder>,
     /// The latest time that any caller has passed in, for permits that are dropped without one.
-    pub(super) heard: AtomicU64,
+    pub(super) latest_time: AtomicU64,
     pub(super) queue: Mutex<Queue>,
     pub(super) settings: BulkheadSettings,
 }
@@ -56,12 +56,12 @@ impl BulkheadCore {
     pub(super) fn release(&self) -> u64 {
         let before = self.taken.fetch_sub(1, AcqRel);
         if before >= WAITING {
-            self.grant_next(Mono(self.heard.load(Relaxed)));
+            self.grant_next(Mono(self.latest_time.load(Relaxed)));
         }
         before
     }
 
-    /// How many there are now.
+    /// The current number of permits.
     #[inline]
     pub(super) fn capacity(&self) -> u32 {
         self.limit.limit()
@@ -91,13 +91,13 @@ impl BulkheadCore {
         self.grant_waiting(&mut self.queue(now), now);
     }
 
-    /// Gives free permits to those who wait. While any call waits only this raises the number of the permits in use.
+    /// Grants free permits to waiters. While any call waits, only this function raises the number of permits in use.
     pub(super) fn grant_waiting(&self, queue: &mut Queue, now: Mono) {
         let shedding = self.shedder.as_ref().is_some_and(|shedder| shedder.level() > 0);
         let service = self.limit.service(now);
         while queue.waiting() > 0 && in_use(self.taken.load(Acquire)) < u64::from(self.capacity()) {
             let (granted, refused) = queue.grant(now, shedding, service);
-            self.gone(refused);
+            self.count_rejected(refused);
             if granted {
                 // One waiter less and one permit more in use, in one step.
                 self.taken.fetch_sub(WAITING - 1, AcqRel);
@@ -110,8 +110,8 @@ impl BulkheadCore {
         }
     }
 
-    /// So many of those who waited have been refused.
-    pub(super) fn gone(&self, refused: usize) {
+    /// Counts `refused` waiters as rejected.
+    pub(super) fn count_rejected(&self, refused: usize) {
         if refused > 0 {
             self.taken.fetch_sub(WAITING * refused as u64, AcqRel);
             if let Some(shedder) = &self.shedder {
@@ -121,13 +121,13 @@ impl BulkheadCore {
     }
 
     pub(super) fn queue(&self, now: Mono) -> MutexGuard<'_, Queue> {
-        self.heard.fetch_max(now.0, Relaxed);
+        self.latest_time.fetch_max(now.0, Relaxed);
         // A waker that panics does so after the lock is released; nothing else in here does.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Learns from an ended call how many permits there should be.
-    pub(super) fn learn(&self, took: Duration, ended: Ended, taken: u64, now: Mono) {
+    /// Feeds a finished call into the adaptive limit.
+    pub(super) fn record_call(&self, took: Duration, ended: Ended, taken: u64, now: Mono) {
         let in_flight = low(taken);
         let changed = self.limit.observe(took, ended, in_flight, now).is_some();
         if changed && self.taken.load(Relaxed) >= WAITING {

@@ -48,7 +48,7 @@ fn poll(waiter: &mut Waiter, now: Mono) -> Option<Result<BulkheadPermit, Why>> {
 }
 
 #[test]
-fn first_come_first_served_and_a_dropped_permit_goes_on() {
+fn waiters_are_served_in_order_when_a_permit_is_dropped() {
     let bulkhead = bulkhead(1, 10);
     let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let mut second = waiter(bulkhead.enter(&Entrant::default(), at(1)).unwrap());
@@ -67,7 +67,7 @@ fn first_come_first_served_and_a_dropped_permit_goes_on() {
 }
 
 #[test]
-fn a_permit_that_is_kept_goes_to_no_waiter_in_between() {
+fn a_forced_permit_keeps_waiters_out_until_it_is_dropped() {
     let bulkhead = bulkhead(1, 10);
     let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let mut second = waiter(bulkhead.enter(&Entrant::default(), at(1)).unwrap());
@@ -79,7 +79,7 @@ fn a_permit_that_is_kept_goes_to_no_waiter_in_between() {
 }
 
 #[test]
-fn cancelled_waiters_leave_the_queue_and_pass_on_what_they_were_granted() {
+fn cancelled_waiters_leave_the_queue_and_pass_on_their_permit() {
     let bulkhead = bulkhead(1, 10);
     let first = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let second = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
@@ -111,7 +111,7 @@ fn no_call_waits_longer_than_allowed() {
 }
 
 #[test]
-fn what_cannot_end_in_time_does_not_begin() {
+fn a_call_that_cannot_meet_its_deadline_is_refused() {
     let bulkhead = bulkhead(10, 10);
     for n in 0..100 {
         let permit = permit(bulkhead.enter(&Entrant::default(), at(n * 20)).unwrap());
@@ -134,21 +134,21 @@ fn what_cannot_end_in_time_does_not_begin() {
 }
 
 #[test]
-fn under_pressure_the_newest_is_next_and_the_oldest_goes() {
+fn under_pressure_the_newest_waiter_is_served_and_the_oldest_evicted() {
     let bulkhead = bulkhead(1, 3);
     let mut seated = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    let mut standing = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
-    // Some call waits all the time, though each only for 19 ms.
+    let mut oldest = waiter(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
+    // The queue is never empty, although each call waits only 19 ms.
     for n in 1..6_u64 {
         let next = waiter(bulkhead.enter(&Entrant::default(), at(n * 19)).unwrap());
         drop(seated);
-        seated = poll(&mut standing, at(n * 19)).unwrap().unwrap();
-        standing = next;
+        seated = poll(&mut oldest, at(n * 19)).unwrap().unwrap();
+        oldest = next;
     }
     let mut newer = waiter(bulkhead.enter(&Entrant::default(), at(101)).unwrap());
     let mut newest = waiter(bulkhead.enter(&Entrant::default(), at(102)).unwrap());
     let mut one_more = waiter(bulkhead.enter(&Entrant::default(), at(102)).unwrap());
-    assert_eq!(poll(&mut standing, at(103)).unwrap().unwrap_err(), Why::Full, "it made room");
+    assert_eq!(poll(&mut oldest, at(103)).unwrap().unwrap_err(), Why::Full, "it made room");
     seated.finish(Ended::Answered, at(104));
     assert!(poll(&mut newest, at(104)).is_none());
     let seated = poll(&mut one_more, at(104)).unwrap().unwrap();
@@ -158,7 +158,7 @@ fn under_pressure_the_newest_is_next_and_the_oldest_goes() {
 }
 
 #[test]
-fn while_calls_are_shed_the_oldest_is_next_unless_it_may_wait_for_long() {
+fn while_shedding_the_oldest_waiter_is_served_unless_critical_plus() {
     for (class, next) in [(Criticality::Critical, 0), (Criticality::CriticalPlus, 1)] {
         let mut queue = Queue::new(10, Duration::from_millis(5), Duration::from_millis(100));
         let rank = Rank::new(class, 64);
@@ -169,7 +169,7 @@ fn while_calls_are_shed_the_oldest_is_next_unless_it_may_wait_for_long() {
 }
 
 #[test]
-fn worth_goes_first_and_makes_room() {
+fn higher_criticality_is_served_first_and_evicts_lower() {
     let bulkhead = bulkhead(1, 2);
     let seated = permit(bulkhead.enter(&Entrant::default(), at(0)).unwrap());
     let mut crawl = waiter(bulkhead.enter(&of(Criticality::Sheddable), at(0)).unwrap());
@@ -197,7 +197,7 @@ fn exempt_calls_are_always_admitted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_driver_waits_and_gives_up() {
+async fn acquire_waits_and_times_out() {
     let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
     let bulkhead = bulkhead(1, 10);
     let first = bulkhead.acquire(&*world, &Entrant::default()).await.unwrap();
@@ -273,8 +273,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Whatever happens: never more admitted than permits, never more waiting than the queue holds, no permit is lost, no
-    /// call waits while a permit is free, and none is admitted past its time.
+    /// In any history: no more calls admitted than permits, no more waiting than the queue holds, no permit is lost, no
+    /// call waits while a permit is free, and none is admitted after its wait has expired.
     #[test]
     fn permits_are_neither_lost_nor_doubled(seats in 1_u32..4, queue_max in 0_u32..5, steps in steps()) {
         let bulkhead = bulkhead(seats, queue_max);

@@ -1,47 +1,47 @@
-//! The `Cache-Control` header of requests and responses (RFC 9111 section 5.2, RFC 5861), read leniently in the direction
-//! that caches less: what is said twice counts in its stricter form, and a number that is none counts as zero.
+//! The `Cache-Control` header of requests and responses (RFC 9111 section 5.2, RFC 5861), parsed leniently in the
+//! direction that caches less: of a repeated directive the stricter form counts, and an invalid number counts as zero.
 
 use http::{HeaderMap, header};
 use std::time::Duration;
 
-/// How many bytes of the header are read; what comes after is treated as `no-store`.
+/// The maximum length of the header in bytes; a longer one is treated as `no-store`.
 const BYTES_MAX: usize = 4_096;
 
-/// What a `Cache-Control` header says, and `Pragma: no-cache` where it is missing.
+/// The directives of a `Cache-Control` header, or of `Pragma: no-cache` if that header is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Directives {
-    /// Not to be kept.
+    /// The response must not be stored.
     pub no_store: bool,
-    /// Not to be used without asking the origin.
+    /// A stored response must be revalidated before use.
     pub no_cache: bool,
-    /// Response: stale is of no use.
+    /// Response: must not be served stale.
     pub must_revalidate: bool,
-    /// Response: the same for shared caches.
+    /// Response: shared caches must not serve it stale.
     pub proxy_revalidate: bool,
-    /// Response: for any cache.
+    /// Response: any cache may store it.
     pub public: bool,
-    /// Response: for the cache of one user only.
+    /// Response: only a single user's cache may store it.
     pub private: bool,
-    /// Response: kept only if the status is understood.
+    /// Response: may be stored only if the cache understands the status.
     pub must_understand: bool,
-    /// Request: nothing that would have to be fetched.
+    /// Request: must be answered from the cache, without contacting the origin.
     pub only_if_cached: bool,
-    /// Response: how long it is fresh. Request: how old it may be.
+    /// Response: its freshness lifetime. Request: the maximum age of the response.
     pub max_age: Option<Duration>,
-    /// Response: how long it is fresh in shared caches.
+    /// Response: its freshness lifetime in shared caches.
     pub s_maxage: Option<Duration>,
-    /// Request: how long it must still be fresh.
+    /// Request: how long the response must remain fresh.
     pub min_fresh: Option<Duration>,
-    /// Request: by how much it may be stale.
+    /// Request: how stale the response may be.
     pub max_stale: Option<Duration>,
-    /// Response: for how long it may be used while it is refreshed.
+    /// Response: how long it may be served stale while it is refreshed.
     pub stale_while_revalidate: Option<Duration>,
-    /// For how long it may be used when the origin fails.
+    /// How long the response may be served stale when the origin fails.
     pub stale_if_error: Option<Duration>,
 }
 
 impl Directives {
-    /// Reads them.
+    /// Parses the directives in `headers`.
     ///
     /// ```
     /// use http::HeaderMap;
@@ -50,30 +50,32 @@ impl Directives {
     ///
     /// let mut headers = HeaderMap::new();
     /// headers.insert("cache-control", "Public, max-age=60, stale-if-error=\"300\"".parse()?);
-    /// let said = Directives::of(&headers);
-    /// assert!(said.public && !said.private);
-    /// assert_eq!(said.max_age, Some(Duration::from_secs(60)));
-    /// assert_eq!(said.stale_if_error, Some(Duration::from_secs(300)));
+    /// let directives = Directives::of(&headers);
+    /// assert!(directives.public && !directives.private);
+    /// assert_eq!(directives.max_age, Some(Duration::from_secs(60)));
+    /// assert_eq!(directives.stale_if_error, Some(Duration::from_secs(300)));
     /// # Ok::<(), http::header::InvalidHeaderValue>(())
     /// ```
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Self {
-        let mut said = Self::default();
+        let mut directives = Self::default();
         let mut bytes = 0;
         for value in headers.get_all(header::CACHE_CONTROL) {
             bytes += value.len();
             match value.to_str() {
-                Ok(text) if bytes <= BYTES_MAX => split(text).for_each(|one| said.read(one)),
-                _ => said.no_store = true,
+                Ok(text) if bytes <= BYTES_MAX => {
+                    split(text).for_each(|item| directives.read(item))
+                }
+                _ => directives.no_store = true,
             }
         }
         if bytes == 0 {
             let pragma = headers.get(header::PRAGMA).and_then(|value| value.to_str().ok());
-            said.no_cache = pragma.is_some_and(|pragma| {
-                pragma.split(',').any(|one| one.trim().eq_ignore_ascii_case("no-cache"))
+            directives.no_cache = pragma.is_some_and(|pragma| {
+                pragma.split(',').any(|item| item.trim().eq_ignore_ascii_case("no-cache"))
             });
         }
-        said
+        directives
     }
 
     fn read(&mut self, directive: &str) {
@@ -87,7 +89,7 @@ impl Directives {
         };
         match name.to_ascii_lowercase().as_str() {
             "no-store" => self.no_store = true,
-            // The forms that name header fields may be taken for the whole response; they are.
+            // The forms that name header fields are applied to the whole response, as the RFC allows.
             "no-cache" => self.no_cache = true,
             "private" => self.private = true,
             "must-revalidate" => self.must_revalidate = true,
@@ -108,7 +110,7 @@ impl Directives {
     }
 }
 
-/// At the commas outside quotes.
+/// Splits at the commas outside quotes.
 fn split(text: &str) -> impl Iterator<Item = &str> {
     let mut quoted = false;
     text.split(move |character| {
@@ -117,11 +119,11 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Beyond 2^31 counts as that, as RFC 9111 section 1.2.2 has it.
+/// Parses a number of seconds, capped at 2^31 as in RFC 9111 section 1.2.2.
 fn seconds(text: &str) -> Duration {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let most = 1 << 31;
-    let seconds = if is_number { text.parse().unwrap_or(most).min(most) } else { 0 };
+    let max = 1 << 31;
+    let seconds = if is_number { text.parse().unwrap_or(max).min(max) } else { 0 };
     Duration::from_secs(seconds)
 }
 
@@ -145,19 +147,19 @@ mod tests {
         assert_eq!(read(&["max-age=60", "max-age=10"]).max_age, Some(Duration::from_secs(10)));
         assert_eq!(read(&["max-age=soon"]).max_age, Some(Duration::ZERO));
         assert_eq!(read(&["max-age=-1"]).max_age, Some(Duration::ZERO));
-        let most = Some(Duration::from_secs(1 << 31));
-        assert_eq!(read(&["max-age=99999999999999999999999"]).max_age, most);
+        let max = Some(Duration::from_secs(1 << 31));
+        assert_eq!(read(&["max-age=99999999999999999999999"]).max_age, max);
         assert_eq!(read(&["max-stale"]).max_stale, Some(Duration::MAX));
     }
 
     #[test]
-    fn quotes_hide_commas() {
-        let said = read(&["private=\"a, no-store, b\", no-cache=\"set-cookie\""]);
-        assert!(said.private && said.no_cache && !said.no_store);
+    fn commas_in_quotes_do_not_split() {
+        let directives = read(&["private=\"a, no-store, b\", no-cache=\"set-cookie\""]);
+        assert!(directives.private && directives.no_cache && !directives.no_store);
     }
 
     #[test]
-    fn pragma_speaks_only_when_cache_control_is_silent() {
+    fn pragma_applies_only_without_cache_control() {
         let mut headers = HeaderMap::new();
         headers.insert("pragma", HeaderValue::from_static("x, No-Cache"));
         assert!(Directives::of(&headers).no_cache);
@@ -167,12 +169,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_can_be_read(bytes in proptest::collection::vec(any::<u8>(), 0..5_000)) {
+        fn any_header_value_parses(bytes in proptest::collection::vec(any::<u8>(), 0..5_000)) {
             if let Ok(value) = HeaderValue::from_bytes(&bytes) {
                 let mut headers = HeaderMap::new();
                 headers.insert("cache-control", value);
-                let said = Directives::of(&headers);
-                prop_assert!(bytes.len() <= 4_096 || said.no_store);
+                let directives = Directives::of(&headers);
+                prop_assert!(bytes.len() <= 4_096 || directives.no_store);
             }
         }
     }

@@ -1,10 +1,10 @@
 //! Freshness of a cache entry at an instant: fresh, due for early refresh, stale but usable, or expired.
 //!
-//! **Early refresh** keeps readers from ever meeting an expired entry: while it is fresh, one of them is told to refresh
-//! it in the background. [`Early::Chance`] is the rule of Vattani, Chierichetti and Lowenstein ("Optimal Probabilistic
-//! Cache Stampede Prevention", 2015): refresh when `now + load_took * beta * -ln(random) >= expiry`. It needs no agreement
-//! between nodes, adapts to how long a load takes, and does nothing for entries that are not read. [`Early::Share`] is the
-//! simple one: from a share of the lifetime on.
+//! **Early refresh** keeps readers from ever meeting an expired entry: while it is fresh, one reader refreshes it in
+//! the background. [`Early::Chance`] is the rule of Vattani, Chierichetti and Lowenstein ("Optimal Probabilistic Cache
+//! Stampede Prevention", 2015): refresh when `now + load_took * beta * -ln(random) >= expiry`. It needs no agreement
+//! between nodes, adapts to how long a load takes, and does nothing for entries that are not read. [`Early::Share`] is
+//! the simple rule: refresh once a share of the lifetime has passed.
 //!
 //! **Jitter** shortens a lifetime by up to a share of it, so that entries stored together do not expire together. It never
 //! lengthens one: how long an answer may be used is for its origin to say.
@@ -13,14 +13,14 @@ use crate::rng::unit;
 use outrigger_kernel::Mono;
 use std::time::Duration;
 
-/// When a fresh entry is refreshed already.
+/// When an entry is refreshed before it expires.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Early {
     /// Never.
     Off,
-    /// By chance, the more likely the nearer the end and the longer a load takes; 1 is usual, more is earlier.
+    /// At random, more likely the nearer the expiry and the longer a load takes.
     Chance {
-        /// How eager.
+        /// The eagerness: 1 is usual, more refreshes earlier.
         beta: f64,
     },
     /// Once this share of the lifetime has passed; 0.8 is usual.
@@ -33,16 +33,16 @@ impl Default for Early {
     }
 }
 
-/// How an answer may be used, and until when.
+/// How long a cache entry may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetime {
-    /// When it was stored.
+    /// When the entry was stored.
     pub stored: Mono,
     /// How long it is fresh.
     pub fresh_for: Duration,
-    /// How long after that it may be used while it is refreshed.
+    /// How long after expiry it may be served while it is refreshed.
     pub stale_for: Duration,
-    /// How long after being fresh it may be used when a load fails.
+    /// How long after expiry it may be served when a load fails.
     pub on_error_for: Duration,
     /// How long its load took.
     pub load_took: Duration,
@@ -51,20 +51,20 @@ pub struct Lifetime {
 /// The freshness of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// To be used.
+    /// Usable.
     Fresh,
-    /// To be used, and this reader should see to a refresh.
+    /// Usable, and this reader should start an early refresh.
     Early,
-    /// To be used while it is being refreshed.
+    /// Expired, but usable while it is refreshed.
     Stale,
-    /// To be used only if a load fails.
+    /// Expired, and usable only if a load fails.
     OnError,
-    /// Not to be used.
+    /// No longer usable.
     Gone,
 }
 
 impl Lifetime {
-    /// Shortens how long it is fresh by up to `share` of it, given random bits.
+    /// Shortens `fresh_for` by a random part of up to `share`, given random bits.
     #[must_use]
     pub fn jittered(mut self, share: f64, random: u64) -> Self {
         let share = if share > 0.0 { share.min(1.0) } else { 0.0 };
@@ -72,15 +72,15 @@ impl Lifetime {
         self
     }
 
-    /// Its freshness at `now`, given random bits.
+    /// The entry's freshness at `now`, given random bits.
     #[must_use]
     pub fn standing(&self, now: Mono, early: Early, random: u64) -> Standing {
         let age = now.since(self.stored);
         let Some(left) = self.fresh_for.checked_sub(age).filter(|left| !left.is_zero()) else {
-            let late = age.saturating_sub(self.fresh_for);
-            return if late < self.stale_for {
+            let staleness = age.saturating_sub(self.fresh_for);
+            return if staleness < self.stale_for {
                 Standing::Stale
-            } else if late < self.on_error_for {
+            } else if staleness < self.on_error_for {
                 Standing::OnError
             } else {
                 Standing::Gone
@@ -89,7 +89,7 @@ impl Lifetime {
         let is_early = match early {
             Early::Off => false,
             Early::Share(share) => age >= scaled(self.fresh_for, share.clamp(0.0, 1.0)),
-            // Never before it had any life at all, or a slow load would be followed by another at once.
+            // Never in the first half of the lifetime, or a slow load would be followed by another at once.
             Early::Chance { beta } => {
                 age > self.fresh_for / 2
                     && scaled(self.load_took, -beta * unit(random).max(1e-18).ln()) >= left
@@ -98,7 +98,7 @@ impl Lifetime {
         if is_early { Standing::Early } else { Standing::Fresh }
     }
 
-    /// For how long after being fresh it may be of any use.
+    /// How long after expiry the entry may still be served in any way.
     #[must_use]
     pub fn useful_after(&self) -> Duration {
         self.stale_for.max(self.on_error_for)
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_ages_through_its_standings() {
+    fn an_entry_goes_from_fresh_to_stale_to_gone() {
         let at = |ms| {
             let now = Mono(7).plus(Duration::from_millis(ms));
             lifetime().standing(now, Early::Off, 1)

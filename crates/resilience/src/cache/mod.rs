@@ -3,7 +3,7 @@
 //! | part | file | what |
 //! |---|---|---|
 //! | [`Lifetime`], [`Early`] | `lifetime.rs` | the freshness of an entry: fresh, to be refreshed early, stale but usable, gone |
-//! | [`Store`] | `store.rs` | where answers are kept: bounded in entries and bytes, S3-FIFO |
+//! | [`Store`] | `store.rs` | the storage: bounded in entries and bytes, S3-FIFO |
 //! | [`ReadThrough`] | `read_through.rs` | store and single flight around any load |
 //! | [`ResponseCache`] | `response.rs`, `rules.rs`, `directives.rs` | HTTP responses by the rules of RFC 9111 and RFC 5861 |
 //!
@@ -14,7 +14,7 @@
 //!                                  ^ now and then, the more likely the nearer the end
 //! ```
 //!
-//! The invariant: an answer is never served beyond what it was stored for, whatever evicts, refreshes or fails.
+//! The invariant: an entry is never served beyond its lifetime, whatever evicts, refreshes or fails.
 
 mod directives;
 mod lifetime;

@@ -9,13 +9,13 @@
 //!                                                               kept for a moment
 //! ```
 //!
-//! The second look happens inside the flight: a reader that missed just before another one's load ended, and came to join
-//! just after, finds what was kept and loads nothing.
+//! The second lookup happens inside the flight: a reader that missed just before another reader's load ended, and
+//! joined just after, finds the stored value and loads nothing.
 //!
-//! A removal voids the loads under way: what they bring goes to those who wait for it and is not kept, because it may be
-//! from before whatever the removal was for.
+//! A removal invalidates the loads in flight: their waiters get the result, but it is not stored, because it may
+//! predate the change that caused the removal.
 //!
-//! Errors are kept for `errors_for` (100 ms), so that a target that fails is asked ten times a second and not by every
+//! Errors are cached for `errors_for` (100 ms), so that a failing target is called ten times a second and not by every
 //! reader. A load has its own deadline, `load_within` (30 s), independent of its waiters.
 
 use super::{Early, Lifetime, Standing, Store, StoreBounds};
@@ -32,23 +32,23 @@ use std::{
     time::Duration,
 };
 
-/// Counters that removals are spread over.
-const LEASES: usize = 64;
+/// The number of removal counters; keys are hashed onto them.
+const REMOVAL_COUNTERS: usize = 64;
 
-/// How a read-through cache behaves.
+/// Read-through cache settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ReadThroughSettings {
-    /// What it may hold.
+    /// The cache's capacity.
     pub bounds: StoreBounds,
-    /// When a fresh entry is refreshed already.
+    /// When an entry is refreshed before it expires.
     pub early: Early,
-    /// By up to which share lifetimes are shortened.
+    /// The largest share by which lifetimes are randomly shortened.
     pub jitter: f64,
-    /// How long an error is kept; zero for not at all.
+    /// How long an error is cached; zero disables that.
     pub errors_for: Duration,
-    /// How long a load may take.
+    /// The timeout of a load.
     pub load_within: Duration,
-    /// How many may wait for one load.
+    /// The maximum number of readers that wait for one load.
     pub waiters_max: usize,
 }
 
@@ -65,85 +65,85 @@ impl Default for ReadThroughSettings {
     }
 }
 
-/// What a load brings.
+/// The result of a load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loaded<V> {
     /// The value.
     pub value: V,
-    /// What it weighs.
+    /// The value's size in bytes.
     pub bytes: usize,
-    /// How long it is fresh; zero for not to be kept.
+    /// How long it is fresh; with zero it is not cached.
     pub fresh_for: Duration,
-    /// How long after that it may be used while it is refreshed.
+    /// How long after expiry it may be served while it is refreshed.
     pub stale_for: Duration,
-    /// How long after being fresh it may be used when a load fails.
+    /// How long after expiry it may be served when a load fails.
     pub on_error_for: Duration,
 }
 
-/// How old an answer is.
+/// The freshness of a served value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     /// Loaded for this caller, or for others at the same time.
     Loaded,
     /// From the cache, within its lifetime.
     Fresh,
-    /// From the cache, past its lifetime by so much, while it is refreshed.
+    /// From the cache, stale by this duration, while it is refreshed.
     Stale(Duration),
-    /// The same because a load failed: a degraded answer.
+    /// From the cache, stale by this duration, because a load failed: a degraded result.
     OnError(Duration),
 }
 
-/// An answer.
+/// A value that the cache served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Served<V> {
     /// The value.
     pub value: V,
-    /// How old it is.
+    /// Its freshness.
     pub freshness: Freshness,
 }
 
-/// No answer.
+/// Why the cache could not serve a value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Missed<E> {
     /// The load failed.
     #[error(transparent)]
     Failed(E),
-    /// The load took longer than a load may, or was lost in a panic.
+    /// The load timed out or panicked.
     #[error("the load did not end in time")]
     Unfinished,
-    /// Too many wait already.
+    /// Too many readers already wait for the load.
     #[error(transparent)]
     Crowded(#[from] crate::Crowded),
 }
 
 type Outcome<V, E> = Result<Served<V>, Missed<E>>;
 
-enum Kept<V, E> {
-    Value(Aged<V>),
-    /// An error, and what was there before it.
+enum CacheEntry<V, E> {
+    Value(CachedValue<V>),
+    /// A cached error, and the value that was cached before it.
     Error {
         error: Missed<E>,
         until: Mono,
-        before: Option<Aged<V>>,
+        previous: Option<CachedValue<V>>,
     },
 }
 
 #[derive(Clone)]
-struct Aged<V> {
+struct CachedValue<V> {
     value: V,
     bytes: usize,
     lifetime: Lifetime,
 }
 
-/// A read-through cache. Clones are the same cache.
+/// A read-through cache. Clones share their state.
 pub struct ReadThrough<K, V, E>(Arc<ReadThroughInner<K, V, E>>);
 
 struct ReadThroughInner<K, V, E> {
     settings: ReadThroughSettings,
-    store: Store<K, Arc<Kept<V, E>>>,
+    store: Store<K, Arc<CacheEntry<V, E>>>,
     flights: SingleFlight<K, Outcome<V, E>>,
-    /// Counts the removals of the keys that share it; what was begun at another count is void.
-    leases: [AtomicU64; LEASES],
+    /// Removal counters, by hash of the key. A load is not stored if its counter changed while it ran.
+    removal_counters: [AtomicU64; REMOVAL_COUNTERS],
     hasher: RandomState,
 }
 
@@ -164,7 +164,7 @@ where
             settings,
             store: Store::new(settings.bounds),
             flights,
-            leases: std::array::from_fn(|_| AtomicU64::new(0)),
+            removal_counters: std::array::from_fn(|_| AtomicU64::new(0)),
             hasher: RandomState::new(),
         }))
     }
@@ -172,29 +172,29 @@ where
     /// The value of `key`, loaded if need be. `load` is called at most once, and outlives this caller if others wait.
     ///
     /// # Errors
-    /// [`Missed`], when there is nothing in the cache to use instead.
+    /// [`Missed`] if the load fails or cannot be joined and no cached value may be served instead.
     pub async fn get<F, L>(&self, world: &Arc<dyn World>, key: K, load: L) -> Outcome<V, E>
     where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
     {
         let now = world.mono();
-        if let Some(kept) = self.0.store.get(&key) {
-            let found = self.0.usable(&kept, now, world.random());
-            if let Some((answer, is_due)) = found {
+        if let Some(entry) = self.0.store.get(&key) {
+            let found = self.0.usable(&entry, now, world.random());
+            if let Some((result, is_due)) = found {
                 if is_due {
                     self.refresh(world, key, load);
                 }
-                return answer;
+                return result;
             }
         }
         self.join_load(world, key, load)?.await.unwrap_or(Err(Missed::Unfinished))
     }
 
-    /// Forgets `key`, and keeps a load of it that is under way from being kept by those who come now.
+    /// Removes `key`. A load of it that is in flight is not stored, and later readers do not join it.
     pub fn remove(&self, key: &K) {
-        // The lease before the entry: what is kept in between is removed, what comes after is refused.
-        self.0.lease(key).fetch_add(1, SeqCst);
+        // Count the removal before removing the entry: a value stored in between is removed, a later one is rejected.
+        self.0.removals(key).fetch_add(1, SeqCst);
         self.0.flights.forget(key);
         self.0.store.remove(key);
     }
@@ -205,7 +205,7 @@ where
         self.0.store.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.store.is_empty()
@@ -221,8 +221,8 @@ where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
     {
-        let (inner, own, wanted) = (Arc::clone(&self.0), Arc::clone(world), key.clone());
-        let begin = move || async move { inner.load(&*own, wanted, load).await };
+        let (inner, task_world, wanted) = (Arc::clone(&self.0), Arc::clone(world), key.clone());
+        let begin = move || async move { inner.load(&*task_world, wanted, load).await };
         self.0.flights.join(key, world.mono(), begin)
     }
 
@@ -232,7 +232,7 @@ where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
     {
-        // With the waiters at their bound, the flight needs no other.
+        // If the waiter limit is reached, a load is in flight already.
         let Ok(joined) = self.join_load(world, key, load) else { return };
         if joined.is_first() {
             let task = async move { drop(joined.await) };
@@ -247,32 +247,37 @@ where
     V: Clone,
     E: Clone,
 {
-    /// What can be answered from the cache, and whether a refresh is due.
-    fn usable(&self, kept: &Kept<V, E>, now: Mono, random: u64) -> Option<(Outcome<V, E>, bool)> {
-        match kept {
-            Kept::Value(Aged { value, lifetime, .. }) => {
+    /// The result that `entry` can serve, if any, and whether a refresh is due.
+    fn usable(
+        &self,
+        entry: &CacheEntry<V, E>,
+        now: Mono,
+        random: u64,
+    ) -> Option<(Outcome<V, E>, bool)> {
+        match entry {
+            CacheEntry::Value(CachedValue { value, lifetime, .. }) => {
                 let standing = lifetime.standing(now, self.settings.early, random);
-                let late = now.since(lifetime.stored).saturating_sub(lifetime.fresh_for);
+                let staleness = now.since(lifetime.stored).saturating_sub(lifetime.fresh_for);
                 let (freshness, is_due) = match standing {
                     Standing::Fresh => (Freshness::Fresh, false),
                     Standing::Early => (Freshness::Fresh, true),
-                    Standing::Stale => (Freshness::Stale(late), true),
+                    Standing::Stale => (Freshness::Stale(staleness), true),
                     Standing::OnError | Standing::Gone => return None,
                 };
                 Some((Ok(Served { value: value.clone(), freshness }), is_due))
             }
-            Kept::Error { error, until, before } => {
+            CacheEntry::Error { error, until, previous } => {
                 if now >= *until {
                     return None;
                 }
-                let before = before.as_ref().and_then(|before| rescue(before, now));
-                Some((before.ok_or_else(|| error.clone()), false))
+                let previous = previous.as_ref().and_then(|previous| stale_on_error(previous, now));
+                Some((previous.ok_or_else(|| error.clone()), false))
             }
         }
     }
 
-    fn lease(&self, key: &K) -> &AtomicU64 {
-        &self.leases[self.hasher.hash_one(key) as usize % LEASES]
+    fn removals(&self, key: &K) -> &AtomicU64 {
+        &self.removal_counters[self.hasher.hash_one(key) as usize % REMOVAL_COUNTERS]
     }
 
     async fn load<F, L>(&self, world: &dyn World, key: K, load: L) -> Outcome<V, E>
@@ -281,41 +286,42 @@ where
         F: Future<Output = Result<Loaded<V>, E>>,
     {
         let begun = world.mono();
-        let lease = self.lease(&key).load(SeqCst);
-        let kept = self.store.get(&key);
-        // Another flight may have ended between this caller's first look and its joining. The draw is the one that finds a
-        // refresh due wherever one can be: this may be such a refresh.
-        if let Some(kept) = &kept
-            && let Some((answer, false)) = self.usable(kept, begun, 0)
+        let removals = self.removals(&key).load(SeqCst);
+        let entry = self.store.get(&key);
+        // Another flight may have ended between this caller's first lookup and its joining. A random value of 0 makes a
+        // refresh due whenever one can be, because this load may be such a refresh.
+        if let Some(entry) = &entry
+            && let Some((result, false)) = self.usable(entry, begun, 0)
         {
-            return answer;
+            return result;
         }
         let deadline = Deadline(begun.plus(self.settings.load_within));
         let error = match within(world, deadline, load()).await {
-            Ok(Ok(loaded)) => return Ok(self.keep(world, key, (begun, lease), loaded)),
+            Ok(Ok(loaded)) => return Ok(self.store_loaded(world, key, (begun, removals), loaded)),
             Ok(Err(error)) => Missed::Failed(error),
             Err(_) => Missed::Unfinished,
         };
         let now = world.mono();
-        let before = kept.as_deref().and_then(|kept| match kept {
-            Kept::Value(aged) => Some(aged.clone()),
-            Kept::Error { before, .. } => before.clone(),
+        let previous = entry.as_deref().and_then(|entry| match entry {
+            CacheEntry::Value(cached) => Some(cached.clone()),
+            CacheEntry::Error { previous, .. } => previous.clone(),
         });
-        let rescued = before.as_ref().and_then(|before| rescue(before, now));
+        let stale = previous.as_ref().and_then(|previous| stale_on_error(previous, now));
         if !self.settings.errors_for.is_zero() {
             let until = now.plus(self.settings.errors_for);
-            let bytes = before.as_ref().map_or(0, |before| before.bytes);
-            let kept = Arc::new(Kept::Error { error: error.clone(), until, before });
-            self.store.put_if(key.clone(), kept, bytes, || self.lease(&key).load(SeqCst) == lease);
+            let bytes = previous.as_ref().map_or(0, |previous| previous.bytes);
+            let entry = Arc::new(CacheEntry::Error { error: error.clone(), until, previous });
+            self.store
+                .put_if(key.clone(), entry, bytes, || self.removals(&key).load(SeqCst) == removals);
         }
-        rescued.ok_or(error)
+        stale.ok_or(error)
     }
 
-    fn keep(
+    fn store_loaded(
         &self,
         world: &dyn World,
         key: K,
-        (begun, lease): (Mono, u64),
+        (begun, removals): (Mono, u64),
         loaded: Loaded<V>,
     ) -> Served<V> {
         let now = world.mono();
@@ -326,19 +332,21 @@ where
             let load_took = now.since(begun);
             let lifetime = Lifetime { stored: now, fresh_for, stale_for, on_error_for, load_took };
             let lifetime = lifetime.jittered(self.settings.jitter, world.random());
-            let kept = Arc::new(Kept::Value(Aged { value: value.clone(), bytes, lifetime }));
-            self.store.put_if(key.clone(), kept, bytes, || self.lease(&key).load(SeqCst) == lease);
+            let entry =
+                Arc::new(CacheEntry::Value(CachedValue { value: value.clone(), bytes, lifetime }));
+            self.store
+                .put_if(key.clone(), entry, bytes, || self.removals(&key).load(SeqCst) == removals);
         }
         Served { value, freshness: Freshness::Loaded }
     }
 }
 
-/// The value of before, if a failed load lets it be used.
-fn rescue<V: Clone>(before: &Aged<V>, now: Mono) -> Option<Served<V>> {
-    let lifetime = &before.lifetime;
-    let late = now.since(lifetime.stored).saturating_sub(lifetime.fresh_for);
-    (late.is_zero() || late < lifetime.useful_after())
-        .then(|| Served { value: before.value.clone(), freshness: Freshness::OnError(late) })
+/// The previous value, if it may be served after a failed load.
+fn stale_on_error<V: Clone>(previous: &CachedValue<V>, now: Mono) -> Option<Served<V>> {
+    let lifetime = &previous.lifetime;
+    let staleness = now.since(lifetime.stored).saturating_sub(lifetime.fresh_for);
+    (staleness.is_zero() || staleness < lifetime.useful_after())
+        .then(|| Served { value: previous.value.clone(), freshness: Freshness::OnError(staleness) })
 }
 
 impl<K, V, E> Clone for ReadThrough<K, V, E> {

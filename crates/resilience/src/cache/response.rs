@@ -3,33 +3,33 @@
 //!
 //! ```text
 //!   look(request) --> Miss ---------------- send, then keep(request, response)
-//!                 --> Hit ----------------- answer; if refresh is due, send conditionally behind it
+//!                 --> Hit ----------------- answer; if refresh is due, revalidate in the background
 //!                 --> Ask ----------------- send conditionally: 304 -> confirm(), 5xx -> rescue(), else keep()
 //!                 --> Bypass -------------- send, then after(request, status)
-//!                 --> NotCached ----------- 504: the caller wanted nothing else
+//!                 --> NotCached ----------- 504: the request says only-if-cached
 //! ```
 //!
-//! It is the decision, not the traffic: the caller sends through a [`crate::SingleFlight`] keyed by
-//! [`ResponseCache::flight_key`], and looks once more inside the flight. What may not be kept may not be shared with
-//! the other waiters either; they send for themselves.
+//! The cache decides but sends nothing: the caller sends through a [`crate::SingleFlight`] keyed by
+//! [`ResponseCache::flight_key`], and looks up once more inside the flight. An uncacheable response must not be shared
+//! with the other waiters either; they send their own requests.
 //!
-//! **Whose it is.** A *shared* cache (the default) keeps nothing that is `private`, that was asked for with
-//! `Authorization` and not explicitly given to all, or that sets a cookie and is not `public`. What is not explicitly given to
-//! all is no answer to a request with `Authorization` either. `scope` is part of the key
-//! and keeps callers apart that must not see each other's answers, whatever the headers say.
+//! **Privacy.** A *shared* cache (the default) stores no response that is `private`, that answers a request with
+//! `Authorization` and is not explicitly shareable, or that sets a cookie and is not `public`. A response that is not
+//! explicitly shareable is not served to a request with `Authorization` either. `scope` is part of the key and
+//! separates callers that must not see each other's responses, whatever the headers say.
 //!
-//! **Writes.** What a write may have changed is removed ([`ResponseCache::after`]); an answer asked for before that is not
-//! kept when it arrives later, and no later request joins a flight from before.
+//! **Writes.** A write removes the responses it may have changed ([`ResponseCache::after`]); a response requested
+//! before the write is not stored when it arrives, and no later request joins an earlier flight.
 //!
-//! **Bounds.** Entries and bytes by [`StoreBounds`], a body by `body_max` (1 MiB), variants of one address (`Vary`) by
-//! [`VARIANTS_MAX`], of which the oldest goes.
+//! **Limits.** Entries and bytes by [`StoreBounds`], a body by `body_max` (1 MiB), variants of one URI (`Vary`) by
+//! [`VARIANTS_MAX`]; the oldest variant is evicted.
 //!
-//! **Without a word from the origin** a 404, 405, 410, 414 or 501 is fresh for `negative_for` (1 s), anything else for
-//! `fresh_for` if that is set, and otherwise, with `Last-Modified`, for a tenth of how long it had not changed, at most
-//! a day. A shared cache keeps none of that if it was asked for with a cookie.
+//! **Without an explicit lifetime** a 404, 405, 410, 414 or 501 is fresh for `negative_for` (1 s), any other response
+//! for `fresh_for` if that is set, and otherwise, with `Last-Modified`, for a tenth of the time since that date, at
+//! most a day. A shared cache stores no such response if the request had a cookie.
 //!
-//! Lifetimes are shortened by up to `jitter` (a tenth), never lengthened. Not kept: partial responses and requests for
-//! them, anything but `GET`.
+//! Lifetimes are shortened by up to `jitter` (a tenth), never lengthened. Not cached: partial responses, range
+//! requests, and methods other than `GET`.
 
 mod stored;
 
@@ -47,34 +47,34 @@ use std::{
 };
 pub use stored::{Hit, Stored};
 
-/// How many variants of one address are kept.
+/// The maximum number of variants of one URI.
 pub const VARIANTS_MAX: usize = 16;
 
-/// How a response cache behaves.
+/// Response cache settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CacheSettings {
-    /// What it may hold.
+    /// The cache's capacity.
     pub bounds: StoreBounds,
-    /// How long a body may be.
+    /// The maximum size of a body in bytes.
     pub body_max: usize,
-    /// Whether it serves more than one user.
+    /// Whether the cache serves more than one user.
     pub shared: bool,
-    /// By up to which share lifetimes are shortened.
+    /// The largest share by which lifetimes are randomly shortened.
     pub jitter: f64,
-    /// When a fresh response is refreshed already.
+    /// When a response is refreshed before it expires.
     pub early: Early,
-    /// For how long a response may be used while it is refreshed, if it does not say.
+    /// The `stale-while-revalidate` of responses that do not set it.
     pub stale_while_revalidate: Duration,
-    /// For how long a response may be used when the origin fails, if it does not say.
+    /// The `stale-if-error` of responses that do not set it.
     pub stale_if_error: Duration,
-    /// How long an error is fresh that does not say.
+    /// The lifetime of an error response without an explicit lifetime.
     pub negative_for: Duration,
-    /// For how long a response is fresh that does not say; zero to go by when it was changed. The operator has to know
-    /// that its answers may be shared for this to be anything else.
+    /// The lifetime of other responses without an explicit lifetime; zero derives it from `Last-Modified`. Set it only
+    /// if the target's responses are known to be shareable.
     pub fresh_for: Duration,
-    /// For which share of its unchanged time a response is fresh that does not say, without `fresh_for`.
+    /// Without `fresh_for`: the heuristic lifetime, as a share of the time since `Last-Modified`.
     pub heuristic_share: f64,
-    /// How long it is so at most.
+    /// The maximum heuristic lifetime.
     pub heuristic_max: Duration,
 }
 
@@ -96,20 +96,20 @@ impl Default for CacheSettings {
     }
 }
 
-/// What a cache needs to know of a request.
+/// The parts of a request that the cache uses.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestHead<'a> {
-    /// Who may share its answer: a tenant, a user, or nothing in particular.
+    /// The group that may share the response: a tenant, a user, or a constant for all callers.
     pub scope: &'a str,
     /// The method.
     pub method: &'a Method,
-    /// The whole address, with the query.
+    /// The full URI, with the query.
     pub uri: &'a str,
     /// The headers.
     pub headers: &'a HeaderMap,
 }
 
-/// What a cache needs to know of a response.
+/// The parts of a response that the cache uses.
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseHead<'a> {
     /// The status.
@@ -118,62 +118,62 @@ pub struct ResponseHead<'a> {
     pub headers: &'a HeaderMap,
 }
 
-/// What to do with a request.
+/// The result of a cache lookup.
 #[derive(Debug)]
 pub enum Lookup<B> {
-    /// Not for this cache: send it, and say [`ResponseCache::after`] how it went.
+    /// The request is not cacheable: send it, and report the status to [`ResponseCache::after`].
     Bypass,
-    /// Nothing kept: send it and keep the answer.
+    /// No stored response: send the request and store the response.
     Miss,
-    /// Answer with this.
+    /// Serve this stored response.
     Hit(Hit<B>),
-    /// Kept, but not to be used unasked: send it with [`Stored::conditions`].
+    /// The stored response needs revalidation: send the request with [`Stored::conditions`].
     Ask(Arc<Stored<B>>),
-    /// Nothing kept, and nothing to be sent: 504.
+    /// No usable response, and the request says `only-if-cached`: respond with 504.
     NotCached,
 }
 
-/// Why a response is not kept.
+/// Why a response is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Uncacheable {
-    /// Not a `GET` of the whole.
+    /// The request is not a `GET` of the whole resource.
     #[error("only whole answers to GET are kept")]
     Method,
-    /// Its status does not allow it.
+    /// The status is not cacheable.
     #[error("the status does not allow it")]
     Status,
     /// The request or the response said `no-store`.
     #[error("no-store")]
     NoStore,
-    /// It is for one user.
+    /// The response is for one user only.
     #[error("the answer is for one user only")]
     Private,
-    /// It depends on more than a cache can see.
+    /// The response varies with more than a cache can see.
     #[error("the answer varies with too much")]
     Varies,
-    /// It is stale on arrival, and has nothing to be confirmed by.
+    /// The response is stale on arrival and has no validator.
     #[error("the answer has no lifetime")]
     NoLifetime,
-    /// It is too long.
+    /// The body exceeds `body_max`.
     #[error("the answer is too long")]
     TooLong,
-    /// It was asked for before a write that it may not show.
+    /// The response was requested before a write and may not reflect it.
     #[error("the answer may be from before a write")]
     Outdated,
 }
 
-/// A cache of responses. Clones are the same cache.
+/// An HTTP response cache. Clones share their state.
 pub struct ResponseCache<B>(Arc<CacheInner<B>>);
 
 struct CacheInner<B> {
     settings: CacheSettings,
     store: Store<String, Variants<B>>,
-    /// When something was removed last, of the addresses that share the slot.
+    /// The time of the last removal, by hash of the key.
     removed: [AtomicU64; REMOVALS],
     hasher: RandomState,
 }
 
-/// Slots that removals are spread over.
+/// The number of slots for removal times.
 const REMOVALS: usize = 64;
 
 type Variants<B> = Arc<[Arc<Stored<B>>]>;
@@ -187,33 +187,33 @@ impl<B: Clone> ResponseCache<B> {
         Self(Arc::new(CacheInner { settings, store, removed, hasher: RandomState::new() }))
     }
 
-    /// How it behaves.
+    /// The cache's settings.
     #[must_use]
     pub fn settings(&self) -> &CacheSettings {
         &self.0.settings
     }
 
-    /// What to do with a request at `now`, given random bits.
+    /// Looks a request up at `now`, given random bits.
     #[must_use]
     pub fn look(&self, request: &RequestHead<'_>, now: Mono, random: u64) -> Lookup<B> {
         if request.method != Method::GET || request.headers.contains_key(header::RANGE) {
             return Lookup::Bypass;
         }
-        let asked = Directives::of(request.headers);
+        let directives = Directives::of(request.headers);
         let Some(stored) = self.variant(request) else {
-            return if asked.only_if_cached { Lookup::NotCached } else { Lookup::Miss };
+            return if directives.only_if_cached { Lookup::NotCached } else { Lookup::Miss };
         };
-        match stored.usable(&asked, now, self.0.settings.early, random) {
+        match stored.usable(&directives, now, self.0.settings.early, random) {
             Some(is_due) => Lookup::Hit(stored.hit(request, now, is_due)),
-            None if asked.only_if_cached => Lookup::NotCached,
+            None if directives.only_if_cached => Lookup::NotCached,
             None => Lookup::Ask(stored),
         }
     }
 
-    /// Keeps a response that was asked for at `asked_at` and arrived at `now`, both on the monotonic clock.
+    /// Stores a response; `times` says when it was requested and when it arrived.
     ///
     /// # Errors
-    /// [`Uncacheable`]; then it is for this caller alone.
+    /// [`Uncacheable`]; the response is then for this caller only.
     pub fn keep(
         &self,
         request: &RequestHead<'_>,
@@ -230,7 +230,7 @@ impl<B: Clone> ResponseCache<B> {
         let validity = rules::validity_of(settings, request, response, times.wall, took)?;
         let varied = rules::varied(request.headers, response.headers)?;
         let headers = response.headers;
-        let kept = headers.iter().filter(|(name, _)| rules::is_kept(name, headers));
+        let kept = headers.iter().filter(|(name, _)| rules::is_stored_header(name, headers));
         let headers: HeaderMap = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
         let head_bytes: usize = headers.iter().map(|(n, v)| n.as_str().len() + v.len() + 32).sum();
         let stored = Arc::new(Stored {
@@ -241,9 +241,9 @@ impl<B: Clone> ResponseCache<B> {
             varied,
             age: validity.age,
             lifetime: validity.lifetime(settings, took, &times),
-            always_ask: validity.always_ask,
+            always_revalidate: validity.always_revalidate,
             never_stale: validity.never_stale,
-            for_all: validity.for_all,
+            shareable: validity.shareable,
         });
         if self.put(request, Arc::clone(&stored), times.asked_at) {
             Ok(stored)
@@ -252,10 +252,10 @@ impl<B: Clone> ResponseCache<B> {
         }
     }
 
-    /// Whether a response may be kept, by its head alone: for a caller that has to collect its body first.
+    /// Checks by its head alone whether a response may be stored, before the caller collects the body.
     ///
     /// # Errors
-    /// [`Uncacheable`], as [`ResponseCache::keep`] would say it.
+    /// [`Uncacheable`], as for [`ResponseCache::keep`].
     pub fn may_keep(
         &self,
         request: &RequestHead<'_>,
@@ -268,10 +268,10 @@ impl<B: Clone> ResponseCache<B> {
         Ok(())
     }
 
-    /// The origin says that `stored` still holds: gives it the headers and the lifetime of the 304.
+    /// Updates `stored` with the headers and the lifetime of a 304 from the origin.
     ///
     /// # Errors
-    /// [`Uncacheable`] when the 304 says that it may not be kept any more. It may still be answered with once.
+    /// [`Uncacheable`] if the 304 forbids storing the response. It may still be served once.
     pub fn confirm(
         &self,
         request: &RequestHead<'_>,
@@ -280,8 +280,8 @@ impl<B: Clone> ResponseCache<B> {
         times: Times,
     ) -> Result<Arc<Stored<B>>, Uncacheable> {
         let mut headers = stored.headers.clone();
-        for name in confirmation.keys().filter(|name| rules::is_kept(name, confirmation)) {
-            // What describes the body stays with the body.
+        for name in confirmation.keys().filter(|name| rules::is_stored_header(name, confirmation)) {
+            // Headers that describe the body are not updated.
             if *name == header::CONTENT_LENGTH
                 || *name == header::CONTENT_ENCODING
                 || *name == header::CONTENT_RANGE
@@ -294,7 +294,7 @@ impl<B: Clone> ResponseCache<B> {
                 headers.append(name, value.clone());
             }
         }
-        // An age of the old copy is not the age of the confirmed one.
+        // The `Age` of the old copy does not apply after revalidation.
         if !confirmation.contains_key(header::AGE) {
             headers.remove(header::AGE);
         }
@@ -306,18 +306,19 @@ impl<B: Clone> ResponseCache<B> {
         kept
     }
 
-    /// The kept response, when the origin failed and it may be used for that: a degraded answer.
+    /// The stored response, if it may be served after the origin failed (`stale-if-error`).
     #[must_use]
     pub fn rescue(&self, request: &RequestHead<'_>, now: Mono) -> Option<Hit<B>> {
-        let asked = Directives::of(request.headers);
+        let directives = Directives::of(request.headers);
         let stored = self.variant(request).filter(|stored| !stored.never_stale)?;
         let late = stored.late(now);
-        let allowed = stored.lifetime.useful_after().max(asked.stale_if_error.unwrap_or_default());
+        let allowed =
+            stored.lifetime.useful_after().max(directives.stale_if_error.unwrap_or_default());
         (late < allowed || late.is_zero()).then(|| stored.hit(request, now, false))
     }
 
-    /// A request that bypassed the cache was answered at `now`: what it may have changed is no longer kept (RFC 9111
-    /// section 4.4).
+    /// Invalidates the responses that a request may have changed, after it bypassed the cache and got `status` at `now`
+    /// (RFC 9111 section 4.4).
     pub fn after(&self, request: &RequestHead<'_>, status: StatusCode, now: Mono) {
         let succeeded = status.is_success() || status.is_redirection();
         if succeeded && !request.method.is_safe() {
@@ -325,12 +326,12 @@ impl<B: Clone> ResponseCache<B> {
         }
     }
 
-    /// Removes every variant of an address in a scope.
+    /// Removes every variant of a URI in a scope.
     pub fn remove(&self, scope: &str, uri: &str, now: Mono) {
         self.remove_key(&[scope, "\n", uri].concat(), now);
     }
 
-    /// The instant before the entry: what is kept in between is removed, what comes after is refused.
+    /// Records the time before removing the entry: a response stored in between is removed, a later one is rejected.
     fn remove_key(&self, key: &str, now: Mono) {
         self.removed(key).fetch_max(now.0, SeqCst);
         self.0.store.remove(key);
@@ -345,23 +346,23 @@ impl<B: Clone> ResponseCache<B> {
         self.0.store.clear();
     }
 
-    /// How many addresses it holds.
+    /// The number of URIs in the cache.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.store.len()
     }
 
-    /// Whether it holds none.
+    /// Whether the cache is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.store.is_empty()
     }
 
-    /// Under which name equal requests wait for each other: the address, the scope, and every header that may choose the
-    /// answer. Until a first answer has said what it varies with, that is all of those listed here.
+    /// The single-flight key of a request: the URI, the scope, and every header that may select the response. Until a
+    /// response has sent `Vary`, these are the headers listed here.
     #[must_use]
     pub fn flight_key(&self, request: &RequestHead<'_>) -> String {
-        const CHOOSING: [HeaderName; 7] = [
+        const SELECTING: [HeaderName; 7] = [
             header::AUTHORIZATION,
             header::COOKIE,
             header::ACCEPT,
@@ -374,12 +375,12 @@ impl<B: Clone> ResponseCache<B> {
         let removed = self.removed(&key).load(SeqCst);
         let known = self.0.store.get(&key).and_then(|variants| variants.last().cloned());
         let known = known.iter().flat_map(|stored| stored.varied.iter().map(|(name, _)| name));
-        // Who asks after a write does not join who asked before it.
+        // A request after a write must not join a flight from before it.
         key.push('\n');
         key.push_str(&removed.to_string());
-        for name in known.chain(&CHOOSING) {
+        for name in known.chain(&SELECTING) {
             for value in request.headers.get_all(name) {
-                // Names and values have no line breaks, so that nothing can pass for something else.
+                // Names and values contain no line breaks, so the key is unambiguous.
                 key.push('\n');
                 key.push_str(name.as_str());
                 key.push(':');
@@ -393,12 +394,12 @@ impl<B: Clone> ResponseCache<B> {
         let variants = self.0.store.get(&key(request))?;
         let is_authorized = request.headers.contains_key(header::AUTHORIZATION);
         let fits = |stored: &&Arc<Stored<B>>| {
-            stored.fits(request.headers) && (stored.for_all || !is_authorized)
+            stored.fits(request.headers) && (stored.shareable || !is_authorized)
         };
         variants.iter().rev().find(fits).cloned()
     }
 
-    /// Answers whether nothing speaks against it.
+    /// Stores a variant. Returns false if its key was invalidated since `asked_at`.
     fn put(&self, request: &RequestHead<'_>, stored: Arc<Stored<B>>, asked_at: Mono) -> bool {
         let key = key(request);
         let before = self.0.store.get(&key);
@@ -419,14 +420,14 @@ impl<B: Clone> ResponseCache<B> {
     }
 }
 
-/// When a response was asked for and arrived.
+/// When a response was requested and when it arrived.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
-    /// Sent at, on the monotonic clock.
+    /// When the request was sent, on the monotonic clock.
     pub asked_at: Mono,
-    /// Arrived at, on the monotonic clock.
+    /// When the response arrived, on the monotonic clock.
     pub now: Mono,
-    /// Arrived at, on the wall clock.
+    /// When the response arrived, on the wall clock.
     pub wall: Wall,
     /// Random bits, for the jitter.
     pub random: u64,
@@ -439,7 +440,7 @@ fn key(request: &RequestHead<'_>) -> String {
 impl rules::Validity {
     fn lifetime(&self, settings: &CacheSettings, took: Duration, times: &Times) -> Lifetime {
         let fresh_for = self.fresh_for.saturating_sub(self.age);
-        // What arrives stale has used up some of its grace.
+        // A response that arrives stale has used up part of its stale periods.
         let overdue = self.age.saturating_sub(self.fresh_for);
         let lifetime = Lifetime {
             stored: times.now,

@@ -5,30 +5,30 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use outrigger_kernel::Wall;
 use std::time::Duration;
 
-/// An age that follows from a date alone is none below this: dates are cut to their second, and the answer was under way.
+/// An apparent age below this counts as zero: dates are truncated to seconds, and the response was in transit.
 const AGE_MIN: Duration = Duration::from_secs(2);
-/// How many header names a `Vary` may have.
+/// The maximum number of header names in `Vary`.
 const VARY_MAX: usize = 16;
 
-/// Statuses that may be kept without being told to (RFC 9110 section 15.1), but for 206.
+/// The statuses that are cacheable by default (RFC 9110 section 15.1), except 206.
 const HEURISTIC: [u16; 11] = [200, 203, 204, 300, 301, 308, 404, 405, 410, 414, 501];
 
-/// How long a response is of use, from its arrival.
+/// The age of a response on arrival, and how long it may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Validity {
     pub(super) age: Duration,
     pub(super) fresh_for: Duration,
     pub(super) stale_for: Duration,
     pub(super) on_error_for: Duration,
-    /// Each use has to be confirmed by the origin.
-    pub(super) always_ask: bool,
-    /// Never to be used stale.
+    /// Every use needs revalidation.
+    pub(super) always_revalidate: bool,
+    /// The response must not be served stale.
     pub(super) never_stale: bool,
-    /// Its origin gives it to all callers alike.
-    pub(super) for_all: bool,
+    /// The response may be served to any caller, even one with `Authorization`.
+    pub(super) shareable: bool,
 }
 
-/// Whether the response may be kept, and for how long it is of use.
+/// Checks that the response may be stored, and computes its validity.
 pub(super) fn validity_of(
     settings: &CacheSettings,
     request: &RequestHead<'_>,
@@ -36,41 +36,42 @@ pub(super) fn validity_of(
     arrived: Wall,
     took: Duration,
 ) -> Result<Validity, Uncacheable> {
-    let (asked, said) = (Directives::of(request.headers), Directives::of(response.headers));
-    may_be_kept(settings, request, response, &asked, &said)?;
+    let (request_directives, directives) =
+        (Directives::of(request.headers), Directives::of(response.headers));
+    check_storable(settings, request, response, &request_directives, &directives)?;
     let date = time(response.headers, &header::DATE);
     let age = age_on_arrival(response.headers, date, arrived, took);
-    let fresh_for = explicitly_fresh(settings, response.headers, &said, date, arrived)
+    let fresh_for = explicitly_fresh(settings, response.headers, &directives, date, arrived)
         .or_else(|| heuristically_fresh(settings, request, response, date, arrived))
         .ok_or(Uncacheable::NoLifetime)?;
-    let always_ask = said.no_cache;
-    let never_stale = said.must_revalidate
-        || said.no_cache
-        || (settings.shared && (said.proxy_revalidate || said.s_maxage.is_some()));
+    let always_revalidate = directives.no_cache;
+    let never_stale = directives.must_revalidate
+        || directives.no_cache
+        || (settings.shared && (directives.proxy_revalidate || directives.s_maxage.is_some()));
     let stale = |own: Option<Duration>, usual| {
         if never_stale { Duration::ZERO } else { own.unwrap_or(usual) }
     };
     let validity = Validity {
         age,
         fresh_for,
-        stale_for: stale(said.stale_while_revalidate, settings.stale_while_revalidate),
-        on_error_for: stale(said.stale_if_error, settings.stale_if_error),
-        always_ask,
+        stale_for: stale(directives.stale_while_revalidate, settings.stale_while_revalidate),
+        on_error_for: stale(directives.stale_if_error, settings.stale_if_error),
+        always_revalidate,
         never_stale,
-        for_all: !settings.shared || is_for_all(&said),
+        shareable: !settings.shared || is_shareable(&directives),
     };
-    let is_of_use = fresh_for > age
+    let is_useful = fresh_for > age
         || !(validity.stale_for.is_zero() && validity.on_error_for.is_zero())
         || has_validator(response.headers);
-    if is_of_use { Ok(validity) } else { Err(Uncacheable::NoLifetime) }
+    if is_useful { Ok(validity) } else { Err(Uncacheable::NoLifetime) }
 }
 
-fn may_be_kept(
+fn check_storable(
     settings: &CacheSettings,
     request: &RequestHead<'_>,
     response: &ResponseHead<'_>,
-    asked: &Directives,
-    said: &Directives,
+    request_directives: &Directives,
+    directives: &Directives,
 ) -> Result<(), Uncacheable> {
     if request.method != Method::GET || request.headers.contains_key(header::RANGE) {
         return Err(Uncacheable::Method);
@@ -81,49 +82,51 @@ fn may_be_kept(
         return Err(Uncacheable::Status);
     }
     let is_understood = HEURISTIC.contains(&status.as_u16());
-    if said.must_understand && !is_understood {
+    if directives.must_understand && !is_understood {
         return Err(Uncacheable::Status);
     }
-    if asked.no_store || (said.no_store && !(said.must_understand && is_understood)) {
+    if request_directives.no_store
+        || (directives.no_store && !(directives.must_understand && is_understood))
+    {
         return Err(Uncacheable::NoStore);
     }
     if settings.shared {
-        if said.private {
+        if directives.private {
             return Err(Uncacheable::Private);
         }
-        if request.headers.contains_key(header::AUTHORIZATION) && !is_for_all(said) {
+        if request.headers.contains_key(header::AUTHORIZATION) && !is_shareable(directives) {
             return Err(Uncacheable::Private);
         }
-        // Allowed by the RFC, but a cookie is made for one user far more often than not.
-        if response.headers.contains_key(header::SET_COOKIE) && !said.public {
+        // The RFC allows this, but a cookie is usually meant for one user.
+        if response.headers.contains_key(header::SET_COOKIE) && !directives.public {
             return Err(Uncacheable::Private);
         }
     }
-    let explicit = said.public
-        || said.max_age.is_some()
-        || (settings.shared && said.s_maxage.is_some())
-        || (!settings.shared && said.private)
+    let explicit = directives.public
+        || directives.max_age.is_some()
+        || (settings.shared && directives.s_maxage.is_some())
+        || (!settings.shared && directives.private)
         || response.headers.contains_key(header::EXPIRES);
     if explicit || is_understood { Ok(()) } else { Err(Uncacheable::Status) }
 }
 
-/// RFC 9111 section 3.5.
-fn is_for_all(said: &Directives) -> bool {
-    said.public || said.s_maxage.is_some() || said.must_revalidate
+/// Whether a shared cache may use the response for requests with `Authorization` (RFC 9111 section 3.5).
+fn is_shareable(directives: &Directives) -> bool {
+    directives.public || directives.s_maxage.is_some() || directives.must_revalidate
 }
 
 fn explicitly_fresh(
     settings: &CacheSettings,
     headers: &HeaderMap,
-    said: &Directives,
+    directives: &Directives,
     date: Option<Wall>,
     arrived: Wall,
 ) -> Option<Duration> {
-    if let Some(seconds) = said.s_maxage.filter(|_| settings.shared).or(said.max_age) {
+    if let Some(seconds) = directives.s_maxage.filter(|_| settings.shared).or(directives.max_age) {
         return Some(seconds);
     }
     headers.contains_key(header::EXPIRES).then(|| {
-        // A date that is none, such as "0", lies in the past.
+        // An invalid date, such as "0", counts as in the past.
         let expires = time(headers, &header::EXPIRES).unwrap_or_default();
         expires.since(date.unwrap_or(arrived))
     })
@@ -136,9 +139,9 @@ fn heuristically_fresh(
     date: Option<Wall>,
     arrived: Wall,
 ) -> Option<Duration> {
-    // A request with a cookie belongs to one user, and nothing says that its answer does not.
-    let is_somebodys = settings.shared && request.headers.contains_key(header::COOKIE);
-    if !HEURISTIC.contains(&response.status.as_u16()) || is_somebodys {
+    // A request with a cookie belongs to one user, so its response may too.
+    let is_personal = settings.shared && request.headers.contains_key(header::COOKIE);
+    if !HEURISTIC.contains(&response.status.as_u16()) || is_personal {
         return None;
     }
     if response.status.is_client_error() || response.status.is_server_error() {
@@ -151,11 +154,11 @@ fn heuristically_fresh(
     let guess = modified.map(|modified| {
         let unchanged_for = date.unwrap_or(arrived).since(modified).as_secs_f64();
         let share = settings.heuristic_share.clamp(0.0, 1.0);
-        // A share that is no number is none.
+        // A NaN share counts as zero.
         let guess = Duration::try_from_secs_f64(unchanged_for * share).unwrap_or_default();
         guess.min(settings.heuristic_max)
     });
-    // Of use for its validator at least.
+    // Without a lifetime, the response is still useful for revalidation.
     guess.or_else(|| has_validator(response.headers).then_some(Duration::ZERO))
 }
 
@@ -184,7 +187,7 @@ pub(super) fn has_validator(headers: &HeaderMap) -> bool {
     headers.contains_key(header::ETAG) || headers.contains_key(header::LAST_MODIFIED)
 }
 
-/// The request headers that chose this response, with what the request said in them.
+/// The request headers that the response's `Vary` names, with their values in the request.
 pub(super) fn varied(
     request: &HeaderMap,
     response: &HeaderMap,
@@ -193,11 +196,11 @@ pub(super) fn varied(
     for value in response.get_all(header::VARY) {
         let text = value.to_str().map_err(|_| Uncacheable::Varies)?;
         for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-            // "*" is not a name, and means what no request tells.
+            // "*" means that the response varies with more than the request's headers.
             let name = HeaderName::try_from(name).ok().filter(|name| name != "*");
             let name = name.ok_or(Uncacheable::Varies)?;
             if chosen.iter().all(|(other, _)| *other != name) {
-                let values = said(request, &name);
+                let values = header_values(request, &name);
                 chosen.push((name, values));
             }
         }
@@ -205,27 +208,29 @@ pub(super) fn varied(
     if chosen.len() > VARY_MAX { Err(Uncacheable::Varies) } else { Ok(chosen) }
 }
 
-/// What a request says in a header.
-pub(super) fn said(request: &HeaderMap, name: &HeaderName) -> Vec<HeaderValue> {
+/// All values of a request header.
+pub(super) fn header_values(request: &HeaderMap, name: &HeaderName) -> Vec<HeaderValue> {
     request.get_all(name).iter().cloned().collect()
 }
 
-/// Whether the copy that the client has is the kept one (RFC 9110 section 13).
-pub(super) fn client_has_it(request: &HeaderMap, kept: &HeaderMap) -> bool {
+/// Whether the request's conditional headers match the stored response (RFC 9110 section 13).
+pub(super) fn is_not_modified(request: &HeaderMap, stored: &HeaderMap) -> bool {
     let tag = |value: &str| value.trim().trim_start_matches("W/").to_owned();
     let mut tags = request.get_all(header::IF_NONE_MATCH).iter().peekable();
     if tags.peek().is_some() {
-        let own = kept.get(header::ETAG).and_then(|value| value.to_str().ok()).map(tag);
+        let own = stored.get(header::ETAG).and_then(|value| value.to_str().ok()).map(tag);
         return tags.filter_map(|value| value.to_str().ok()).any(|listed| {
-            listed.trim() == "*" || listed.split(',').any(|one| Some(tag(one)) == own)
+            listed.trim() == "*" || listed.split(',').any(|item| Some(tag(item)) == own)
         });
     }
     let since = time(request, &header::IF_MODIFIED_SINCE);
-    since.zip(time(kept, &header::LAST_MODIFIED)).is_some_and(|(since, modified)| modified <= since)
+    since
+        .zip(time(stored, &header::LAST_MODIFIED))
+        .is_some_and(|(since, modified)| modified <= since)
 }
 
-/// Whether a response header is kept with the response (RFC 9111 section 3.1).
-pub(super) fn is_kept(name: &HeaderName, headers: &HeaderMap) -> bool {
+/// Whether a response header is stored with the response (RFC 9111 section 3.1).
+pub(super) fn is_stored_header(name: &HeaderName, headers: &HeaderMap) -> bool {
     const HOP_BY_HOP: [&str; 8] = [
         "connection",
         "keep-alive",
@@ -238,7 +243,7 @@ pub(super) fn is_kept(name: &HeaderName, headers: &HeaderMap) -> bool {
     ];
     let listed = headers.get_all(header::CONNECTION).iter().any(|value| {
         let names = value.to_str().unwrap_or_default().split(',');
-        names.into_iter().any(|one| one.trim().eq_ignore_ascii_case(name.as_str()))
+        names.into_iter().any(|item| item.trim().eq_ignore_ascii_case(name.as_str()))
     });
     !listed && !HOP_BY_HOP.contains(&name.as_str())
 }

@@ -1,7 +1,8 @@
 //! The cache's storage: a map bounded in entries and bytes that keeps frequently used entries.
 //!
-//! It is `quick_cache`, whose Clock-PRO keeps new entries from pushing out what is used. That bounds one weight, so an entry weighs
-//! its bytes, but at least as much as leaves room for as many entries as there may be.
+//! It wraps `quick_cache`, whose Clock-PRO keeps new entries from evicting used ones. That cache bounds only one
+//! weight, so an entry weighs its bytes, but at least `bytes_max / entries_max`, which also bounds the number of
+//! entries.
 
 use quick_cache::{
     DefaultHashBuilder, OptionsBuilder, Weighter,
@@ -14,12 +15,12 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// What a store may hold.
+/// The capacity of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreBounds {
-    /// How many entries; at least 1.
+    /// The maximum number of entries; at least 1.
     pub entries_max: usize,
-    /// How many bytes, as the entries' weights say.
+    /// The maximum total weight of the entries, in bytes.
     pub bytes_max: usize,
 }
 
@@ -29,7 +30,7 @@ impl Default for StoreBounds {
     }
 }
 
-/// What an entry weighs beside its own bytes: its place in the map.
+/// The overhead of an entry in the map, in bytes.
 const ENTRY_BYTES: usize = 128;
 
 /// A bounded map.
@@ -46,9 +47,9 @@ const ENTRY_BYTES: usize = 128;
 /// ```
 pub struct Store<K, V> {
     cache: Cache<K, Weighed<V>, ByWeight>,
-    /// What an entry weighs at least.
+    /// The minimum weight of an entry.
     weight_min: usize,
-    /// Held by everything but a look, so that a removal comes before or after a put.
+    /// Held by puts and removals, so that they are ordered.
     changing: Mutex<()>,
 }
 
@@ -94,12 +95,13 @@ impl<K: Clone + Eq + Hash, V: Clone> Store<K, V> {
         self.cache.get(key).map(|entry| entry.value)
     }
 
-    /// Keeps a value of `bytes`. Answers whether it is kept: one heavier than the bound is not, nor what it would replace.
+    /// Stores a value of `bytes` bytes and returns whether it was stored. A value above the capacity is not, and the
+    /// previous value of the key is removed.
     pub fn put(&self, key: K, value: V, bytes: usize) -> bool {
         self.put_if(key, value, bytes, || true)
     }
 
-    /// The same if `wanted` says so, which is asked in the same step: no removal comes between.
+    /// Like [`Self::put`], if `wanted` returns true. No removal can happen between that check and the insertion.
     pub fn put_if(&self, key: K, value: V, bytes: usize, wanted: impl FnOnce() -> bool) -> bool {
         let weight = bytes.saturating_add(ENTRY_BYTES).max(self.weight_min) as u64;
         let _changing = self.changing();
@@ -129,19 +131,19 @@ impl<K: Clone + Eq + Hash, V: Clone> Store<K, V> {
         self.cache.clear();
     }
 
-    /// How many entries it holds.
+    /// The number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.cache.len()
     }
 
-    /// Whether it holds none.
+    /// Whether the store is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How much they weigh.
+    /// The total weight of the entries, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         usize::try_from(self.cache.weight()).unwrap_or(usize::MAX)
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_does_not_push_out_what_is_used() {
+    fn a_scan_does_not_evict_used_entries() {
         let store = store(100, 1 << 20);
         for key in 0..50 {
             store.put(key, key, 0);
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_longer_used_goes_in_the_end() {
+    fn unused_entries_are_eventually_evicted() {
         let store = store(100, 1 << 20);
         for key in 0..1_000 {
             store.put(key, key, 0);
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_bounded_and_giants_refused() {
+    fn bytes_are_bounded_and_oversized_values_rejected() {
         let store = store(100, 10_000);
         assert!(!store.put(1, 1, 10_001));
         assert!(store.put(1, 1, 9_000));
@@ -216,8 +218,8 @@ mod tests {
         ) {
             let store = store(16, 8_000);
             let mut model = std::collections::HashMap::new();
-            for (n, (what, key, bytes)) in (0_u64..).zip(steps) {
-                match what {
+            for (n, (operation, key, bytes)) in (0_u64..).zip(steps) {
+                match operation {
                     0 => { store.remove(&key); model.remove(&key); }
                     1 => prop_assert!(store.get(&key).is_none_or(|value| model.get(&key) == Some(&value))),
                     _ => { store.put(key, n, bytes); model.insert(key, n); }

@@ -27,7 +27,7 @@ fn the_earliest_deadline_wins_and_no_call_gets_more_than_the_limit() {
 }
 
 #[test]
-fn outsiders_cannot_make_themselves_important() {
+fn untrusted_callers_cannot_raise_their_criticality() {
     let class = |word, trusted| read(&[(header::CRITICALITY, word)], "GET", trusted).criticality;
     assert_eq!(class("critical-plus", false), Criticality::Critical);
     assert_eq!(class("critical-plus", true), Criticality::CriticalPlus);
@@ -36,7 +36,7 @@ fn outsiders_cannot_make_themselves_important() {
 }
 
 #[test]
-fn who_may_be_repeated() {
+fn idempotency_comes_from_method_and_headers() {
     let of = |headers: &[(&str, &'static str)], method| read(headers, method, true).idempotency;
     assert_eq!(of(&[], "POST"), Idempotency::Unknown);
     assert_eq!(of(&[], "DELETE"), Idempotency::Method);
@@ -67,12 +67,12 @@ fn a_hop_keeps_its_reserve() {
 }
 
 #[test]
-fn a_context_is_no_larger_than_said() {
+fn a_context_fits_in_40_bytes() {
     assert!(size_of::<CallContext>() <= 40, "{}", size_of::<CallContext>());
 }
 
 #[test]
-fn what_is_asked_for_less_holds() {
+fn the_strictest_pushback_applies() {
     let read = |headers: &[(&str, &'static str)]| {
         let find = |name: &str| headers.iter().find(|(known, _)| *known == name).map(|(_, v)| *v);
         // 1994-11-06T08:49:30Z
@@ -114,7 +114,7 @@ fn calls_of_one_trace_have_one_rank() {
 
 proptest! {
     #[test]
-    fn what_is_printed_can_be_read_and_is_never_more(ns: u64) {
+    fn grpc_timeout_round_trips_rounded_down(ns: u64) {
         let left = Duration::from_nanos(ns);
         let printed = GrpcTimeout::new(left);
         let read = parse_grpc_timeout(printed.as_str()).unwrap();
@@ -125,26 +125,26 @@ proptest! {
     }
 
     #[test]
-    fn what_is_said_on_trying_again_arrives(wait_ms in 0_u64..80_000_000) {
+    fn pushback_round_trips(wait_ms in 0_u64..80_000_000) {
         let after = Pushback::After(Duration::from_millis(wait_ms));
-        for said in [Pushback::None, Pushback::No, Pushback::Elsewhere, after] {
+        for pushback in [Pushback::None, Pushback::No, Pushback::Elsewhere, after] {
             let mut sent = BTreeMap::new();
-            said.print(|name, value| {
+            pushback.print(|name, value| {
                 sent.insert(name, value.to_string());
             });
             let read = Pushback::read(|name| sent.get(name).map(String::as_str), Wall(0));
-            match (said, read) {
-                // Rounded up to seconds, for those who know no finer.
-                (Pushback::After(said), Pushback::After(read)) => {
-                    prop_assert!(read >= said && read - said < Duration::from_secs(1));
+            match (pushback, read) {
+                // `Retry-After` is rounded up to whole seconds.
+                (Pushback::After(pushback), Pushback::After(read)) => {
+                    prop_assert!(read >= pushback && read - pushback < Duration::from_secs(1));
                 }
-                (said, read) => prop_assert_eq!(said, read),
+                (pushback, read) => prop_assert_eq!(pushback, read),
             }
         }
     }
 
     #[test]
-    fn nothing_that_comes_in_panics(text in "\\PC{0,20}", digits in "[0-9]{0,30}[a-zA-Z]?") {
+    fn arbitrary_headers_do_not_panic(text in "\\PC{0,20}", digits in "[0-9]{0,30}[a-zA-Z]?") {
         for text in [text.as_str(), digits.as_str()] {
             let _ = (parse_grpc_timeout(text), parse_timeout_ms(text), parse_request_timeout(text));
             let incoming = Incoming { method: text, limit: LIMIT, trusted: true };
@@ -155,7 +155,7 @@ proptest! {
     }
 
     #[test]
-    fn the_next_hop_reads_what_this_one_printed(left_ms in 1_u64..9_000, attempt in 1_u32..9, hedge: bool, cohort in proptest::option::of(0_u8..128)) {
+    fn a_context_round_trips_through_headers(left_ms in 1_u64..9_000, attempt in 1_u32..9, hedge: bool, cohort in proptest::option::of(0_u8..128)) {
         let context = CallContext {
             criticality: Criticality::SheddablePlus,
             cohort,

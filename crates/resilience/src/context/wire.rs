@@ -8,11 +8,11 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-/// The longest timeout that is believed: a day. A longer one means "none".
+/// The maximum timeout: a day. Longer ones are clamped.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl CallContext {
-    /// Reads the context of a call that came in at `now`. Whatever is not understood counts as not there.
+    /// Reads the context of a call that came in at `now`. Invalid headers are ignored.
     pub fn read<'a>(
         incoming: &Incoming<'_>,
         header: impl Fn(&str) -> Option<&'a str>,
@@ -25,7 +25,7 @@ impl CallContext {
             header(header::REQUEST_TIMEOUT).and_then(parse_request_timeout),
         ];
         let left = left.into_iter().flatten().fold(incoming.limit, Duration::min);
-        let says = |name| header(name).map(str::trim) == Some("1");
+        let is_set = |name| header(name).map(str::trim) == Some("1");
         let number = |name| header(name).and_then(|text| text.trim().parse::<u32>().ok());
         let attempt = number(header::ATTEMPT)
             .or_else(|| number(header::ENVOY_ATTEMPT))
@@ -45,26 +45,26 @@ impl CallContext {
             cohort: cohort.filter(|cohort| *cohort < Rank::COHORTS),
             idempotency: if header(header::IDEMPOTENCY_KEY).is_some_and(|key| !key.is_empty()) {
                 Idempotency::Key
-            } else if says(header::IDEMPOTENT) {
+            } else if is_set(header::IDEMPOTENT) {
                 Idempotency::Declared
             } else {
                 Idempotency::of_method(incoming.method)
             },
-            hedge: says(header::HEDGE),
+            hedge: is_set(header::HEDGE),
             ..Self::until(Deadline(now.plus(left)))
         }
     }
 }
 
-/// What the calls of one trace have in common: version, trace, span and flags, of which the second part; 0 for none.
+/// A hash of the trace id, the second part of `traceparent` (version, trace, span, flags); 0 if there is none.
 fn trace_hash(header: &str) -> u64 {
     let trace = header.trim().split('-').nth(1).filter(|trace| trace.len() == 32);
     trace.map_or(0, |trace| crate::shard::hash(0, trace.as_bytes()))
 }
 
 impl Pushback {
-    /// Reads what a callee says on trying again, at `wall`: `Retry-After` may be a date. Of several words the one that asks
-    /// for less holds.
+    /// Reads a callee's pushback from response headers; `wall` is needed because `Retry-After` may be a date. Of
+    /// several headers the strictest applies.
     ///
     /// ```
     /// use outrigger_kernel::Wall;
@@ -86,7 +86,7 @@ impl Pushback {
             None => Self::None,
         };
         let grpc = match header(header::GRPC_PUSHBACK).map(str::trim) {
-            // What cannot be read means "do not", by the gRPC specification of retries.
+            // An invalid value means "do not retry", by gRPC's retry specification.
             Some(text) => parse_timeout_ms(text).map_or(Self::No, Self::After),
             None => Self::None,
         };
@@ -95,7 +95,7 @@ impl Pushback {
         own.stricter(grpc).stricter(http)
     }
 
-    /// Hands the header that says this to a caller to `set`, if there is something to say.
+    /// Calls `set` with the response headers for this pushback, if any.
     pub fn print(self, mut set: impl FnMut(&'static str, fmt::Arguments<'_>)) {
         match self {
             Self::None => {}
@@ -103,7 +103,7 @@ impl Pushback {
             Self::Elsewhere => set(header::RETRY, format_args!("elsewhere")),
             Self::After(wait) => {
                 set(header::RETRY, format_args!("after={}", wait.as_millis()));
-                // For all other clients; a second early would be too early.
+                // For all other clients. Rounded up, so that they do not retry too early.
                 let seconds = wait.as_millis().div_ceil(1_000);
                 set(header::RETRY_AFTER, format_args!("{seconds}"));
             }
@@ -180,7 +180,8 @@ fn digits_only(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 
-/// A duration as `grpc-timeout` says it, without an allocation: rounded down, so a callee never has more than its caller.
+/// A duration formatted for `grpc-timeout` without allocating. Rounded down, so a callee never has more time than its
+/// caller.
 ///
 /// ```
 /// use outrigger_resilience::GrpcTimeout;
@@ -195,7 +196,7 @@ pub struct GrpcTimeout {
 }
 
 impl GrpcTimeout {
-    /// The finest notation that holds it.
+    /// Formats `left` in the finest unit that fits.
     #[must_use]
     pub fn new(left: Duration) -> Self {
         let fits = |amount: u128| u32::try_from(amount).ok().filter(|fit| *fit < 100_000_000);
@@ -231,21 +232,21 @@ impl fmt::Display for GrpcTimeout {
     }
 }
 
-/// What an attempt says of itself to its callee; a name and a value at a time, the values as text.
+/// The request headers that propagate an attempt's context to its callee.
 #[derive(Clone, Copy, Debug)]
 pub struct Headers {
-    /// The context it is made in.
+    /// The call's context.
     pub context: CallContext,
-    /// What is left for the callee.
+    /// The time left for the callee.
     pub left: Duration,
-    /// Which attempt it is, from 1.
+    /// The attempt number, from 1.
     pub attempt: u32,
-    /// Whether it is a second copy.
+    /// Whether the attempt is a hedge.
     pub hedge: bool,
 }
 
 impl Headers {
-    /// Hands every header that has something to say to `set`.
+    /// Calls `set` with the name and value of every header that applies.
     pub fn print(&self, mut set: impl FnMut(&'static str, fmt::Arguments<'_>)) {
         set(header::GRPC_TIMEOUT, format_args!("{}", GrpcTimeout::new(self.left)));
         set(header::TIMEOUT_MS, format_args!("{}", self.left.as_millis().max(1)));

@@ -1,7 +1,7 @@
-//! The driver as it would be if a policy had no more than a timeout, a retry and a breaker: a loop. What [`crate::Stack`]
-//! makes of such a policy must be the same, to the instant and to the word.
+//! A reference driver for policies with only a timeout, a retry and a breaker: a simple loop. [`crate::Stack`] must
+//! give such a policy the same results, timing and reports.
 
-use super::tests::Notes;
+use super::tests::RecordingWatch;
 use crate::{
     Backoff, BreakerSettings, BreakerWatch, Class, GaveUp, Matching, Part, Phase, Policy,
     PolicyState, RETRY_DELAY_MIN, Retry, Trip, Watch, run,
@@ -13,11 +13,11 @@ use std::{cell::RefCell, future::Future, sync::Arc, time::Duration};
 
 const MS: Duration = Duration::from_millis(1);
 
-async fn plainly<Fut: Future<Output = u16>>(
+async fn run_reference<Fut: Future<Output = u16>>(
     world: &dyn World,
     policy: &Policy,
     state: &PolicyState,
-    (deadline, watch): (Deadline, &Notes),
+    (deadline, watch): (Deadline, &RecordingWatch),
     mut op: impl FnMut(u32) -> Fut,
 ) -> Result<u16, GaveUp> {
     if policy.timeout.is_some() {
@@ -73,23 +73,23 @@ fn http(status: u16) -> Class {
     if status < 400 { Class::Success } else { Class::Http(status) }
 }
 
-/// Everything that can be seen of some calls made one after the other.
+/// Everything observable about a sequence of calls.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct Observed {
     results: Vec<Result<u16, GaveUp>>,
     starts: Vec<Mono>,
     ends: Vec<Mono>,
-    told: Vec<(bool, Part)>,
+    reports: Vec<(bool, Part)>,
     phase: Option<Phase>,
 }
 
-fn seen(policy: &Policy, script: &[(u64, u16)], budget: Duration, stacked: bool) -> Seen {
+fn observe(policy: &Policy, script: &[(u64, u16)], budget: Duration, stacked: bool) -> Observed {
     let builder = &mut tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let world = SimWorld::new(3);
-        let notes = Arc::<Notes>::default();
-        let state = PolicyState::new(policy).watched_by(notes.clone());
+        let recorder = Arc::<RecordingWatch>::default();
+        let state = PolicyState::new(policy).watched_by(recorder.clone());
         let (starts, mut results, mut ends) = (RefCell::new(Vec::new()), Vec::new(), Vec::new());
         for _ in 0..4 {
             let op = |_: u32| {
@@ -109,15 +109,15 @@ fn seen(policy: &Policy, script: &[(u64, u16)], budget: Duration, stacked: bool)
                 let class = |status: &u16| http(*status);
                 run(&*world, policy, &state, deadline, class, |attempt| op(attempt.number)).await
             } else {
-                plainly(&*world, policy, &state, (deadline, &notes), op).await
+                run_reference(&*world, policy, &state, (deadline, &recorder), op).await
             };
             results.push(result);
             ends.push(world.mono());
             world.sleep(300 * MS).await;
         }
         let phase = state.breaker().map(|breaker| breaker.status(world.mono()).phase);
-        let told = std::mem::take(&mut *notes.0.lock().unwrap());
-        Seen { results, starts: starts.into_inner(), ends, told, phase }
+        let reports = std::mem::take(&mut *recorder.0.lock().unwrap());
+        Observed { results, starts: starts.into_inner(), ends, reports, phase }
     })
 }
 
@@ -125,7 +125,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn a_policy_of_the_resource_format_means_what_it_always_meant(
+    fn the_stack_agrees_with_the_reference_driver(
         script in proptest::collection::vec((0_u64..300, prop_oneof![Just(200_u16), Just(503), Just(429), Just(404)]), 1..9),
         budget_ms in 1_u32..1_500,
         timeout_ms in proptest::option::of(1_u32..250),
@@ -148,7 +148,7 @@ proptest! {
         });
         let policy =
             Policy { timeout: timeout_ms.map(|ms| ms * MS), retry, breaker, ..Policy::default() };
-        let [stacked, plain] = [true, false].map(|stacked| seen(&policy, &script, budget_ms * MS, stacked));
+        let [stacked, plain] = [true, false].map(|stacked| observe(&policy, &script, budget_ms * MS, stacked));
         prop_assert_eq!(stacked, plain);
     }
 }

@@ -1,4 +1,4 @@
-//! The driver in simulated time: what is retried, what the breaker hears, and that no attempt starts too late.
+//! Tests of `run` in simulated time: retries, the outcomes that the breaker records, and deadlines.
 
 use super::{GaveUp, run};
 use crate::{
@@ -34,7 +34,8 @@ fn status(state: &PolicyState, world: &dyn World) -> BreakerStatus {
     state.breaker().unwrap().status(world.mono())
 }
 
-/// Runs a call that answers `answers` one after another, the last one for ever; what comes back, and after how many.
+/// Runs a call whose attempts return `answers` in order, repeating the last. Returns the result and the number of
+/// attempts.
 async fn answers(
     world: &dyn World,
     policy: &Policy,
@@ -52,7 +53,7 @@ async fn answers(
 }
 
 #[tokio::test(start_paused = true)]
-async fn retries_what_matches_and_hands_back_the_last_answer() {
+async fn matching_failures_are_retried_and_the_last_response_returned() {
     let world = SimWorld::new(1);
     let policy = Policy { retry: retry(Some(2), SECOND, "500-599"), ..Policy::default() };
     let state = PolicyState::new(&policy);
@@ -65,17 +66,17 @@ async fn retries_what_matches_and_hands_back_the_last_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_policy_a_call_is_a_call() {
+async fn an_empty_policy_makes_one_attempt() {
     let world = SimWorld::new(1);
     let (policy, state) = (Policy::default(), PolicyState::default());
     assert_eq!(answers(&*world, &policy, &state, &[503]).await, (Ok(503), 1));
 }
 
-/// Notes what it is told.
+/// A `Watch` that records its reports.
 #[derive(Debug, Default)]
-pub(super) struct Notes(pub(super) Mutex<Vec<(bool, Part)>>);
+pub(super) struct RecordingWatch(pub(super) Mutex<Vec<(bool, Part)>>);
 
-impl Watch for Notes {
+impl Watch for RecordingWatch {
     fn applied(&self, part: Part) {
         self.0.lock().unwrap().push((false, part));
     }
@@ -86,7 +87,7 @@ impl Watch for Notes {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_observer_is_told_what_each_part_does() {
+async fn each_part_reports_to_the_observer() {
     let world = SimWorld::new(1);
     let policy = Policy {
         timeout: Some(SECOND),
@@ -94,8 +95,8 @@ async fn an_observer_is_told_what_each_part_does() {
         breaker: opens_after(2),
         ..Policy::default()
     };
-    let notes = Arc::<Notes>::default();
-    let state = PolicyState::new(&policy).watched_by(notes.clone());
+    let recorder = Arc::<RecordingWatch>::default();
+    let state = PolicyState::new(&policy).watched_by(recorder.clone());
     let deadline = Deadline::after(&*world, 60 * SECOND);
     // The first attempt hangs, the second fails and opens the breaker, which ends it.
     let outcome = run(&*world, &policy, &state, deadline, http, |attempt| {
@@ -110,7 +111,7 @@ async fn an_observer_is_told_what_each_part_does() {
     assert_eq!(outcome.await, Ok(503));
     let refused = answers(&*world, &policy, &state, &[200]).await;
     assert!(matches!(refused, (Err(GaveUp::Open(_)), 0)), "{refused:?}");
-    let told = std::mem::take(&mut *notes.0.lock().unwrap());
+    let reports = std::mem::take(&mut *recorder.0.lock().unwrap());
     let breaker = Part::Breaker;
     let first = [
         (false, Part::Timeout),
@@ -122,7 +123,7 @@ async fn an_observer_is_told_what_each_part_does() {
         (true, breaker(Phase::Open)),
     ];
     let second = [(false, Part::Timeout), (false, Part::Retry), (false, breaker(Phase::Open))];
-    assert_eq!(told, [&first[..], &second[..]].concat());
+    assert_eq!(reports, [&first[..], &second[..]].concat());
 }
 
 #[tokio::test(start_paused = true)]
@@ -251,14 +252,14 @@ async fn a_run_can_be_spawned_even_if_its_outcome_cannot_be_shared() {
     assert_eq!(outcome.await, Ok(Cell::new(1)));
 }
 
-/// One attempt of a random call: how long it takes, and what it answers.
+/// One attempt of a random call: its duration in milliseconds and its status.
 type Scripted = (u64, u16);
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// Whatever the call does, no attempt starts at or past the deadline, the caller has its answer by then, and there
-    /// are no more attempts than allowed.
+    /// For any target: no attempt starts at or past the deadline, the call has ended by then, and there are no more
+    /// attempts than allowed.
     #[test]
     fn nothing_starts_past_the_deadline(
         script in proptest::collection::vec((0_u64..700, prop_oneof![Just(200_u16), Just(503)]), 1..8),

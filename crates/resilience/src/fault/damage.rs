@@ -4,12 +4,12 @@ use crate::rng::Rng;
 use outrigger_kernel::Mono;
 use std::time::Duration;
 
-/// Damages a stream of bytes.
+/// Flips bits in a stream of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corruption {
     every: u32,
     rng: Rng,
-    /// How many bytes pass before the next one that is damaged.
+    /// The number of bytes before the next corrupted byte.
     next: u64,
 }
 
@@ -20,12 +20,12 @@ impl Corruption {
         new
     }
 
-    /// Evenly up to twice the mean, so that damage does not come in step with anything.
+    /// A uniformly random gap of up to twice the mean, so that the corruption is not periodic.
     fn gap(&mut self) -> u64 {
         self.rng.next() % (2 * u64::from(self.every)).saturating_sub(1).max(1)
     }
 
-    /// Damages the next bytes of the stream. Answers how many bits were flipped.
+    /// Corrupts the next bytes of the stream. Returns the number of flipped bits.
     pub fn apply(&mut self, bytes: &mut [u8]) -> usize {
         let (mut at, mut flipped) = (0_usize, 0);
         while let Some(byte) = usize::try_from(self.next).ok().and_then(|n| bytes.get_mut(at + n)) {
@@ -39,11 +39,11 @@ impl Corruption {
     }
 }
 
-/// Slows a stream of bytes down.
+/// Limits the bandwidth of a stream of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
     pub(super) bytes_per_s: u64,
-    /// When all that has passed would have passed at this pace.
+    /// When the bytes so far would have been transferred at this bandwidth.
     due: Mono,
 }
 
@@ -52,7 +52,7 @@ impl Pace {
         Self { bytes_per_s: bytes_per_s.max(1), due: Mono(0) }
     }
 
-    /// How long the next `bytes` are to be held back.
+    /// How long to delay the next `bytes` bytes.
     pub fn hold(&mut self, bytes: usize, now: Mono) -> Duration {
         let nanos = bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_s);
         let takes = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));

@@ -10,13 +10,13 @@ use std::{
     task::Waker,
 };
 
-/// Locks that flights are spread over, so that different keys hardly meet.
+/// The number of shards, so that different keys rarely contend for a lock.
 const SHARDS: usize = 32;
 
 pub(super) struct Table<K, V> {
     pub(super) settings: SingleFlightSettings,
     pub(super) hasher: RandomState,
-    /// Tells the time where callers do not.
+    /// The clock for callers that pass no time.
     pub(super) world: OnceLock<Arc<dyn World>>,
     pub(super) shards: [Mutex<Shard<K, V>>; SHARDS],
 }
@@ -24,38 +24,38 @@ pub(super) struct Table<K, V> {
 pub(super) struct Shard<K, V> {
     /// The slots of the flights that can be joined, by their keys.
     known: HashTable<usize>,
-    /// Each in its slot until the last one who waits for it leaves.
+    /// The flights, each in its slot until its last waiter leaves.
     flights: Vec<Flight<K, V>>,
-    /// Slots of flights that are over.
+    /// The free slots.
     free: Vec<usize>,
 }
 
 pub(super) struct Flight<K, V> {
     key: K,
     hash: u64,
-    /// `None` until it is known that it takes time.
+    /// `None` until the load turns out not to be ready at once.
     pub(super) started: Option<Mono>,
     pub(super) load: Load<V>,
-    /// How many wait, polled or not.
+    /// The number of waiters, polled or not.
     pub(super) waiting: usize,
-    /// The number of the next one.
+    /// The number that the next waiter gets.
     next: u64,
-    /// Who polls the load.
+    /// The number of the waiter that polls the load.
     pub(super) driver: Option<u64>,
-    /// What wakes the others that were polled.
+    /// The wakers of the other waiters that were polled.
     pub(super) others: BTreeMap<u64, Waker>,
 }
 
 pub(super) enum Load<V> {
     Waiting(BoxFuture<'static, V>),
-    /// In the hands of the driver.
+    /// The driver is polling the load.
     Taken,
-    /// Cloned under a lock of its own, since it may be large.
+    /// The result, cloned under its own lock since it may be large.
     Done(Arc<Mutex<V>>),
     Lost,
 }
 
-/// The shard of a hash: not by the lowest bits nor the highest, which say where in the shard.
+/// The shard of a hash, from its middle bits: the hash table in the shard uses the lowest and highest.
 pub(super) fn shard_of(hash: u64) -> usize {
     (hash >> 32) as usize % SHARDS
 }
@@ -73,7 +73,7 @@ impl<K, V> Table<K, V> {
         self.hasher.hash_one(key)
     }
 
-    /// Zero where there is no clock.
+    /// The current time; zero if there is no clock.
     pub(super) fn now(&self) -> Mono {
         self.world.get().map_or(Mono(0), |world| world.mono())
     }
@@ -84,7 +84,7 @@ impl<K, V> Table<K, V> {
 }
 
 pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // What can panic under these locks, making a load and cloning an answer, does so before anything is changed.
+    // Only creating a load and cloning a result can panic under these locks, and both happen before any change.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -104,7 +104,7 @@ impl<K, V> Shard<K, V> {
         self.known.len()
     }
 
-    /// Closes a flight to new waiters. One that was forgotten may have a successor, which stays.
+    /// Closes a flight to new waiters. A newer flight with the same key stays open.
     fn close(&mut self, at: usize) {
         let hash = self.flights[at].hash;
         if let Ok(known) = self.known.find_entry(hash, |known| *known == at) {
@@ -112,14 +112,15 @@ impl<K, V> Shard<K, V> {
         }
     }
 
-    /// Forgets a flight without waiters. Its load is to be dropped outside the lock: it may do anything then.
+    /// Frees the slot of a flight without waiters. The caller drops the load outside the lock, since that may run any
+    /// code.
     pub(super) fn clear(&mut self, at: usize) -> Load<V> {
         self.close(at);
         self.free.push(at);
         std::mem::replace(&mut self.flights[at].load, Load::Taken)
     }
 
-    /// Ends a flight for the others who wait for it; what wakes them.
+    /// Ends a flight and returns the wakers of its other waiters.
     pub(super) fn end(&mut self, at: usize, load: Load<V>) -> BTreeMap<u64, Waker> {
         self.close(at);
         self.flights[at].load = load;
@@ -128,7 +129,7 @@ impl<K, V> Shard<K, V> {
 }
 
 impl<K: Eq, V> Shard<K, V> {
-    /// Where the flight of a key is, if it can be joined.
+    /// The slot of a key's flight, if it can be joined.
     pub(super) fn find(&self, hash: u64, key: &K) -> Option<usize> {
         self.known.find(hash, |at| self.flights[*at].key == *key).copied()
     }
@@ -140,7 +141,7 @@ impl<K: Eq, V> Shard<K, V> {
         }
     }
 
-    /// Begins a flight, which no other is known under the key of; where it is kept.
+    /// Begins a flight for a key that has no open flight, and returns its slot.
     pub(super) fn begin(
         &mut self,
         (hash, key): (u64, K),
@@ -149,7 +150,7 @@ impl<K: Eq, V> Shard<K, V> {
     ) -> usize {
         let at = self.free.pop().unwrap_or(self.flights.len());
         if let Some(flight) = self.flights.get_mut(at) {
-            // What woke others is gone with them. To write a whole flight costs a tenth of all that a flight does.
+            // `others` is empty already. Writing the whole struct would add a tenth to the cost of a flight.
             (flight.key, flight.hash, flight.started, flight.load) = (key, hash, started, load);
             (flight.waiting, flight.next, flight.driver) = (1, 1, None);
         } else {
@@ -164,14 +165,14 @@ impl<K: Eq, V> Shard<K, V> {
 }
 
 impl<K, V> Flight<K, V> {
-    /// One more waits; its number.
+    /// Adds a waiter and returns its number.
     pub(super) fn enter(&mut self) -> u64 {
         self.waiting += 1;
         self.next += 1;
         self.next - 1
     }
 
-    /// Whether this waiter polls the load, as it does if no other did. If not, it is noted what wakes it.
+    /// Whether this waiter is the driver, which it becomes if there is none. Otherwise stores its waker.
     pub(super) fn drives(&mut self, number: u64, waker: &Waker) -> bool {
         if *self.driver.get_or_insert(number) == number {
             self.others.remove(&number);

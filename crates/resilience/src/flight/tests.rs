@@ -1,4 +1,4 @@
-//! SingleFlight in paused time: who leaves takes only itself along, and who waits costs nothing.
+//! Tests of single flight in simulated time: sharing, cancellation, wake-ups, limits and panics.
 
 use super::{Crowded, Lost, SingleFlight, SingleFlightSettings};
 use outrigger_kernel::{Deadline, Mono, World, within};
@@ -60,7 +60,7 @@ fn poll<F: Future + Unpin>(future: &mut F, counter: &Arc<CountingWaker>) -> Poll
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_callers_are_one_load() {
+async fn many_callers_share_one_load() {
     let (world, flights, counts) = (SimWorld::new(1), flights(), counts());
     let joins = (0..1_000).map(|_| {
         let joined = flights.join(7, world.mono(), load(&world, 1_000, &counts)).unwrap();
@@ -75,7 +75,7 @@ async fn many_callers_are_one_load() {
     assert_eq!(next.await, Ok(2), "an answer is not kept");
 }
 
-/// Runs a future as a task of its own and hands its output back.
+/// Runs a future as its own task and returns a receiver of its output.
 fn tokio_spawn<F>(world: &dyn World, future: F) -> tokio::sync::oneshot::Receiver<F::Output>
 where
     F: Future<Output: Send> + Send + 'static,
@@ -108,7 +108,7 @@ fn futures_poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_heir_may_leave_too() {
+async fn every_later_driver_may_leave_too() {
     let (world, flights, counts) = (SimWorld::new(1), flights(), counts());
     let join = || flights.join(7, world.mono(), load(&world, 1_000, &counts)).unwrap();
     let waiters = (0..100_u64).map(|n| {
@@ -125,7 +125,7 @@ async fn every_heir_may_leave_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_the_last_waiter_the_load_goes() {
+async fn the_load_is_dropped_when_the_last_waiter_leaves() {
     let (world, flights, counts) = (SimWorld::new(1), flights(), counts());
     let join = || flights.join(7, world.mono(), load(&world, 50, &counts)).unwrap();
     let (mut one, two) = (join(), join());
@@ -136,7 +136,7 @@ async fn with_the_last_waiter_the_load_goes() {
     world.sleep(Duration::from_millis(100)).await;
     assert_eq!(read(&counts), (1, 0));
 
-    // A keeper carries it on.
+    // A keeper drives the load to its end.
     let joined = join();
     drop(world.spawn("keeper", Box::pin(joined.keeper())));
     drop(joined);
@@ -165,7 +165,7 @@ async fn a_hung_load_is_forgotten() {
 }
 
 #[test]
-fn too_many_waiters_are_turned_away() {
+fn waiters_beyond_the_limit_are_rejected() {
     let settings = SingleFlightSettings { waiters_max: 2, ..SingleFlightSettings::default() };
     let flights: Table = SingleFlight::new(settings);
     let join = || flights.join(7, Mono(0), std::future::pending);
@@ -176,7 +176,7 @@ fn too_many_waiters_are_turned_away() {
 }
 
 #[test]
-fn progress_wakes_one_and_the_end_wakes_each_once() {
+fn progress_wakes_the_driver_and_completion_wakes_each_waiter_once() {
     let flights = flights();
     let progress: Arc<std::sync::Mutex<(u32, Option<Waker>)>> = Arc::default();
     let inner = Arc::clone(&progress);
@@ -230,7 +230,7 @@ fn a_panic_ends_the_flight_for_all() {
 }
 
 #[test]
-fn who_began_it_and_is_not_polled_keeps_no_caller_waiting() {
+fn an_unpolled_first_caller_does_not_block_others() {
     let flights = flights();
     let mut idle = flights.join(7, Mono(0), || async { 1 }).unwrap();
     let mut eager = flights.join(7, Mono(0), std::future::pending).unwrap();
@@ -258,7 +258,7 @@ fn a_forgotten_flight_goes_on_beside_its_successor() {
 #[tokio::test(start_paused = true)]
 async fn a_flight_begun_at_an_unknown_time_is_as_old_as_its_first_wait() {
     let (flights, world) = (flights(), SimWorld::new(1));
-    flights.timed_by(world.clone());
+    flights.set_clock(world.clone());
     let join_at = || flights.join_at(7, None, std::future::pending::<u32>).unwrap();
     let wait = |seconds| world.sleep(Duration::from_secs(seconds));
     let mut hung = join_at();

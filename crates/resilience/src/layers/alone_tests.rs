@@ -1,4 +1,4 @@
-//! The layers of a timeout alone and of retries alone, in simulated time, and beside what a whole policy makes of the same.
+//! Tests of the timeout and retry layers in simulated time, alone and compared with a whole policy.
 
 use super::{PolicyLayer, Refusal, RetryLayer, TimeoutLayer};
 use crate::{
@@ -19,7 +19,8 @@ use tower_service::Service;
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Answers its n-th call as the n-th line says: after so many milliseconds with this status; from the last line on, the same.
+/// A service whose n-th call takes the milliseconds and returns the status of the script's n-th entry; the last entry
+/// repeats.
 #[derive(Clone)]
 struct Scripted {
     world: Arc<SimWorld>,
@@ -94,7 +95,7 @@ async fn a_timeout_counts_from_the_call_and_not_from_its_first_poll() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_what_may_be_repeated_is_and_never_past_the_deadline() {
+async fn only_idempotent_calls_are_retried_and_never_past_the_deadline() {
     for (idempotency, left, calls) in [
         (Idempotency::Method, 60 * SECOND, 3),
         (Idempotency::Unknown, 60 * SECOND, 1),
@@ -112,7 +113,7 @@ async fn only_what_may_be_repeated_is_and_never_past_the_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_budget_is_shared_and_gets_back_what_a_dropped_call_held() {
+async fn a_budget_is_shared_and_released_by_a_dropped_call() {
     let world = SimWorld::new(1);
     let inner = Scripted::new(&world, &[(0, 500)]);
     let budget = Arc::new(Budget::new(BudgetSettings::default()));
@@ -137,7 +138,7 @@ async fn a_budget_is_shared_and_gets_back_what_a_dropped_call_held() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// Whatever a service does, retries alone are made at the same instants as those of a whole policy.
+    /// For any service, the retry layer retries at the same instants as a whole policy.
     #[test]
     fn the_layer_retries_as_a_policy_does(
         script in proptest::collection::vec((0_u32..300, prop_oneof![Just(200_u16), Just(503), Just(429), Just(404)]), 1..6),

@@ -16,11 +16,10 @@ use std::{
 };
 use tower_service::Service;
 
-/// A service in front of a set of services. `key` reads from a request what it is sticky by, `verdict` says what an answer
-/// means for the endpoint; `None` for nothing.
+/// A service that balances requests over a set of services. `key` returns a request's sticky key; `verdict` classifies
+/// a result for the endpoint, with `None` for no verdict.
 ///
-/// It is always ready: whether an endpoint is, shows after it was picked, and is waited for as a part of the call, so that
-/// waiting counts as what it is, latency.
+/// It is always ready: the wait for the picked endpoint's readiness is part of the call, and so counts as latency.
 #[derive(Clone)]
 pub struct Balance<S, K, V> {
     world: Arc<dyn World>,
@@ -30,7 +29,7 @@ pub struct Balance<S, K, V> {
 }
 
 impl<S, K, V> Balance<S, K, V> {
-    /// In front of what this balancer holds, which may change.
+    /// A service over this balancer's endpoints, which may change.
     pub fn new(world: Arc<dyn World>, balancer: Balancer<S>, key: K, verdict: V) -> Self {
         Self { world, balancer, key, verdict }
     }
@@ -60,13 +59,13 @@ where
         let ask = Ask { tried: &[], key: (self.key)(&request) };
         let pick = self.balancer.pick(ask, self.world.mono(), self.world.random());
         let service = pick.as_ref().ok().map(|pick| pick.value().clone());
-        let pass = pick.map(|pick| BalanceObserver {
+        let observer = pick.map(|pick| BalanceObserver {
             pick: Some(pick),
             world: Arc::clone(&self.world),
             verdict: self.verdict.clone(),
         });
         let stage = ReadyStage::Waiting { service, request: Some(request) };
-        GuardedFuture::new(pass, || OnceReady { stage })
+        GuardedFuture::new(observer, || OnceReady { stage })
     }
 }
 
@@ -74,7 +73,7 @@ where
 pub type BalanceFuture<S, R, F, V> =
     GuardedFuture<OnceReady<S, R, F>, BalanceObserver<S, V>, NoEndpoint>;
 
-/// A pick that tells how long the call had taken when it is given up.
+/// A pick that records the call's elapsed time if the call is cancelled.
 pub struct BalanceObserver<S, V> {
     pick: Option<Pick<S>>,
     world: Arc<dyn World>,
@@ -107,7 +106,7 @@ pin_project! {
 }
 
 pin_project! {
-    #[project = Now]
+    #[project = StageProjection]
     enum ReadyStage<S, R, F> {
         Waiting { service: Option<S>, request: Option<R> },
         Calling { #[pin] call: F },
@@ -121,8 +120,8 @@ impl<S: Service<R>, R> Future for OnceReady<S, R, S::Future> {
         let mut stage = self.project().stage;
         loop {
             let call = match stage.as_mut().project() {
-                Now::Calling { call } => return call.poll(cx),
-                Now::Waiting { service, request } => {
+                StageProjection::Calling { call } => return call.poll(cx),
+                StageProjection::Waiting { service, request } => {
                     let Some(service) = service else { return Poll::Pending };
                     ready!(service.poll_ready(cx))?;
                     let Some(request) = request.take() else { return Poll::Pending };

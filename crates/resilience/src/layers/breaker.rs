@@ -8,8 +8,7 @@ use crate::{Breaker, Open, Outcome, Permit};
 use outrigger_kernel::World;
 use std::sync::Arc;
 
-/// Puts a breaker around a service. `outcome` says what an answer means for it; `None` for nothing, which gives the permit
-/// back.
+/// Puts a breaker around a service. `outcome` classifies a result; `None` releases the permit without an outcome.
 #[derive(Clone)]
 pub struct BreakerLayer<C> {
     world: Arc<dyn World>,

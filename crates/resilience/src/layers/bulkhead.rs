@@ -13,8 +13,8 @@ use std::{
 };
 use tower_service::Service;
 
-/// Puts a bulkhead around a service. `entrant` says who asks with a request; `ended` says what an answer means for an
-/// adaptive bulkhead.
+/// Puts a bulkhead around a service. `entrant` returns a request's rank and deadline; `ended` classifies a result for
+/// an adaptive bulkhead.
 #[derive(Clone)]
 pub struct BulkheadLayer<A, C> {
     world: Arc<dyn World>,
@@ -58,7 +58,7 @@ where
             }
             Ok(Entry::Queued(waiter)) => {
                 let timer = Timer::default();
-                // The service that was found ready goes along; the one kept here will be asked again.
+                // The future takes the ready service; the clone that stays here is polled for readiness again.
                 let clone = self.inner.clone();
                 let service = std::mem::replace(&mut self.inner, clone);
                 BulkheadStage::Waiting { waiter, timer, service, request: Some(request) }
@@ -117,7 +117,7 @@ where
                             permit: Some(permit),
                         },
                         (Err(refused), _) => BulkheadStage::Refused { refused },
-                        // A request is taken once, on the way to running.
+                        // Unreachable: the request is taken only once, when the call begins.
                         (Ok(_), None) => return Poll::Pending,
                     }
                 }

@@ -1,7 +1,7 @@
-//! [`ResponseCache`] as a layer, with the single flight it asks for.
+//! [`ResponseCache`] as a layer, with single flight for misses.
 //!
-//! For services whose answers have their body in one piece (`http::Response<D>` with `D` cheap to clone, such as `Bytes`).
-//! A caller that streams bodies decides by the head whether to collect one, and uses the cache itself.
+//! For services whose responses have their body in one piece (`http::Response<D>` with `D` cheap to clone, such as
+//! `Bytes`). A caller that streams bodies decides by the head whether to collect one, and uses the cache directly.
 
 use super::With;
 use crate::{
@@ -17,8 +17,8 @@ use std::{
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Answers from a cache what may be, by the rules of RFC 9111. `bytes` says how long a body is. Requests are told apart by
-/// the `scope` that [`CacheLayer::scoped`] reads from them; without it there is one for all.
+/// Serves responses from a cache, by the rules of RFC 9111. `bytes` returns the length of a body.
+/// [`CacheLayer::scoped`] separates callers by a `scope` read from each request; otherwise all share one scope.
 pub struct CacheLayer<D, E> {
     shared: Arc<Shared<D, E>>,
 }
@@ -31,13 +31,13 @@ struct Shared<D, E> {
     scope: fn(&http::Extensions) -> &str,
 }
 
-/// What a flight brings to those who wait for it.
+/// The result of a flight, for all its waiters.
 #[derive(Clone)]
 enum Fetched<D, E> {
-    Kept(Arc<Stored<D>>),
-    /// Stale, because the origin failed.
-    Rescued(Arc<Stored<D>>),
-    /// For the one who sent it only; the others send for themselves.
+    Cached(Arc<Stored<D>>),
+    /// A stale response, served because the origin failed.
+    StaleOnError(Arc<Stored<D>>),
+    /// The response is only for the caller that sent the request; the others send their own.
     NotShared,
     Failed(E),
 }
@@ -52,7 +52,7 @@ where
         Self::scoped(world, settings, bytes, |_| "")
     }
 
-    /// The same, with what callers are told apart by.
+    /// An empty cache that separates callers by `scope`.
     pub fn scoped(
         world: Arc<dyn World>,
         settings: CacheSettings,
@@ -107,7 +107,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // The one that is ready makes the call; what stays behind is made ready anew.
+        // The ready service makes the call; the clone that stays here is polled for readiness again.
         let next = self.inner.clone();
         let ready = std::mem::replace(&mut self.inner, next);
         Box::pin(answer(Arc::clone(&self.layer.shared), ready, request))
@@ -126,12 +126,12 @@ where
     B: Default + Send + 'static,
     D: Clone + Default + Send + Sync + 'static,
 {
-    let asked = Asked::new(&shared, &request);
+    let request_copy = RequestCopy::new(&shared, &request);
     let now = shared.world.mono();
-    match shared.cache.look(&asked.head(), now, shared.world.random()) {
+    match shared.cache.look(&request_copy.head(), now, shared.world.random()) {
         Lookup::Bypass => {
             let response = inner.call(request).await?;
-            shared.cache.after(&asked.head(), response.status(), shared.world.mono());
+            shared.cache.after(&request_copy.head(), response.status(), shared.world.mono());
             Ok(response)
         }
         Lookup::NotCached => {
@@ -141,33 +141,39 @@ where
         }
         Lookup::Hit(hit) => {
             if hit.is_due {
-                refresh(&shared, inner, &asked);
+                refresh(&shared, inner, &request_copy);
             }
             Ok(respond(&hit))
         }
         Lookup::Miss | Lookup::Ask(_) => {
-            // Held by the caller that began the flight: what only that one may see.
-            let own = Arc::new(Mutex::new(None));
-            let key = shared.cache.flight_key(&asked.head());
-            let fetch =
-                || fetch(Arc::clone(&shared), inner.clone(), asked.clone(), Some(Arc::clone(&own)));
+            // Receives an uncacheable response for the caller that began the flight.
+            let unshared = Arc::new(Mutex::new(None));
+            let key = shared.cache.flight_key(&request_copy.head());
+            let fetch = || {
+                fetch(
+                    Arc::clone(&shared),
+                    inner.clone(),
+                    request_copy.clone(),
+                    Some(Arc::clone(&unshared)),
+                )
+            };
             let fetched = match shared.flights.join(key, now, fetch) {
                 Ok(joined) => joined.await.unwrap_or(Fetched::NotShared),
                 Err(_) => Fetched::NotShared,
             };
             let now = shared.world.mono();
             match fetched {
-                Fetched::Kept(stored) | Fetched::Rescued(stored)
-                    if stored.fits(&asked.parts.headers) =>
+                Fetched::Cached(stored) | Fetched::StaleOnError(stored)
+                    if stored.fits(&request_copy.parts.headers) =>
                 {
-                    Ok(respond(&stored.answer(&asked.head(), now)))
+                    Ok(respond(&stored.answer(&request_copy.head(), now)))
                 }
-                // It varies with what the one who called has not in common with this one.
-                Fetched::Kept(_) | Fetched::Rescued(_) => send(inner, request).await,
+                // The response varies with a header in which this request differs from the one that was sent.
+                Fetched::Cached(_) | Fetched::StaleOnError(_) => send(inner, request).await,
                 Fetched::Failed(error) => Err(error),
                 Fetched::NotShared => {
-                    let own = own.lock().unwrap_or_else(PoisonError::into_inner).take();
-                    match own {
+                    let unshared = unshared.lock().unwrap_or_else(PoisonError::into_inner).take();
+                    match unshared {
                         Some(response) => Ok(response),
                         None => send(inner, request).await,
                     }
@@ -177,7 +183,7 @@ where
     }
 }
 
-/// Calls a service that may not be ready: the clone of one that was.
+/// Waits for a service to be ready and calls it: a clone of a ready service may not be ready.
 async fn send<S, R>(mut inner: S, request: R) -> Result<S::Response, S::Error>
 where
     S: Service<R>,
@@ -186,15 +192,15 @@ where
     inner.call(request).await
 }
 
-/// A request without its body, which a `GET` has none of.
+/// A copy of a request's head; a `GET` has no body.
 #[derive(Clone)]
-struct Asked {
+struct RequestCopy {
     parts: http::request::Parts,
     uri: String,
     scope: String,
 }
 
-impl Asked {
+impl RequestCopy {
     fn new<B, D, E>(shared: &Shared<D, E>, request: &Request<B>) -> Self {
         let (mut parts, ()) = Request::new(()).into_parts();
         parts.method = request.method().clone();
@@ -212,7 +218,7 @@ impl Asked {
     }
 }
 
-fn refresh<S, B, D>(shared: &Arc<Shared<D, S::Error>>, inner: S, asked: &Asked)
+fn refresh<S, B, D>(shared: &Arc<Shared<D, S::Error>>, inner: S, request_copy: &RequestCopy)
 where
     S: Service<Request<B>, Response = Response<D>> + Clone + Send + 'static,
     S::Future: Send + 'static,
@@ -220,22 +226,22 @@ where
     B: Default + Send + 'static,
     D: Clone + Default + Send + Sync + 'static,
 {
-    let key = shared.cache.flight_key(&asked.head());
-    let fetch = || fetch(Arc::clone(shared), inner, asked.clone(), None);
+    let key = shared.cache.flight_key(&request_copy.head());
+    let fetch = || fetch(Arc::clone(shared), inner, request_copy.clone(), None);
     let Ok(joined) = shared.flights.join(key, shared.world.mono(), fetch) else { return };
     if joined.is_first() {
         drop(shared.world.spawn("cache refresh", Box::pin(async move { drop(joined.await) })));
     }
 }
 
-type Own<D> = Arc<Mutex<Option<Response<D>>>>;
+type UnsharedSlot<D> = Arc<Mutex<Option<Response<D>>>>;
 
 /// The load of a flight.
 async fn fetch<S, B, D>(
     shared: Arc<Shared<D, S::Error>>,
     inner: S,
-    asked: Asked,
-    own: Option<Own<D>>,
+    request_copy: RequestCopy,
+    unshared: Option<UnsharedSlot<D>>,
 ) -> Fetched<D, S::Error>
 where
     S: Service<Request<B>, Response = Response<D>>,
@@ -244,19 +250,21 @@ where
     D: Clone,
 {
     let asked_at = shared.world.mono();
-    // Another flight may have ended between the first look and the joining. The draw is the one that finds a refresh due
-    // wherever one can be: this may be such a refresh.
-    let kept = match shared.cache.look(&asked.head(), asked_at, 0) {
-        Lookup::Hit(hit) if own.is_some() || !hit.is_due => return Fetched::Kept(hit.stored),
+    // Another flight may have ended between the first lookup and the joining. A random value of 0 makes a refresh due
+    // whenever one can be, because this load may be such a refresh.
+    let cached = match shared.cache.look(&request_copy.head(), asked_at, 0) {
+        Lookup::Hit(hit) if unshared.is_some() || !hit.is_due => {
+            return Fetched::Cached(hit.stored);
+        }
         Lookup::Hit(hit) => Some(hit.stored),
         Lookup::Ask(stored) => Some(stored),
         _ => None,
     };
-    let mut request = Request::from_parts(asked.parts.clone(), B::default());
-    // What the client has is compared with the answer, which is for all who wait.
+    let mut request = Request::from_parts(request_copy.parts.clone(), B::default());
+    // The response is for all waiters, so each client's conditions are checked against it afterwards.
     request.headers_mut().remove(header::IF_NONE_MATCH);
     request.headers_mut().remove(header::IF_MODIFIED_SINCE);
-    for (name, value) in kept.iter().flat_map(|stored| stored.conditions()) {
+    for (name, value) in cached.iter().flat_map(|stored| stored.conditions()) {
         request.headers_mut().insert(name, value);
     }
     debug_assert_eq!(request.method(), Method::GET);
@@ -264,32 +272,36 @@ where
     let now = shared.world.mono();
     let response = match sent {
         Ok(response) if response.status().is_server_error() => Ok(response),
-        Ok(response) => return shared.settle(&asked, kept.as_deref(), response, asked_at, own),
+        Ok(response) => {
+            return shared.store(&request_copy, cached.as_deref(), response, asked_at, unshared);
+        }
         Err(error) => Err(error),
     };
-    if let Some(hit) = shared.cache.rescue(&asked.head(), now) {
-        return Fetched::Rescued(hit.stored);
+    if let Some(hit) = shared.cache.rescue(&request_copy.head(), now) {
+        return Fetched::StaleOnError(hit.stored);
     }
     match response {
-        Ok(response) => shared.settle(&asked, kept.as_deref(), response, asked_at, own),
+        Ok(response) => {
+            shared.store(&request_copy, cached.as_deref(), response, asked_at, unshared)
+        }
         Err(error) => Fetched::Failed(error),
     }
 }
 
 impl<D: Clone, E> Shared<D, E> {
-    /// Keeps what may be kept.
-    fn settle(
+    /// Stores the response if it is cacheable, and otherwise hands it to the caller that began the flight.
+    fn store(
         &self,
-        asked: &Asked,
-        kept: Option<&Stored<D>>,
+        request_copy: &RequestCopy,
+        cached: Option<&Stored<D>>,
         response: Response<D>,
         asked_at: outrigger_kernel::Mono,
-        own: Option<Own<D>>,
+        unshared: Option<UnsharedSlot<D>>,
     ) -> Fetched<D, E> {
         let (now, wall, random) = (self.world.mono(), self.world.wall(), self.world.random());
         let times = Times { asked_at, now, wall, random };
-        let head = asked.head();
-        let (response, result) = match kept {
+        let head = request_copy.head();
+        let (response, result) = match cached {
             Some(stored) if response.status() == StatusCode::NOT_MODIFIED => {
                 let result = self.cache.confirm(&head, stored, response.headers(), times);
                 let mut whole = Response::new(stored.body.clone());
@@ -300,16 +312,17 @@ impl<D: Clone, E> Shared<D, E> {
             _ => {
                 let (status, headers) = (response.status(), response.headers());
                 let bytes = (self.bytes)(response.body());
-                let of = ResponseHead { status, headers };
-                let result = self.cache.keep(&head, &of, response.body().clone(), bytes, times);
+                let response_head = ResponseHead { status, headers };
+                let result =
+                    self.cache.keep(&head, &response_head, response.body().clone(), bytes, times);
                 (response, result)
             }
         };
         if let Ok(stored) = result {
-            return Fetched::Kept(stored);
+            return Fetched::Cached(stored);
         }
-        if let Some(own) = own {
-            *own.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
+        if let Some(unshared) = unshared {
+            *unshared.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
         }
         Fetched::NotShared
     }

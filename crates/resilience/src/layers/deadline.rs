@@ -12,8 +12,8 @@ use std::{
 };
 use tower_service::Service;
 
-/// Gives up on what is not answered by the deadline that `context` reads from a request; what is expired already never
-/// reaches the service. The timer is made only for a service that does not answer at once.
+/// Cancels a call at the deadline that `context` reads from its request; an expired request never reaches the service.
+/// The timer is created only if the service does not respond at once.
 #[derive(Clone)]
 pub struct DeadlineLayer<X> {
     world: Arc<dyn World>,
@@ -21,7 +21,7 @@ pub struct DeadlineLayer<X> {
 }
 
 impl<X> DeadlineLayer<X> {
-    /// Deadlines as `context` reads them, which is told the time.
+    /// A layer that gets deadlines from `context`, which receives the request and the current time.
     pub fn new(world: Arc<dyn World>, context: X) -> Self {
         Self { world, context }
     }
@@ -58,7 +58,7 @@ where
 }
 
 pin_project! {
-    /// A call with a deadline; none if that had passed.
+    /// A call with a deadline. The call is not made if the deadline had already passed.
     pub struct DeadlineFuture<F> {
         #[pin]
         call: Option<Timed<F>>,

@@ -1,8 +1,8 @@
-//! The error of a layer that can refuse a call: its own refusal, or what the service behind it said.
+//! The error of a layer that can refuse a call: its own refusal, or the inner service's error.
 
 use std::{error::Error, fmt};
 
-/// A refusal by a layer, or an error from behind it.
+/// A refusal by a layer, or an error of the inner service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied<R, E> {
     /// The layer did not let the call through; the service never saw it.

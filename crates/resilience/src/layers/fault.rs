@@ -1,4 +1,5 @@
-//! [`Faults`] as a layer. It belongs innermost, next to the wire: everything else has to take it for the network.
+//! [`Faults`] as a layer. It belongs innermost, next to the wire, so that all other layers take its faults for the
+//! network's.
 
 use super::{Denied, With};
 use crate::{Abort, FaultPlan, Faults};
@@ -12,10 +13,10 @@ use std::{
 };
 use tower_service::Service;
 
-/// Does to calls what a set of faults says. `header` reads a header of a request; `answer` does to an answer what the plan
-/// says of it (damage, pace), which only who knows the body can do.
+/// Injects faults into calls. `header` reads a header of a request; `answer` applies the plan's corruption and
+/// bandwidth limit to a response, which needs knowledge of the body type.
 ///
-/// A dropped call stays unanswered until it is given up: there has to be a timeout around this.
+/// A dropped call never completes, so this layer needs a timeout around it.
 #[derive(Clone)]
 pub struct FaultLayer<H, A> {
     world: Arc<dyn World>,
@@ -33,7 +34,7 @@ impl<H, A> FaultLayer<H, A> {
 
 layer!(FaultLayer<H, A> in With);
 
-/// A service that has faults.
+/// A service with fault injection.
 pub type WithFaults<S, H, A> = With<S, FaultLayer<H, A>>;
 
 impl<S, H, A, R> Service<R> for WithFaults<S, H, A>
@@ -61,25 +62,25 @@ where
             plan = faults.plan(now, world.random(), |name| header(&request, name));
         }
         if plan.is_nothing() {
-            return FaultFuture { stage: FaultStage::Spared { call: self.inner.call(request) } };
+            return FaultFuture { stage: FaultStage::Normal { call: self.inner.call(request) } };
         }
         let (world, answer) = (Arc::clone(world), answer.clone());
-        // What does not leave is not begun.
-        let leaves = !plan.drops && plan.abort.is_none();
-        let call = leaves.then(|| self.inner.call(request));
-        let course = Box::pin(async move {
+        // A dropped or aborted request never reaches the service.
+        let is_sent = !plan.drops && plan.abort.is_none();
+        let call = is_sent.then(|| self.inner.call(request));
+        let future = Box::pin(async move {
             if !plan.delay.is_zero() {
                 world.sleep(plan.delay).await;
             }
             match (call, plan.abort) {
                 (Some(call), _) => {
-                    call.await.map(|said| answer(said, plan)).map_err(Denied::Failed)
+                    call.await.map(|response| answer(response, plan)).map_err(Denied::Failed)
                 }
                 (None, Some(abort)) if !plan.drops => Err(Denied::Refused(abort)),
                 _ => std::future::pending().await,
             }
         });
-        FaultFuture { stage: FaultStage::Struck { course } }
+        FaultFuture { stage: FaultStage::Faulted { future } }
     }
 }
 
@@ -92,10 +93,10 @@ pin_project! {
 }
 
 pin_project! {
-    #[project = Course]
+    #[project = StageProjection]
     enum FaultStage<F, T, E> {
-        Spared { #[pin] call: F },
-        Struck { course: BoxFuture<'static, Result<T, Denied<Abort, E>>> },
+        Normal { #[pin] call: F },
+        Faulted { future: BoxFuture<'static, Result<T, Denied<Abort, E>>> },
     }
 }
 
@@ -104,8 +105,8 @@ impl<F: Future<Output = Result<T, E>>, T, E> Future for FaultFuture<F, T, E> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match self.project().stage.project() {
-            Course::Spared { call } => call.poll(cx).map_err(Denied::Failed),
-            Course::Struck { course } => course.as_mut().poll(cx),
+            StageProjection::Normal { call } => call.poll(cx).map_err(Denied::Failed),
+            StageProjection::Faulted { future } => future.as_mut().poll(cx),
         }
     }
 }

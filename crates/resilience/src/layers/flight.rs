@@ -1,4 +1,4 @@
-//! [`SingleFlight`] as a layer: equal requests under way at the same time are one call.
+//! [`SingleFlight`] as a layer: concurrent equal requests share one call.
 
 use super::{Denied, With};
 use crate::{Crowded, Joined, Lost, SingleFlight};
@@ -15,20 +15,20 @@ use std::{
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Lets requests of equal key wait for one call. `key` is `None` for what must go by itself: whatever is not safe to share.
-/// The key has to hold everything that the answer depends on, who asks included.
+/// Lets requests with equal keys share one call. `key` returns `None` for a request that is not safe to share. The key
+/// must include everything that the response depends on, including the caller.
 pub struct SingleFlightLayer<K, A, F> {
     flights: SingleFlight<K, A>,
     key: F,
 }
 
-/// Why a shared call has no answer.
+/// Why a shared call has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotShared {
-    /// As many wait as may.
+    /// The flight has the maximum number of waiters.
     #[error(transparent)]
     Crowded(#[from] Crowded),
-    /// The call was lost in a panic.
+    /// The call panicked.
     #[error(transparent)]
     Lost(#[from] Lost),
 }
@@ -40,7 +40,7 @@ where
 {
     /// A layer over these flights, which may be shared with other layers.
     pub fn new(world: Arc<dyn World>, flights: SingleFlight<K, A>, key: F) -> Self {
-        flights.timed_by(world);
+        flights.set_clock(world);
         Self { flights, key }
     }
 }
@@ -61,7 +61,7 @@ impl<S, K, A, F: Clone> Layer<S> for SingleFlightLayer<K, A, F> {
     }
 }
 
-/// A service whose equal requests are one.
+/// A service whose concurrent equal requests share one call.
 pub type WithFlights<S, K, A, F> = With<S, SingleFlightLayer<K, A, F>>;
 
 impl<S, K, F, R> Service<R> for WithFlights<S, K, Result<S::Response, S::Error>, F>
@@ -83,13 +83,13 @@ where
 
     fn call(&mut self, request: R) -> Self::Future {
         let SingleFlightLayer { flights, key } = &self.layer;
-        let way = match key(&request) {
-            None => Way::Alone { call: self.inner.call(request) },
-            Some(key) => {
-                Way::Shared { joined: flights.join_at(key, None, || self.inner.call(request)) }
-            }
+        let mode = match key(&request) {
+            None => FlightMode::Alone { call: self.inner.call(request) },
+            Some(key) => FlightMode::Shared {
+                joined: flights.join_at(key, None, || self.inner.call(request)),
+            },
         };
-        FlightFuture { way }
+        FlightFuture { mode }
     }
 }
 
@@ -101,13 +101,13 @@ pin_project! {
         K: Hash,
     {
         #[pin]
-        way: Way<F, K, T, E>,
+        mode: FlightMode<F, K, T, E>,
     }
 }
 
 pin_project! {
-    #[project = Course]
-    enum Way<F, K, T, E>
+    #[project = ModeProjection]
+    enum FlightMode<F, K, T, E>
     where
         K: Eq,
         K: Hash,
@@ -127,12 +127,12 @@ where
     type Output = Result<T, Denied<NotShared, E>>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match self.project().way.project() {
-            Course::Alone { call } => call.poll(cx).map_err(Denied::Failed),
-            Course::Shared { joined: Err(crowded) } => {
+        match self.project().mode.project() {
+            ModeProjection::Alone { call } => call.poll(cx).map_err(Denied::Failed),
+            ModeProjection::Shared { joined: Err(crowded) } => {
                 Poll::Ready(Err(Denied::Refused((*crowded).into())))
             }
-            Course::Shared { joined: Ok(joined) } => {
+            ModeProjection::Shared { joined: Ok(joined) } => {
                 Pin::new(joined).poll(cx).map(|ended| match ended {
                     Ok(answer) => answer.map_err(Denied::Failed),
                     Err(lost) => Err(Denied::Refused(lost.into())),

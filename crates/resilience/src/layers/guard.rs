@@ -9,23 +9,23 @@ use std::{
 };
 use tower_service::Service;
 
-/// Decides about requests `R`, whose answers are `A`.
+/// Admits or refuses requests of type `R`, whose results are `A`.
 pub trait Guard<R, A> {
     /// Why a call is not made.
     type Refusal;
-    /// What is held while a call is under way.
+    /// The value that is held while a call is in flight.
     type Observer: Observer<A>;
 
-    /// Whether the call may be made.
+    /// Admits a request.
     ///
     /// # Errors
-    /// When it may not.
+    /// The refusal, if the call may not be made.
     fn admit(&self, request: &R) -> Result<Self::Observer, Self::Refusal>;
 }
 
-/// What is held while a call is under way. Dropped before the call has ended, it was given up.
+/// Held while a call is in flight. Dropping it before the call has ended means that the call was cancelled.
 pub trait Observer<A> {
-    /// The call has ended so.
+    /// Records the call's result.
     fn ended(self, answer: &A);
 }
 
@@ -63,7 +63,7 @@ where
 }
 
 pin_project! {
-    /// A call that a guard has decided about.
+    /// A call that a guard has admitted or refused.
     pub struct GuardedFuture<F, P, N> {
         #[pin]
         call: Option<F>,
@@ -93,7 +93,7 @@ where
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
         let Some(call) = this.call.as_pin_mut() else {
-            // Polled again after its end, it has nothing more to say.
+            // The refusal is returned once; later polls stay pending.
             return this
                 .refusal
                 .take()

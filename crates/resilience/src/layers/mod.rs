@@ -4,28 +4,28 @@
 //! | layer | file | puts around a service |
 //! |---|---|---|
 //! | [`PolicyLayer`] | `policy.rs` | a whole [`crate::Policy`]: deadline, retries and hedges, breaker, bulkhead, timeout |
-//! | [`DeadlineLayer`] | `deadline.rs` | one deadline, from what the request says or a default |
+//! | [`DeadlineLayer`] | `deadline.rs` | one deadline, from the request or a default |
 //! | [`RateLimitLayer`] | `rate.rs` | a rate limit: for all, per key, or a share of one for many nodes |
-//! | [`ThrottleLayer`] | `throttle.rs` | a [`crate::Throttle`]: what the target would refuse is not sent |
+//! | [`ThrottleLayer`] | `throttle.rs` | a [`crate::Throttle`]: calls that the target would refuse are not sent |
 //! | [`RetryLayer`] | `retry.rs` | a [`crate::Retry`], within a [`crate::Budget`] if there is one |
 //! | [`BulkheadLayer`] | `bulkhead.rs` | a [`crate::Bulkhead`]: permits, a bounded queue, shedding |
 //! | [`BreakerLayer`] | `breaker.rs` | a [`crate::Breaker`] |
 //! | [`TimeoutLayer`] | `timeout.rs` | a timeout |
 //!
-//! From the deadline on they are in the order in which to nest them, outermost first. What a limit, a throttle, a bulkhead or a
-//! breaker refuses is a [`Denied::Refused`]. A call that is answered at once passes each without an allocation. Of three or more
-//! of them the whole policy is the better choice: it reads the clock once for all, and its parts know of each other.
+//! From the deadline on they are in the order in which to nest them, outermost first. A refusal by a limit, a throttle,
+//! a bulkhead or a breaker is a [`Denied::Refused`]. A call that completes at once passes each without an allocation.
+//! In place of three or more of them, use the whole policy: it reads the clock once for all, and its parts cooperate.
 //!
 //! | layer | file | puts around a service |
 //! |---|---|---|
 //! | [`CacheLayer`] | `cache.rs` | a [`crate::cache::ResponseCache`]; outermost |
-//! | [`SingleFlightLayer`] | `flight.rs` | [`crate::SingleFlight`]: equal requests are one; just inside the cache |
+//! | [`SingleFlightLayer`] | `flight.rs` | [`crate::SingleFlight`]: equal requests share one call; just inside the cache |
 //! | [`Balance`] | `balance.rs` | a [`crate::Balancer`]: a service in front of several |
 //! | [`FaultLayer`] | `fault.rs` | [`crate::Faults`]; innermost |
 //!
-//! They are thin: what is decided is decided by the machines, time and timers come from a [`outrigger_kernel::World`].
+//! The layers are thin: the state machines decide, and time and timers come from a [`outrigger_kernel::World`].
 
-/// Prints the name of a type whose insides cannot be printed.
+/// Implements `Debug` as the type's name, for types whose fields are not `Debug`.
 macro_rules! opaque {
     ($type:ident<$($of:ident),*>) => {
         impl<$($of),*> std::fmt::Debug for $type<$($of),*> {

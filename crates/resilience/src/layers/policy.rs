@@ -35,7 +35,7 @@ use tower_service::Service;
 /// let layer = PolicyLayer::new(
 ///     world,
 ///     Policy::recommended(),
-///     // What a request says of itself, and what an answer means.
+///     // The request's context, and the class of a result.
 ///     |_request: &u32, now: Mono| {
 ///         let deadline = Deadline(now.plus(Duration::from_secs(5)));
 ///         CallContext::until(deadline).idempotent(Idempotency::Declared)
@@ -62,19 +62,19 @@ pub struct PolicyLayer<X, C> {
 }
 
 impl<X, C> PolicyLayer<X, C> {
-    /// `policy`, with nothing known of its target yet.
+    /// A layer for `policy` with fresh state.
     pub fn new(world: Arc<dyn World>, policy: Policy, context: X, class: C) -> Self {
         let state = PolicyState::new(&policy);
         Self { world, policy: Arc::new(policy), state, context, class }
     }
 
-    /// The same with a state that is kept elsewhere, for instance in [`crate::PolicyStates`].
+    /// Uses a state that is kept elsewhere, for instance in [`crate::PolicyStates`].
     #[must_use]
     pub fn remembering(self, state: PolicyState) -> Self {
         Self { state, ..self }
     }
 
-    /// What is remembered of the target.
+    /// The target's state.
     #[must_use]
     pub fn state(&self) -> &PolicyState {
         &self.state
@@ -86,13 +86,13 @@ layer!(PolicyLayer<X, C> in With);
 /// A service with a policy around it.
 pub type WithPolicy<S, X, C> = With<S, PolicyLayer<X, C>>;
 
-/// Why there is no answer.
+/// Why a call has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal<E> {
     /// The policy gave up.
     #[error(transparent)]
     GaveUp(GaveUp),
-    /// The service's own error, of the last attempt.
+    /// The service's own error, from the last attempt.
     #[error("{0}")]
     Service(E),
 }
@@ -113,7 +113,7 @@ where
     type Future = BoxFuture<'static, Result<S::Response, Refusal<S::Error>>>;
 
     fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        // Each attempt has a service of its own, and waits for that one to be ready within its timeout.
+        // Each attempt has its own clone of the service, and waits for its readiness within the attempt's timeout.
         Poll::Ready(Ok(()))
     }
 

@@ -19,7 +19,7 @@ pub type WithRateLimit<S, D> = Guarded<S, RateLimitLayer<D>>;
 pub type RateLimitFuture<F> = GuardedFuture<F, (), Decision>;
 
 impl<D> RateLimitLayer<D> {
-    /// A layer over what decides.
+    /// A layer that admits requests by `decide`.
     pub fn new(world: Arc<dyn World>, decide: D) -> Self {
         Self { world, decide }
     }

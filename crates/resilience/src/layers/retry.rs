@@ -1,8 +1,8 @@
-//! Retries around a service, as a layer that can do nothing else: [`Attempts`] decides as it does in a whole policy, a
-//! [`Budget`] keeps a target that fails from being asked twice as often.
+//! Retries as a layer of their own: [`Attempts`] decides as it does in a whole policy, and a [`Budget`] keeps retries
+//! from multiplying the load on a failing target.
 //!
-//! A call that is answered well at once costs a clone of the service and of the request, and no reading of the clock. What
-//! further attempts need is allocated when there is one.
+//! A call that succeeds at once costs a clone of the service and of the request, and no reading of the clock. The state
+//! for retries is allocated only after a failure.
 
 use super::With;
 use crate::{
@@ -19,8 +19,8 @@ use std::{
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Repeats failed calls. `context` says what a request says of itself: whether it may be repeated, and until when its answer is
-/// of use; `class` says what an answer means. The last answer is handed back as it is.
+/// Retries failed calls. `context` returns a request's idempotency and deadline; `class` classifies a result. The last
+/// result is returned as it is.
 ///
 /// ```
 /// use outrigger_kernel::{Deadline, Mono, World};
@@ -64,7 +64,7 @@ use tower_service::Service;
 /// ```
 pub struct RetryLayer<X, C>(Arc<RetryConfig<X, C>>);
 
-/// What holds for all calls through a layer.
+/// The configuration that all calls through a layer share.
 #[derive(Clone)]
 struct RetryConfig<X, C> {
     world: Arc<dyn World>,
@@ -76,20 +76,20 @@ struct RetryConfig<X, C> {
 }
 
 impl<X: Clone, C: Clone> RetryLayer<X, C> {
-    /// Retries of what may be repeated, with [`Restraint::default`] and without a budget.
+    /// A layer that retries idempotent calls, with [`Restraint::default`] and without a budget.
     pub fn new(world: Arc<dyn World>, retry: Retry, context: X, class: C) -> Self {
         let restraint = Some(Restraint::default());
         Self(Arc::new(RetryConfig { world, retry, restraint, budget: None, context, class }))
     }
 
-    /// The same with another restraint; with none every failure that matches is retried, whatever the call is.
+    /// Sets the restraint. With `None` every matching failure is retried, even if the call is not idempotent.
     #[must_use]
     pub fn restrained(mut self, restraint: Option<Restraint>) -> Self {
         Arc::make_mut(&mut self.0).restraint = restraint;
         self
     }
 
-    /// The same with a budget, one for each target, which other layers may share.
+    /// Sets the budget: one per target, which other layers may share.
     #[must_use]
     pub fn within(mut self, budget: Arc<Budget>) -> Self {
         Arc::make_mut(&mut self.0).budget = Some(budget);
@@ -134,46 +134,46 @@ where
 
     #[inline]
     fn call(&mut self, request: R) -> Self::Future {
-        let terms = &self.layer.0;
-        let account = BudgetGuard::open(terms);
+        let config = &self.layer.0;
+        let budget_guard = BudgetGuard::open(config);
         RetryFuture {
-            context: (terms.context)(&request),
-            stage: RetryStage::Runs { call: self.inner.call(request.clone()) },
-            // The one that was ready has been called; this one is asked before it is.
+            context: (config.context)(&request),
+            stage: RetryStage::Running { call: self.inner.call(request.clone()) },
+            // The ready service has been called; this clone is polled for readiness before a retry.
             service: self.inner.clone(),
             request,
-            account,
-            further: None,
+            budget_guard,
+            retry_state: None,
         }
     }
 }
 
-/// A call's part in the budget, given back however it ends.
+/// Counts a call in the budget until it is dropped.
 struct BudgetGuard<X, C> {
-    terms: Arc<RetryConfig<X, C>>,
-    /// Whether a further attempt is being made.
+    config: Arc<RetryConfig<X, C>>,
+    /// Whether a retry is in flight.
     extra: bool,
 }
 
 impl<X, C> BudgetGuard<X, C> {
     #[inline]
-    fn open(terms: &Arc<RetryConfig<X, C>>) -> Self {
-        if let Some(budget) = &terms.budget {
-            budget.enter(|| terms.world.mono());
+    fn open(config: &Arc<RetryConfig<X, C>>) -> Self {
+        if let Some(budget) = &config.budget {
+            budget.enter(|| config.world.mono());
         }
-        Self { terms: Arc::clone(terms), extra: false }
+        Self { config: Arc::clone(config), extra: false }
     }
 
-    /// Pays for a further attempt, if there is something left for it.
-    fn pay(&mut self, now: Mono) -> bool {
-        self.extra = self.terms.budget.as_ref().is_some_and(|budget| budget.take(now).is_ok());
-        self.extra || self.terms.budget.is_none()
+    /// Withdraws a retry from the budget. Returns whether the retry is allowed.
+    fn withdraw(&mut self, now: Mono) -> bool {
+        self.extra = self.config.budget.as_ref().is_some_and(|budget| budget.take(now).is_ok());
+        self.extra || self.config.budget.is_none()
     }
 
-    /// The further attempt has ended.
-    fn settle(&mut self) {
+    /// Ends the retry in flight, if there is one.
+    fn end_retry(&mut self) {
         if std::mem::take(&mut self.extra)
-            && let Some(budget) = &self.terms.budget
+            && let Some(budget) = &self.config.budget
         {
             budget.leave_extra();
         }
@@ -183,39 +183,39 @@ impl<X, C> BudgetGuard<X, C> {
 impl<X, C> Drop for BudgetGuard<X, C> {
     #[inline]
     fn drop(&mut self) {
-        if self.terms.budget.is_some() {
-            self.settle();
-            self.terms.budget.iter().for_each(|budget| budget.leave());
+        if self.config.budget.is_some() {
+            self.end_retry();
+            self.config.budget.iter().for_each(|budget| budget.leave());
         }
     }
 }
 
-/// What a call needs to be made again.
+/// The state of a call that has failed at least once.
 struct RetryState {
     attempts: Attempts,
     timer: Timer,
 }
 
 pin_project! {
-    /// A call that is made again if it fails.
+    /// A call that is retried if it fails.
     pub struct RetryFuture<S, F, R, X, C> {
         #[pin]
         stage: RetryStage<F>,
         service: S,
         request: R,
         context: CallContext,
-        account: BudgetGuard<X, C>,
-        further: Option<Box<RetryState>>,
+        budget_guard: BudgetGuard<X, C>,
+        retry_state: Option<Box<RetryState>>,
     }
 }
 
 pin_project! {
-    #[project = Now]
+    #[project = StageProjection]
     enum RetryStage<F> {
-        Runs { #[pin] call: F },
-        Rests { until: Mono },
+        Running { #[pin] call: F },
+        Backoff { until: Mono },
         /// Waits for the service to be ready for the next attempt.
-        Asks,
+        WaitingForReady,
     }
 }
 
@@ -233,57 +233,62 @@ where
         let mut this = self.project();
         loop {
             match this.stage.as_mut().project() {
-                Now::Runs { call } => {
+                StageProjection::Running { call } => {
                     let answer = ready!(call.poll(cx));
-                    let report = (this.account.terms.class)(&answer).into();
+                    let report = (this.budget_guard.config.class)(&answer).into();
                     let next = match report.class {
                         Class::Success => None,
-                        _ => again(this.account, this.context, this.further, &report),
+                        _ => schedule_retry(
+                            this.budget_guard,
+                            this.context,
+                            this.retry_state,
+                            &report,
+                        ),
                     };
                     let Some(until) = next else { return Poll::Ready(answer) };
-                    // The answer, which may hold a connection, is not kept while waiting.
-                    this.stage.set(RetryStage::Rests { until });
+                    // Drop the result, which may hold a connection, before waiting.
+                    this.stage.set(RetryStage::Backoff { until });
                 }
-                Now::Rests { until } => {
+                StageProjection::Backoff { until } => {
                     let until = *until;
-                    if let Some(further) = this.further {
-                        ready!(further.timer.poll(&*this.account.terms.world, until, cx));
+                    if let Some(retry_state) = this.retry_state {
+                        ready!(retry_state.timer.poll(&*this.budget_guard.config.world, until, cx));
                     }
-                    this.stage.set(RetryStage::Asks);
+                    this.stage.set(RetryStage::WaitingForReady);
                 }
-                Now::Asks => {
+                StageProjection::WaitingForReady => {
                     ready!(this.service.poll_ready(cx))?;
-                    if let Some(further) = this.further {
-                        further.attempts.begin();
+                    if let Some(retry_state) = this.retry_state {
+                        retry_state.attempts.begin();
                     }
                     let call = this.service.call(this.request.clone());
-                    this.stage.set(RetryStage::Runs { call });
+                    this.stage.set(RetryStage::Running { call });
                 }
             }
         }
     }
 }
 
-/// When the call is made again after an attempt that ended so, if it is. Paid for.
+/// When to retry after an attempt that ended with `report`, if at all. Withdraws the retry from the budget.
 #[cold]
-fn again<X, C>(
-    account: &mut BudgetGuard<X, C>,
+fn schedule_retry<X, C>(
+    budget_guard: &mut BudgetGuard<X, C>,
     context: &CallContext,
-    further: &mut Option<Box<RetryState>>,
+    retry_state: &mut Option<Box<RetryState>>,
     report: &Report,
 ) -> Option<Mono> {
-    account.settle();
-    let terms = Arc::clone(&account.terms);
-    let RetryConfig { world, retry, restraint, .. } = &*terms;
+    budget_guard.end_retry();
+    let config = Arc::clone(&budget_guard.config);
+    let RetryConfig { world, retry, restraint, .. } = &*config;
     let rules = Rules { retry: Some(retry), restraint: restraint.as_ref(), usual: None };
-    let further = further.get_or_insert_with(|| {
+    let retry_state = retry_state.get_or_insert_with(|| {
         let mut attempts = Attempts::default();
         attempts.begin();
         Box::new(RetryState { attempts, timer: Timer::default() })
     });
     let now = world.mono();
-    match further.attempts.ended(&rules, context, report, now, || world.random()) {
-        After::Retry { at, .. } => account.pay(now).then_some(at),
+    match retry_state.attempts.ended(&rules, context, report, now, || world.random()) {
+        After::Retry { at, .. } => budget_guard.withdraw(now).then_some(at),
         After::HandBack(_) | After::Other => None,
     }
 }

@@ -17,11 +17,11 @@ use tower_service::Service;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Answers what it is asked for, 500 the first `fails` times, after `takes`.
+/// Returns the requested status after `takes`, but 500 for the first `fails` calls.
 #[derive(Clone)]
 struct Echo {
     world: Arc<SimWorld>,
-    asked: Arc<AtomicU32>,
+    calls: Arc<AtomicU32>,
     fails: u32,
     takes: Duration,
 }
@@ -45,7 +45,7 @@ impl Service<u16> for Echo {
     }
 
     fn call(&mut self, status: u16) -> Self::Future {
-        let failed = self.asked.fetch_add(1, Relaxed) < self.fails;
+        let failed = self.calls.fetch_add(1, Relaxed) < self.fails;
         let sleep = self.world.sleep(self.takes);
         Box::pin(async move {
             sleep.await;
@@ -55,7 +55,7 @@ impl Service<u16> for Echo {
 }
 
 fn echo(world: &Arc<SimWorld>, fails: u32, takes: Duration) -> Echo {
-    Echo { world: world.clone(), asked: Arc::default(), fails, takes }
+    Echo { world: world.clone(), calls: Arc::default(), fails, takes }
 }
 
 fn class(answer: &Result<u16, Late>) -> Class {
@@ -71,24 +71,24 @@ fn within(idempotency: Idempotency) -> impl Fn(&u16, Mono) -> CallContext + Clon
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_under_a_policy_is_asked_again_where_that_is_safe() {
+async fn the_policy_layer_retries_only_idempotent_calls() {
     let world = SimWorld::new(1);
-    for (idempotency, answer, asked) in
+    for (idempotency, answer, calls) in
         [(Idempotency::Method, 200, 2), (Idempotency::Unknown, 500, 1)]
     {
         let policy = Policy::recommended();
         let state = PolicyState::new(&policy);
         let layer = PolicyLayer::new(world.clone(), policy, within(idempotency), class);
         let echo = echo(&world, 1, Duration::from_millis(1));
-        let counter = echo.asked.clone();
+        let counter = echo.calls.clone();
         let mut service = layer.remembering(state).layer(echo);
         assert_eq!(service.call(200).await, Ok(answer));
-        assert_eq!(counter.load(Relaxed), asked);
+        assert_eq!(counter.load(Relaxed), calls);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_hangs_is_given_up_and_all_clones_know() {
+async fn timeouts_open_the_breaker_that_all_clones_share() {
     let world = SimWorld::new(1);
     let policy = Policy { retry: None, timeout: Some(SECOND), ..Policy::recommended() };
     let layer = PolicyLayer::new(world.clone(), policy, within(Idempotency::Method), class);
@@ -100,22 +100,22 @@ async fn a_service_that_hangs_is_given_up_and_all_clones_know() {
         ends.push(two.call(200).await.unwrap_err());
     }
     assert_eq!(ends[0], Refusal::GaveUp(GaveUp::TimedOut { after: SECOND, attempts: 1 }));
-    // The breaker they share has opened after five in a row.
+    // The shared breaker has opened after five failures in a row.
     assert!(matches!(ends[19], Refusal::GaveUp(GaveUp::Open(_))), "{ends:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_too_late_never_reaches_the_service() {
+async fn an_expired_request_never_reaches_the_service() {
     let world = SimWorld::new(1);
     let until = Mono(0).plus(SECOND);
     let layer =
         DeadlineLayer::new(world.clone(), move |_: &u16, _| CallContext::until(Deadline(until)));
     let echo = echo(&world, 0, Duration::from_millis(700));
-    let asked = echo.asked.clone();
+    let calls = echo.calls.clone();
     let mut service = layer.layer(echo);
     assert_eq!(service.call(200).await, Ok(200));
     assert_eq!(service.call(200).await, Err(Late));
     assert_eq!(world.mono(), until);
     assert_eq!(service.call(200).await, Err(Late));
-    assert_eq!(asked.load(Relaxed), 2, "the third one was not made");
+    assert_eq!(calls.load(Relaxed), 2, "the third one was not made");
 }

@@ -5,8 +5,8 @@ use crate::{Rank, Throttle, Throttled};
 use outrigger_kernel::World;
 use std::sync::Arc;
 
-/// Puts a throttle in front of a service. `rank` says what a request is worth; `accepted` says whether an answer is one:
-/// `Some(false)` for a refusal for overload, `None` for what says nothing.
+/// Puts a throttle in front of a service. `rank` returns a request's rank; `accepted` classifies a result:
+/// `Some(false)` for a refusal for overload, `Some(true)` for any other response, `None` to leave it uncounted.
 #[derive(Clone)]
 pub struct ThrottleLayer<A, C> {
     world: Arc<dyn World>,

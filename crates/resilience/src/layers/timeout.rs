@@ -1,4 +1,4 @@
-//! A timeout around a service, as a layer that can do nothing else.
+//! A timeout around a service, as a layer of its own.
 //!
 //! Time counts from the call, whenever its future is polled first, so the clock is read once; the timer is made only for a
 //! service that does not answer at the first poll. Nothing is allocated before that.
@@ -16,7 +16,7 @@ use std::{
 };
 use tower_service::Service;
 
-/// Gives up on what is not answered in time. Its call is dropped.
+/// Cancels a call that does not complete in time, by dropping its future.
 ///
 /// ```
 /// use outrigger_kernel::World;
@@ -109,7 +109,7 @@ where
 opaque!(TimeoutFuture<F>);
 
 pin_project! {
-    /// Work that is given up at an instant, with all it needs for that lying in it.
+    /// A future with a deadline. Unlike `within`, it owns its world and timer.
     pub(super) struct Timed<F> {
         #[pin]
         work: F,

@@ -1,28 +1,27 @@
 //! Adaptive concurrency limit (after TCP Vegas): finds from measured latencies how many calls may be in flight at once.
 //!
-//! Little's law: what a target manages at once is its throughput times how long a call takes without queueing. Admit
-//! fewer and it idles; admit more and the rest waits inside, where calls cannot be prioritised. So:
+//! Little's law: a target's capacity for concurrent calls is its throughput times the latency without queueing. With a
+//! lower limit it idles; with a higher one the excess queues inside it, where calls cannot be prioritised. So:
 //!
 //! ```text
 //!   per window of ten calls' time (200 ms to 1 s; three calls' time if those are long), while the limit is being used:
-//!     waiting = limit * (1 - base / rtt)             what stands in a queue over there, by Little
+//!     waiting = limit * (1 - base / rtt)             the queue at the target, by Little's law
 //!     waiting < 1 + lg(limit)      -> limit + max(1, lg limit), or half as much again while starting
 //!     waiting > 2 + 2 lg(limit)    -> limit * base / rtt + 1 + lg(limit), at most a third less
 //!     a tenth of the calls dropped -> limit * 0.9
 //! ```
 //!
-//! `base`, how long a call takes without queueing, is what all methods of this kind stand and fall with. Taken as the
-//! least ever seen it is right until the target changes; taken as an average it creeps up together with the limit. Here it
-//! is *tried*: every 30 windows the limit is a quarter less for one window, or less than that by what this method lets
-//! stand in a queue, which empties it; and what calls take then is the new base. At the start, if the limit is used up
-//! before calls were ever seen alone, a quarter less is tried at once, and if calls are faster for it, half as much, for as
-//! long as that helps. And a base that has become too low gives itself away: the limit has come down a quarter, and calls
-//! are no faster for it. Then the time is the calls' own, and the limit goes back to where it was. A limit that is not used
-//! up is never touched.
+//! All methods of this kind depend on `base`, the latency without queueing. The minimum ever seen is right only until
+//! the target changes; an average creeps up together with the limit. Here it is *probed*: every 30 windows the limit
+//! drops for one window by a quarter, or by the queue length that this method tolerates if that is more. That empties
+//! the queue, and the latency of that window is the new base. At the start, if the limit is saturated before a base is
+//! known, it drops by a quarter at once, and then halves for as long as that lowers the latency. A base that has become
+//! too low is detected when the limit has come down by a quarter without lowering the latency: that latency becomes the
+//! base, and the limit is restored. A limit that is not saturated is never changed.
 //!
-//! Times are means over a window, of calls that began after the limit became what it is; one call counts as at most ten
-//! times the last mean, so that a few that hang do not look like a queue. Drops are calls that ended for overload: refused
-//! by the target, or out of time. Calls that were cancelled or never sent say nothing and must not be reported.
+//! Latencies are means over a window, of calls that began after the last change of the limit; one call counts as at
+//! most ten times the last mean, so that a few hanging calls do not look like a queue. Drops are calls that ended for
+//! overload: refused by the target, or timed out. Calls that were cancelled or never sent must not be reported.
 //!
 //! | setting | default | bound |
 //! |---|---|---|
@@ -30,7 +29,7 @@
 //! | `min` | 2 | at least 1 |
 //! | `max` (the ceiling) | 1000 | at most 1 000 000 |
 //!
-//! Sources: TCP Vegas (Brakmo and Peterson 1995) as in Netflix' concurrency-limits; the base by trying as in BBR's and
+//! Sources: TCP Vegas (Brakmo and Peterson 1995) as in Netflix' concurrency-limits; the probing of the base as in BBR's and
 //! Envoy's minimum RTT, but by a quarter instead of all of it; the guard against a wrong base stands where failsafe-go
 //! and Uber's Cinnamon correlate throughput with concurrency.
 
@@ -50,23 +49,23 @@ const CEILING_MAX: u32 = 1_000_000;
 /// Shortest and longest window.
 const WINDOW_MIN: Duration = Duration::from_millis(200);
 const WINDOW_MAX: Duration = Duration::from_secs(1);
-/// Unless calls take longer than a third of that; and never longer than this.
+/// For slow calls a window lasts three times their latency, up to this.
 const WINDOW_SLOW_MAX: Duration = Duration::from_secs(10);
-/// With fewer calls than this a window goes on, up to five times its length.
+/// A window with fewer calls than this is extended, up to five times its length.
 const CALLS_MIN: u64 = 20;
-/// How many windows the base is believed.
-const ERA_WINDOWS: u32 = 30;
-/// For how long what calls took is held for what calls take.
+/// The number of windows between two probes of the base latency.
+const PROBE_EVERY_WINDOWS: u32 = 30;
+/// How long a measured latency stays valid.
 const SERVICE_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The bounds of an adaptive limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitSettings {
-    /// Where to begin.
+    /// The initial limit.
     pub initial: u32,
-    /// The least.
+    /// The lowest limit.
     pub min: u32,
-    /// The most, whatever the measurements say.
+    /// The highest limit, whatever the measurements say.
     pub max: u32,
 }
 
@@ -87,15 +86,15 @@ impl LimitSettings {
 /// How a call ended, as far as a limit is concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// With an answer, good or bad.
+    /// With a response, good or bad.
     Answered,
-    /// For overload: the target refused it, or did not answer in time.
+    /// For overload: the target refused the call, or the call timed out.
     Dropped,
     /// In a way that says nothing about the target: never sent, failed at once, cancelled early.
     Unknown,
 }
 
-/// Finds how many calls may be under way at once.
+/// Finds how many calls may be in flight at once.
 ///
 /// ```
 /// use outrigger_kernel::Mono;
@@ -117,15 +116,15 @@ pub enum Ended {
 pub struct AdaptiveLimit {
     settings: LimitSettings,
     limit: AtomicU32,
-    /// Calls of this window (upper 20 bits) and what they took in microseconds.
+    /// The calls of this window (upper 20 bits) and the sum of their latencies in microseconds.
     calls: AtomicU64,
     dropped: AtomicU32,
-    /// The most that were under way in this window.
+    /// The most calls in flight in this window.
     peak: AtomicU32,
     ends: AtomicU64,
-    /// When the limit became what it is: calls that began before say nothing about it.
+    /// When the limit last changed; calls that began earlier are ignored.
     changed: AtomicU64,
-    /// What a call takes, in microseconds, and when that was found.
+    /// The smoothed latency in microseconds; `service_at` is when it was measured.
     service_us: AtomicU64,
     service_at: AtomicU64,
     search: Mutex<Search>,
@@ -134,7 +133,7 @@ pub struct AdaptiveLimit {
 const CALL: u64 = 1 << 44;
 
 impl AdaptiveLimit {
-    /// Begins to look.
+    /// A limit that starts at `settings.initial`.
     #[must_use]
     pub fn new(settings: LimitSettings) -> Self {
         let max = settings.max.clamp(1, CEILING_MAX);
@@ -154,7 +153,7 @@ impl AdaptiveLimit {
         }
     }
 
-    /// The limit as it is.
+    /// The current limit.
     #[must_use]
     pub fn limit(&self) -> u32 {
         self.limit.load(Relaxed)
@@ -169,7 +168,7 @@ impl AdaptiveLimit {
         Duration::from_micros(self.service_us.load(Relaxed))
     }
 
-    /// Takes note of a call that took this long, one of `in_flight`. The new limit, when it changes.
+    /// Records a call with latency `took`, one of `in_flight` concurrent calls. Returns the new limit if it changes.
     pub fn observe(&self, took: Duration, ended: Ended, in_flight: u32, now: Mono) -> Option<u32> {
         let began = now.0.saturating_sub(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
         if ended == Ended::Unknown || began < self.changed.load(Relaxed) {
@@ -179,13 +178,13 @@ impl AdaptiveLimit {
             self.dropped.fetch_add(1, Relaxed);
         }
         let usual = self.service_us.load(Relaxed);
-        let most = if usual == 0 { CALL >> 21 } else { usual.saturating_mul(10).min(CALL >> 21) };
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(most);
+        let max_us = if usual == 0 { CALL >> 21 } else { usual.saturating_mul(10).min(CALL >> 21) };
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(max_us);
         let before = self.calls.fetch_add(CALL | took_us, AcqRel);
         if in_flight > self.peak.load(Relaxed) {
             self.peak.fetch_max(in_flight, Relaxed);
         }
-        // Full long before the upper bits run over: half of what fits closes the window early.
+        // Close the window early at half the counter's range, long before it overflows.
         let counter_full = before / CALL >= (1 << 19);
         if now.0 >= self.ends.load(Relaxed) || counter_full {
             self.close(now, counter_full)
@@ -215,7 +214,7 @@ impl AdaptiveLimit {
         let calls = self.calls.swap(0, AcqRel);
         let (count, sum_us) = (calls / CALL, calls % CALL);
         let mean_us = sum_us.checked_div(count)?.max(1);
-        let seen = WindowStats {
+        let stats = WindowStats {
             rtt_us: ratio(mean_us),
             dropped: f64::from(self.dropped.swap(0, Relaxed)) / ratio(count),
             peak: self.peak.swap(0, Relaxed),
@@ -224,15 +223,15 @@ impl AdaptiveLimit {
         let smooth = if before == 0 { mean_us } else { (before * 3 + mean_us) / 4 };
         self.service_us.store(smooth, Relaxed);
         self.service_at.store(now.0, Relaxed);
-        // The first window only says how long windows should be: its calls found no queue.
+        // The first window only sets the window length: its calls found no queue.
         let first = search.rtt_us == 0.0;
-        search.rtt_us = seen.rtt_us;
+        search.rtt_us = stats.rtt_us;
         self.begin(&mut search, now);
         if first {
             return None;
         }
         let limit = self.limit.load(Relaxed);
-        let next = search.next(limit, &seen).clamp(self.settings.min, self.settings.max);
+        let next = search.next(limit, &stats).clamp(self.settings.min, self.settings.max);
         if next != limit {
             self.changed.store(now.0, Relaxed);
         }
@@ -249,7 +248,7 @@ impl AdaptiveLimit {
 
 const AGE_NS: u64 = SERVICE_AGE_MAX.as_nanos() as u64 * 2;
 
-/// What was seen in one window.
+/// The measurements of one window.
 #[derive(Debug)]
 struct WindowStats {
     rtt_us: f64,
@@ -257,37 +256,37 @@ struct WindowStats {
     peak: u32,
 }
 
-/// Where the search stands.
+/// The state of the search for the limit.
 #[derive(Debug, Default)]
 struct Search {
     began: Mono,
     rtt_us: f64,
-    /// What a call takes without queueing; 0 while that is not known.
+    /// The latency without queueing; 0 while unknown.
     base_us: f64,
     phase: SearchPhase,
     windows: u32,
-    /// Where a descent began: the limit, and what calls took there.
+    /// The limit and the latency at which the current series of decreases began.
     from: Option<(f64, f64)>,
-    /// Whether too many waited in the window before.
+    /// Whether the estimated queue was too long in the previous window.
     exceeded: bool,
 }
 
-/// What the limit of the present window is for.
+/// The phase of the search in the current window.
 #[derive(Clone, Copy, Debug, Default)]
 enum SearchPhase {
-    /// Halving to find a base; the limit and time before the last halving.
+    /// No phase yet. `Halving` follows, to find a base; it holds the limit and latency before the last halving.
     #[default]
-    Nothing,
+    Initial,
     Halving {
         limit: u32,
         rtt_us: f64,
     },
     /// Growing fast.
     Starting,
-    /// Holding the balance.
+    /// Keeping the estimated queue short.
     Steady,
-    /// A quarter less for a window, then back to this limit.
-    Trying {
+    /// Probing the base with a lower limit for one window, then back to this limit.
+    Probing {
         limit: u32,
     },
 }
@@ -299,75 +298,75 @@ impl Search {
         rtt.saturating_mul(10).clamp(WINDOW_MIN, longest)
     }
 
-    fn next(&mut self, limit: u32, seen: &WindowStats) -> u32 {
-        // No call can queue at the target under a limit that is not used, so this is what a call takes.
-        let used = f64::from(seen.peak) >= f64::from(limit) * 0.8;
+    fn next(&mut self, limit: u32, stats: &WindowStats) -> u32 {
+        // If the limit is not saturated, no call queues at the target, so the latency is the base.
+        let saturated = f64::from(stats.peak) >= f64::from(limit) * 0.8;
         if let SearchPhase::Halving { limit: before, rtt_us } = self.phase {
-            if seen.rtt_us < rtt_us * 0.88 && limit > 2 {
-                self.phase = SearchPhase::Halving { limit, rtt_us: seen.rtt_us };
+            if stats.rtt_us < rtt_us * 0.88 && limit > 2 {
+                self.phase = SearchPhase::Halving { limit, rtt_us: stats.rtt_us };
                 return limit / 2;
             }
-            // No faster: before the last halving no call queued either, give or take.
-            self.base_us = seen.rtt_us;
+            // The latency did not fall, so hardly any call queued before the last halving either.
+            self.base_us = stats.rtt_us;
             self.phase = SearchPhase::Starting;
             return before;
         }
-        if let SearchPhase::Trying { limit: before } = self.phase {
-            self.base_us = seen.rtt_us;
+        if let SearchPhase::Probing { limit: before } = self.phase {
+            self.base_us = stats.rtt_us;
             self.phase = SearchPhase::Steady;
             self.windows = 0;
             return before;
         }
-        if !used {
-            let weight = if self.base_us == 0.0 || seen.rtt_us < self.base_us { 1.0 } else { 0.2 };
-            self.base_us += (seen.rtt_us - self.base_us) * weight;
+        if !saturated {
+            let weight = if self.base_us == 0.0 || stats.rtt_us < self.base_us { 1.0 } else { 0.2 };
+            self.base_us += (stats.rtt_us - self.base_us) * weight;
             self.from = None;
             return limit;
         }
         if self.base_us == 0.0 {
-            // A quarter first: if no call queues at the target, that is all it costs to know.
-            self.phase = SearchPhase::Halving { limit, rtt_us: seen.rtt_us };
+            // Drop by a quarter first: if no call queues at the target, finding that out costs no more.
+            self.phase = SearchPhase::Halving { limit, rtt_us: stats.rtt_us };
             return rounded(f64::from(limit) * 0.75);
         }
-        self.balance(limit, seen)
+        self.balance(limit, stats)
     }
 
-    fn balance(&mut self, limit: u32, seen: &WindowStats) -> u32 {
-        let own = f64::from(limit);
+    fn balance(&mut self, limit: u32, stats: &WindowStats) -> u32 {
+        let current = f64::from(limit);
         if let Some((from, rtt_us)) = self.from
-            && own <= from * 0.75
+            && current <= from * 0.75
         {
             self.from = None;
-            if seen.rtt_us > rtt_us * 0.9 && seen.dropped < 0.1 {
-                self.base_us = seen.rtt_us;
+            if stats.rtt_us > rtt_us * 0.9 && stats.dropped < 0.1 {
+                self.base_us = stats.rtt_us;
                 self.phase = SearchPhase::Steady;
                 self.windows = 0;
                 return rounded(from);
             }
         }
         self.windows += 1;
-        let lg = own.log10().max(0.0);
-        if self.windows >= ERA_WINDOWS && limit > 2 {
-            self.phase = SearchPhase::Trying { limit };
-            return rounded((own * 0.75).min(own - 3.0 - 2.0 * lg)).max(1);
+        let lg = current.log10().max(0.0);
+        if self.windows >= PROBE_EVERY_WINDOWS && limit > 2 {
+            self.phase = SearchPhase::Probing { limit };
+            return rounded((current * 0.75).min(current - 3.0 - 2.0 * lg)).max(1);
         }
-        let waiting = own * (1.0 - self.base_us / seen.rtt_us).max(0.0);
-        // One window may have begun before what changed over there did; the second has not.
+        let waiting = current * (1.0 - self.base_us / stats.rtt_us).max(0.0);
+        // Require two windows in a row: the first may have begun before the target changed.
         let exceeds = waiting > 2.0 + 2.0 * lg;
         let confirmed = exceeds && self.exceeded;
         self.exceeded = exceeds;
-        if seen.dropped >= 0.1 {
+        if stats.dropped >= 0.1 {
             self.phase = SearchPhase::Steady;
-            rounded(own * 0.9).min(limit.saturating_sub(1))
+            rounded(current * 0.9).min(limit.saturating_sub(1))
         } else if confirmed {
             self.phase = SearchPhase::Steady;
-            self.from.get_or_insert((own, seen.rtt_us));
-            let fair = own * self.base_us / seen.rtt_us + 1.0 + lg;
-            rounded(fair.max(own * 0.67)).min(limit)
+            self.from.get_or_insert((current, stats.rtt_us));
+            let fair = current * self.base_us / stats.rtt_us + 1.0 + lg;
+            rounded(fair.max(current * 0.67)).min(limit)
         } else if waiting < 1.0 + lg {
             self.from = None;
-            let step = if let SearchPhase::Starting = self.phase { own * 0.5 } else { lg };
-            rounded(own + step.max(1.0))
+            let step = if let SearchPhase::Starting = self.phase { current * 0.5 } else { lg };
+            rounded(current + step.max(1.0))
         } else {
             self.phase = SearchPhase::Steady;
             limit

@@ -13,7 +13,7 @@ struct Server {
     service_ms: f64,
     /// When each worker is free, in nanoseconds.
     free: BinaryHeap<Reverse<u64>>,
-    /// When each call under way ends, and when it began.
+    /// The end and start time of each call in flight.
     running: BinaryHeap<Reverse<(u64, u64)>>,
     now: u64,
     draws: u64,
@@ -51,7 +51,7 @@ impl Server {
         (normal * 0.5 - 0.125).exp()
     }
 
-    /// Runs with more calls arriving than are admitted; the share of the capacity that was used.
+    /// Runs with more calls arriving than are admitted. Returns the share of the capacity that was used.
     fn run(&mut self, seconds: f64) -> f64 {
         let (began, before) = (self.now, self.done);
         let until = began + (seconds * 1e9) as u64;
@@ -64,12 +64,12 @@ impl Server {
                 // Half a millisecond on the wire.
                 self.running.push(Reverse((ends + 500_000, self.now)));
             }
-            let under_way = self.running.len() as u32;
+            let in_flight = self.running.len() as u32;
             let Reverse((ends, start)) = self.running.pop().unwrap();
             self.now = self.now.max(ends);
             self.done += 1;
             let took = Duration::from_nanos(ends - start);
-            self.limit.observe(took, Ended::Answered, under_way, Mono(self.now));
+            self.limit.observe(took, Ended::Answered, in_flight, Mono(self.now));
         }
         let capacity = self.workers as f64 * 1_000.0 / self.service_ms;
         (self.done - before) as f64 / (self.now - began) as f64 * 1e9 / capacity
@@ -82,7 +82,7 @@ impl Server {
 }
 
 #[test]
-fn finds_the_capacity_within_ten_seconds_whatever_calls_take() {
+fn finds_the_capacity_within_ten_seconds_at_any_latency() {
     for service_ms in [1.0, 10.0, 100.0] {
         for workers in [2, 10, 100] {
             let mut server = Server::new(LimitSettings::default(), workers, service_ms);
@@ -98,7 +98,7 @@ fn finds_the_capacity_within_ten_seconds_whatever_calls_take() {
 }
 
 #[test]
-fn half_an_hour_of_overload_does_not_move_it() {
+fn the_limit_is_stable_over_half_an_hour_of_overload() {
     let mut server = Server::new(LimitSettings::default(), 20, 10.0);
     server.run(30.0);
     let mut limits = Vec::new();
@@ -110,7 +110,7 @@ fn half_an_hour_of_overload_does_not_move_it() {
     limits.sort_unstable();
     let middle = f64::from(limits[90]);
     assert!((20.0..=27.0).contains(&middle), "{limits:?}");
-    // A tenth of the looks may fall on a window in which less is tried.
+    // A tenth of the samples may fall into a probing window.
     assert!(
         f64::from(limits[18]) >= middle * 0.8 - 1.0 && f64::from(limits[162]) <= middle * 1.2 + 1.0,
         "{limits:?}"
@@ -137,7 +137,7 @@ fn follows_a_capacity_that_halves() {
 }
 
 #[test]
-fn drops_bring_it_down_and_the_bounds_hold() {
+fn drops_lower_the_limit_within_its_bounds() {
     let limit = AdaptiveLimit::new(LimitSettings { initial: 50, min: 3, max: 60 });
     let mut now = Mono(0);
     for _ in 0..20_000 {

@@ -1,8 +1,9 @@
 //! A token bucket: filled at a steady rate up to its burst, emptied by calls.
 //!
-//! A bucket that is `x` tokens short of full will be full after `x` steps. So the one number to keep is *when it will be
-//! full*, which is GCRA's theoretical arrival time; nothing has to be refilled, and there is no remainder to drift. Beyond
-//! GCRA it can be waited for ([`TokenBucket::reserve`]: a leaky bucket that delays instead of refusing) and retuned.
+//! A bucket that is `x` tokens short of full will be full after `x` steps. So the only state is *when it will be full*,
+//! which is GCRA's theoretical arrival time; there is no refilling, and no remainder that could drift. Beyond GCRA,
+//! callers can wait for tokens ([`TokenBucket::reserve`]: a leaky bucket that delays instead of refusing) and change
+//! the rate.
 
 use super::{Decision, Quota, gcra};
 use outrigger_kernel::Mono;
@@ -40,7 +41,7 @@ impl TokenBucket {
         Self(Mutex::new(Bucket { quota, full_at_ns: 0 }))
     }
 
-    /// Takes `cost` tokens if they are there.
+    /// Takes `cost` tokens if they are available.
     pub fn take(&self, cost: u32, now: Mono) -> Decision {
         let mut bucket = self.bucket();
         let (next, decision) = gcra(bucket.full_at_ns, bucket.quota, cost, now);
@@ -48,8 +49,8 @@ impl TokenBucket {
         decision
     }
 
-    /// Takes `cost` tokens, if need be ahead of time: how long to wait until it is their turn. `None`, and nothing taken,
-    /// if that is longer than `wait_max`.
+    /// Reserves `cost` tokens and returns the wait until they are available. Returns `None` and takes nothing if the
+    /// wait would exceed `wait_max`.
     pub fn reserve(&self, cost: u32, wait_max: Duration, now: Mono) -> Option<Duration> {
         let mut bucket = self.bucket();
         let ahead = bucket.full_at_ns.saturating_sub(now.0);
@@ -62,7 +63,7 @@ impl TokenBucket {
         Some(wait)
     }
 
-    /// Puts tokens back that were taken and not used.
+    /// Returns tokens that were taken and not used.
     pub fn put_back(&self, cost: u32, now: Mono) {
         let mut bucket = self.bucket();
         let back = bucket.quota.step_ns().saturating_mul(cost.into());
@@ -70,7 +71,7 @@ impl TokenBucket {
             bucket.full_at_ns.saturating_sub(back).max(now.0.min(bucket.full_at_ns));
     }
 
-    /// Changes rate and burst. The tokens in it stay, as far as they fit.
+    /// Changes rate and burst. The tokens in the bucket stay, up to the new burst.
     pub fn retune(&self, quota: Quota, now: Mono) {
         let mut bucket = self.bucket();
         let old = bucket.quota;

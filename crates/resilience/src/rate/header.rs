@@ -6,7 +6,7 @@
 //! RateLimit: "per-user";r=37;t=23                37 are left; 23 seconds until all are there again
 //! ```
 //!
-//! Seconds are rounded up: a client that waits as long as it says is not turned away again.
+//! Seconds are rounded up, so that a client that waits for the given time is not rejected again.
 
 use super::{Decision, Quota};
 use std::{fmt, time::Duration};
@@ -42,7 +42,8 @@ impl Decision {
         RateLimitField { name, decision: *self }
     }
 
-    /// The value of the header `Retry-After`: whole seconds, at least one. `None` if the call is allowed, or can never be.
+    /// The value of the header `Retry-After`: whole seconds, at least one. `None` if the call is allowed, or can never
+    /// be allowed.
     #[must_use]
     pub fn retry_after_s(&self) -> Option<u64> {
         self.retry_after.map(|wait| whole_seconds(wait).max(1))
@@ -76,8 +77,8 @@ fn whole_seconds(duration: Duration) -> u64 {
     duration.as_secs() + u64::from(duration.subsec_nanos() > 0)
 }
 
-/// A string of structured fields: printable ASCII, with quote and backslash escaped. What does not fit is left out, so
-/// that a name from elsewhere cannot end the header.
+/// Writes a structured-field string: printable ASCII, with quote and backslash escaped. Other characters are left out,
+/// so that an untrusted name cannot end the header.
 fn quoted(f: &mut fmt::Formatter<'_>, name: &str) -> fmt::Result {
     f.write_str("\"")?;
     for character in name.chars().filter(|character| matches!(character, ' '..='~')) {

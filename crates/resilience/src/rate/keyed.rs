@@ -1,14 +1,14 @@
 //! Per-key rate limiter in fixed memory: a limit for each app, route, caller or API key.
 //!
 //! Keys come from outside, so clients decide how many there are, and the memory must not grow with them. This is a
-//! table of a fixed size, made of sets of eight slots, like a processor's cache. A key's hash says which set; within it
-//! all slots are looked at, which is quicker than stopping at the right one: the processor could not predict which that is.
+//! table of a fixed size, made of sets of eight slots, like a processor's cache. A key's hash selects the set; all its
+//! slots are compared, which is faster than stopping at the match: the processor could not predict that branch.
 //!
-//! * A key with nothing held against it equals an absent one. Its slot is free without being freed.
-//! * When all eight slots of a set are in use, the key with the *least* held against it is forgotten. So a client that
-//!   floods the table with keys evicts its own, each used once, long before the one that was at its limit; that one keeps
-//!   its debt.
-//! * Keys are kept as 64-bit hashes with a seed. Two keys share a limit with probability n/2^64 for n keys in use.
+//! - A key's *debt* is its counted usage. A key without debt equals an absent key, so its slot is free without being
+//!   freed.
+//! - When all eight slots of a set are in use, the key with the *least* debt is evicted. So a client that floods the
+//!   table with keys evicts its own, each used once, long before a key that is at its limit.
+//! - Keys are kept as 64-bit hashes with a seed. Two keys share a limit with probability n/2^64 for n keys in use.
 //!
 //! Twice as many slots are kept as keys asked for; then, with as many keys in use as asked for, about one key in a hundred
 //! finds its set full. 48 bytes per key, reserved at the start, touched when used; no allocation afterwards. 16 shards, each with a short
@@ -25,7 +25,7 @@ use std::{
     },
 };
 
-/// Most keys a limiter can be asked to remember.
+/// The maximum capacity of a limiter, in keys.
 pub const KEYS_MAX: usize = 16 * 1024 * 1024;
 
 const SHARDS: usize = 16;
@@ -56,12 +56,12 @@ pub struct KeyedRateLimiter {
 /// Eight slots: the hashes of their keys, 0 for none, then the first words of their states, then the second ones.
 type Set = [[u64; SET]; 3];
 
-/// What is held against a key.
+/// The usage counted for a key: the state of either algorithm.
 type Debt = [u64; 2];
 
 impl KeyedRateLimiter {
-    /// For about `keys` keys at a time (held within 128 and [`KEYS_MAX`]). The seed should be random, so that no client
-    /// can choose keys that meet in one set.
+    /// A limiter for about `keys` keys at a time (clamped to between 128 and [`KEYS_MAX`]). The seed should be random,
+    /// so that no client can choose keys that collide in one set.
     #[must_use]
     pub fn new(algorithm: Algorithm, quota: Quota, keys: usize, seed: u64) -> Self {
         let sets = (keys.clamp(128, KEYS_MAX) * 2).div_ceil(SHARDS * SET);
@@ -69,14 +69,14 @@ impl KeyedRateLimiter {
         Self { algorithm, quota, seed, sets, shards, forgotten: AtomicU64::new(0) }
     }
 
-    /// What holds for each key.
+    /// The quota of each key.
     #[must_use]
     pub fn quota(&self) -> Quota {
         self.quota
     }
 
-    /// Whether a call worth `cost` ordinary ones may be made for this key; counts it if so. The key may have several parts,
-    /// say route and caller; the same bytes cut elsewhere are another key.
+    /// Decides whether a call of weight `cost` is allowed for this key, and counts it if so. The key may have several
+    /// parts, such as route and caller; the same bytes split differently are another key.
     #[inline]
     pub fn decide(&self, key: &[&str], cost: u32, now: Mono) -> Decision {
         self.with(self.hashed(key), now, |algorithm, quota, debt| match algorithm {
@@ -94,7 +94,7 @@ impl KeyedRateLimiter {
         })
     }
 
-    /// Takes back what an allowed call was counted for.
+    /// Refunds the cost of an allowed call.
     pub fn refund(&self, key: &[&str], cost: u32, now: Mono) {
         self.with(self.hashed(key), now, |algorithm, quota, debt| match algorithm {
             Algorithm::Gcra => {
@@ -109,14 +109,13 @@ impl KeyedRateLimiter {
         });
     }
 
-    /// How many keys were forgotten although something was held against them: a sign that there are more than it was made
-    /// for.
+    /// The number of keys that were evicted with debt: a sign that there are more keys than the capacity.
     #[must_use]
     pub fn forgotten(&self) -> u64 {
         self.forgotten.load(Relaxed)
     }
 
-    /// How many slots the table has; it never has more.
+    /// The fixed number of slots in the table.
     #[must_use]
     pub fn places(&self) -> usize {
         self.sets * SET * SHARDS
@@ -124,7 +123,7 @@ impl KeyedRateLimiter {
 
     fn hashed(&self, key: &[&str]) -> u64 {
         let seed = self.seed ^ key.len() as u64;
-        // The lowest bit is given up so that no key looks like an empty slot.
+        // Set the lowest bit, so that no key looks like an empty slot.
         key.iter().fold(seed, |state, part| hash(state, part.as_bytes())) | 1
     }
 
@@ -154,7 +153,7 @@ impl KeyedRateLimiter {
         result
     }
 
-    /// Gives the key a slot of the set: a free one, or that of the least debt.
+    /// Gives the key a slot of the set: a free one, or the one with the least debt.
     #[cold]
     fn vacate(&self, set: &mut Set, key: u64, now: Mono) -> usize {
         let owed = |slot: usize| match self.algorithm {

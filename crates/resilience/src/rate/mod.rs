@@ -1,14 +1,14 @@
-//! Rate limits: at most so many calls in so long.
+//! Rate limits: a maximum number of calls per period.
 //!
 //! | | remembers | admits in any window of `w` | use |
 //! |---|---|---|---|
 //! | [`Algorithm::Gcra`] | one instant | `rate * w + burst` | the default |
-//! | [`TokenBucket`] | one instant | the same: it is the same machine seen from the other side | shaping, refunds, a rate that changes |
+//! | [`TokenBucket`] | one instant | the same: it is equivalent to GCRA | shaping, refunds, a rate that changes |
 //! | [`Algorithm::SlidingWindow`] | two counters | `limit`, if calls came evenly in the window before; twice that at worst | "100 per hour" as people mean it |
 //!
 //! GCRA keeps the *theoretical arrival time*: when the next call would come if all came exactly in step. A call may be
-//! early by as much as the burst; then that time moves on by one step. Nothing is ever refilled, a refused call costs
-//! nothing, and when to come back is a subtraction.
+//! early by as much as the burst; then that time moves on by one step. There is no refilling, a refused call costs
+//! nothing, and the delay before a retry is a subtraction.
 //!
 //! [`KeyedRateLimiter`] is a limit for each of many keys, with a bounded memory; [`ShareHolder`] and [`ShareLedger`] are
 //! one limit for many nodes. A [`Decision`] knows what the headers of a response need.
@@ -59,7 +59,7 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// At most `calls` per `per`, all of them at once if need be. At least one call; at most a million a second.
+    /// At most `calls` per `per`, with a burst of `calls`. At least one call; at most a million a second.
     #[must_use]
     pub fn new(calls: u32, per: Duration) -> Self {
         let calls = calls.max(1);
@@ -68,7 +68,7 @@ impl Quota {
         Self { calls, per_ns, burst: 1, step_ns }.with_burst(calls)
     }
 
-    /// The same with another burst, at least 1.
+    /// Sets the burst, at least 1.
     #[must_use]
     pub fn with_burst(mut self, burst: u32) -> Self {
         let longest = u32::try_from(YEAR_NS / self.step_ns).unwrap_or(u32::MAX);
@@ -76,19 +76,19 @@ impl Quota {
         self
     }
 
-    /// How many calls.
+    /// The number of calls per period.
     #[must_use]
     pub const fn calls(self) -> u32 {
         self.calls
     }
 
-    /// In how long.
+    /// The period.
     #[must_use]
     pub const fn per(self) -> Duration {
         Duration::from_nanos(self.per_ns)
     }
 
-    /// How many at once.
+    /// The number of calls allowed at once.
     #[must_use]
     pub const fn burst(self) -> u32 {
         self.burst
@@ -103,18 +103,19 @@ impl Quota {
     }
 }
 
-/// How a limit is counted.
+/// The algorithm of a rate limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Algorithm {
     /// By the theoretical arrival time: smooth, with a burst.
     #[default]
     Gcra,
-    /// By the counts of this window and the one before, weighed by how much of it is still in sight. Knows no burst.
+    /// By the counts of this window and the previous one, weighted by its overlap with the sliding window. Ignores the
+    /// burst.
     SlidingWindow,
 }
 
 impl Algorithm {
-    /// A quota in words, as it is counted.
+    /// Describes a quota as this algorithm applies it.
     ///
     /// ```
     /// use outrigger_resilience::{Algorithm, Quota};
@@ -132,31 +133,31 @@ impl Algorithm {
     }
 }
 
-/// What a limit says of a call.
+/// A rate limit's decision about a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether it may be made. If so, it has been counted.
+    /// Whether the call is allowed. If so, it has been counted.
     pub allowed: bool,
-    /// How many could be made at once with nothing counted.
+    /// The number of calls allowed at once when none is counted.
     pub limit: u32,
-    /// After how long all of `limit` is there again.
+    /// The time until all of `limit` is available again.
     pub reset: Duration,
-    /// After how long to ask again; `None` if it is allowed, or costs more than the limit ever has.
+    /// The delay before a retry; `None` if the call is allowed, or costs more than the whole limit.
     pub retry_after: Option<Duration>,
     left_ns: u64,
     step_ns: u64,
 }
 
 impl Decision {
-    /// How many calls more could be made now.
+    /// The number of further calls that would be allowed now.
     #[must_use]
     pub fn remaining(&self) -> u32 {
-        // A division that most callers never ask for.
+        // Computed on demand: most callers never need this division.
         u32::try_from(self.left_ns / self.step_ns.max(1)).unwrap_or(u32::MAX).min(self.limit)
     }
 }
 
-/// GCRA on a theoretical arrival time: the next one, if the call is allowed.
+/// One step of GCRA. Returns the next theoretical arrival time if the call is allowed, and the decision.
 #[inline]
 fn gcra(arrival_ns: u64, quota: Quota, cost: u32, now: Mono) -> (Option<u64>, Decision) {
     let burst_ns = quota.burst_ns();
@@ -205,7 +206,7 @@ enum LimiterState {
 }
 
 impl RateLimiter {
-    /// With nothing counted yet.
+    /// A limiter with no calls counted.
     #[must_use]
     pub fn new(algorithm: Algorithm, quota: Quota) -> Self {
         let state = match algorithm {
@@ -215,13 +216,13 @@ impl RateLimiter {
         Self { quota, state }
     }
 
-    /// What it was made with.
+    /// The limiter's quota.
     #[must_use]
     pub fn quota(&self) -> Quota {
         self.quota
     }
 
-    /// Whether a call worth `cost` ordinary ones may be made; counts it if so.
+    /// Decides whether a call of weight `cost` is allowed, and counts it if so.
     #[inline]
     pub fn decide(&self, cost: u32, now: Mono) -> Decision {
         match &self.state {
@@ -243,7 +244,7 @@ impl RateLimiter {
         }
     }
 
-    /// Takes back what an allowed call was counted for: an inner limit refused it, so that it was never made.
+    /// Refunds the cost of an allowed call that was never made, because an inner limit refused it.
     pub fn refund(&self, cost: u32, now: Mono) {
         match &self.state {
             LimiterState::Arrival(arrival) => {
@@ -259,8 +260,8 @@ impl RateLimiter {
     }
 }
 
-/// Asks several limits, the widest first: allowed by all, or counted by none. What is handed back is the first refusal,
-/// or the decision with the least left.
+/// Checks several limits, the widest first: a call is either allowed by all or counted by none. Returns the first
+/// refusal, or the decision with the fewest remaining calls.
 ///
 /// ```
 /// use outrigger_kernel::Mono;

@@ -7,19 +7,19 @@
 //!            but never more than what the unexpired leases of the others leave over
 //! ```
 //!
-//! **Bounds.** The unexpired shares never sum up to more than the limit, because a share can only grow by what another
-//! has given up or let expire. A node counts its lease from when it *asked*, the ledger from when it answered, so the
-//! node's ends first whatever the network does. Each node's bucket holds a `burst` of its share, so over any window `w`
-//! all nodes together admit at most `rate * (w + burst) + nodes` calls; with the default burst of 100 ms that is 10 % over
-//! in any one second, and nothing in the long run. In the other direction, capacity moves to where the demand is within
-//! one lease: half of it until the one that has it asks for less, half of it until the one that wants it asks again.
+//! **Bounds.** The unexpired shares never sum up to more than the limit, because a share can only grow by capacity that
+//! another node has released or let expire. A node counts its lease from its *request*, the ledger from its response,
+//! so the node's lease ends first whatever the network does. Each node's bucket holds a `burst` of its share, so over
+//! any window `w` all nodes together admit at most `rate * (w + burst) + nodes` calls; with the default burst of 100 ms
+//! that is 10 % over in any one second, and nothing in the long run. In the other direction, capacity moves to the
+//! demand within one lease: half a lease until its holder asks for less, and half until the node that needs it renews.
 //!
-//! When the ledger cannot be reached, [`OnLoss`] says what holds after the lease: with `LastShare` and a network cut in
-//! two, of which one half can still commit, both halves together admit at most twice the limit.
+//! When the ledger cannot be reached, [`OnLoss`] decides the limit after the lease: with `LastShare` and a network
+//! partition in which one side can still commit, both sides together admit at most twice the limit.
 //!
-//! The demands are those of the last lease with a quarter on top, so a node that grows is not held at what it had. Source:
-//! max-min sharing of leased capacity as in Google's Doorman; the sum that never exceeds the limit as in escrow (O'Neil
-//! 1986).
+//! A node's demand is that of its last lease plus a quarter, so that a growing node is not held at its old share.
+//! Source: max-min sharing of leased capacity as in Google's Doorman; the sum that never exceeds the limit as in escrow
+//! (O'Neil 1986).
 //!
 //! It is for rates. A hard quota (money, licences) needs counted tokens, each spent once.
 
@@ -33,24 +33,24 @@ use std::{
     time::Duration,
 };
 
-/// Most nodes that can share one limit.
+/// The maximum number of nodes that share one limit.
 pub const SHARERS_MAX: usize = 1_024;
 /// A demand counts as at most a thousand times the limit, so that nothing overflows.
 const DEMAND_FACTOR_MAX: u64 = 1_000;
 
-/// What nodes agree on.
+/// The settings of a distributed limit, which must be equal on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareTerms {
     /// The limit of all nodes together, in thousandths of a call per second; at least one.
     pub rate_milli: u64,
-    /// How long a share holds. At least 10 ms.
+    /// The duration of a share's lease; at least 10 ms.
     pub lease: Duration,
-    /// How much of a share can be used at once.
+    /// The burst, as the time's worth of a share that can be used at once.
     pub burst: Duration,
 }
 
 impl ShareTerms {
-    /// So many calls a second for all, shares leased for a second, bursts of 100 ms.
+    /// A limit of `calls` a second for all nodes, with leases of a second and bursts of 100 ms.
     #[must_use]
     pub fn per_second(calls: u32) -> Self {
         Self {
@@ -68,13 +68,13 @@ impl ShareTerms {
 /// A share given to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// How much, in thousandths of a call per second. May be 0, while others still hold everything.
+    /// The share, in thousandths of a call per second. May be 0 while other nodes still hold the whole limit.
     pub share_milli: u64,
-    /// For how long, from when it was asked for.
+    /// The duration of the lease, counted from the request.
     pub lease: Duration,
 }
 
-/// Who holds which share: the value that the nodes keep in one place and change one at a time.
+/// The leases of all nodes: one stored value that the nodes update one at a time.
 ///
 /// ```
 /// use outrigger_kernel::Wall;
@@ -102,7 +102,7 @@ struct Lease {
     until: Wall,
 }
 
-/// What was stored is no ledger.
+/// The stored bytes are not a valid ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stored shares of a limit are damaged")]
 pub struct LedgerDamaged;
@@ -110,8 +110,8 @@ pub struct LedgerDamaged;
 const LEASE_BYTES: usize = 32;
 
 impl ShareLedger {
-    /// Gives `node` its share for another lease. `at` is the time of the store that keeps the ledger, which must not go
-    /// back. A node too many gets nothing.
+    /// Renews the lease of `node` and returns its share. `at` is the time of the store that keeps the ledger, which
+    /// must not go back. A node beyond [`SHARERS_MAX`] gets a share of 0.
     pub fn renew(&mut self, node: u64, demand_milli: u64, terms: &ShareTerms, at: Wall) -> Grant {
         let lease = terms.lease();
         self.leases.retain(|held| held.until > at || held.node == node);
@@ -136,7 +136,7 @@ impl ShareLedger {
         Grant { share_milli, lease }
     }
 
-    /// Gives a node's share back: it is leaving.
+    /// Releases the share of a node that is leaving.
     pub fn release(&mut self, node: u64) {
         self.leases.retain(|held| held.node != node);
     }
@@ -147,20 +147,20 @@ impl ShareLedger {
         self.leases.len()
     }
 
-    /// The sum of all shares that hold at `at`, in thousandths of a call per second.
+    /// The sum of the shares that are unexpired at `at`, in thousandths of a call per second.
     #[must_use]
     pub fn leased_milli(&self, at: Wall) -> u64 {
         self.sum(|held| held.until > at)
     }
 
-    /// The sum of some shares. What was stored may be anything, so it stops at the end of all numbers.
+    /// The sum of the selected shares; saturating, because stored values may be anything.
     fn sum(&self, of: impl Fn(&Lease) -> bool) -> u64 {
         let shares = self.leases.iter().filter(|held| of(held)).map(|held| held.share_milli);
         shares.fold(0, u64::saturating_add)
     }
 
-    /// What is fair for a demand among all: every node gets what it asks for up to a level at which the limit is used up;
-    /// what no node asks for is split evenly, for nodes that grow before the next renewal.
+    /// The max-min fair share for a demand: every node gets its demand up to the level at which the limit is used up.
+    /// Spare capacity is split evenly, for nodes that grow before the next renewal.
     fn fair(&self, demand_milli: u64, rate: u64) -> u64 {
         let mut demands: Vec<u64> = self.leases.iter().map(|held| held.demand_milli).collect();
         demands.sort_unstable();
@@ -185,10 +185,10 @@ impl ShareLedger {
         words.flat_map(u64::to_be_bytes).collect()
     }
 
-    /// The ledger of stored bytes; no bytes are an empty one.
+    /// Decodes a stored ledger; an empty slice is an empty ledger.
     ///
     /// # Errors
-    /// [`LedgerDamaged`] when these bytes are none.
+    /// [`LedgerDamaged`] if the bytes are not a valid ledger.
     pub fn decode(bytes: &[u8]) -> Result<Self, LedgerDamaged> {
         let (leases, rest) = bytes.as_chunks::<LEASE_BYTES>();
         if !rest.is_empty() || leases.len() > SHARERS_MAX {
@@ -204,20 +204,20 @@ impl ShareLedger {
     }
 }
 
-/// What holds for a node whose lease is over and cannot be renewed.
+/// The limit of a node whose lease has expired and cannot be renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnLoss {
-    /// Its last share, for as long as it takes.
+    /// Its last share, until a renewal succeeds.
     LastShare,
     /// The limit divided by this many nodes.
     Even(u32),
     /// No limit.
     Open,
-    /// Nothing is admitted.
+    /// No call is admitted.
     Closed,
 }
 
-/// A node's part of a limit: its share, and what it needs.
+/// One node's side of a distributed limit: its leased share and its measured demand.
 ///
 /// ```
 /// use outrigger_kernel::{Mono, Wall};
@@ -238,14 +238,14 @@ pub struct ShareHolder {
     terms: ShareTerms,
     on_loss: OnLoss,
     bucket: TokenBucket,
-    /// What was asked for since the last renewal.
-    asked: AtomicU64,
-    /// When what holds now ends, and the next renewal is due; 0 before the first.
+    /// The cost of the calls requested since the last renewal.
+    requested: AtomicU64,
+    /// When the current lease ends; 0 before the first.
     until: AtomicU64,
     held: Mutex<HeldShare>,
 }
 
-/// A holder equals itself and no other: what it knows is not data, and two that know the same are still two shares.
+/// Equality is identity: two holders with the same state are still two shares.
 impl PartialEq for ShareHolder {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
@@ -262,24 +262,24 @@ struct HeldShare {
 }
 
 impl ShareHolder {
-    /// Without a share.
+    /// A holder without a share.
     #[must_use]
     pub fn new(terms: ShareTerms, on_loss: OnLoss) -> Self {
-        // Never asked while the share is 0.
+        // A placeholder quota, until the first share is granted.
         let bucket = TokenBucket::new(Quota::new(1, Duration::from_secs(1)));
         Self {
             terms,
             on_loss,
             bucket,
-            asked: AtomicU64::new(0),
+            requested: AtomicU64::new(0),
             until: AtomicU64::new(0),
             held: Mutex::default(),
         }
     }
 
-    /// Whether a call worth `cost` ordinary ones may be made by this node.
+    /// Decides whether this node may make a call of weight `cost`.
     pub fn decide(&self, cost: u32, now: Mono) -> Decision {
-        self.asked.fetch_add(cost.into(), Relaxed);
+        self.requested.fetch_add(cost.into(), Relaxed);
         if now.0 >= self.until.load(Relaxed) {
             let mut held = self.held();
             if let Some(decision) = self.after_lease(&mut held, now) {
@@ -287,20 +287,20 @@ impl ShareHolder {
             }
         }
         let mut decision = self.bucket.take(cost, now);
-        // However small the share, the next one may be another.
+        // The next lease may bring a larger share, so suggest no longer delay than one lease.
         decision.retry_after = decision.retry_after.map(|wait| wait.min(self.terms.lease()));
         decision
     }
 
-    /// What holds once the lease is over; `None` for what the bucket says.
+    /// The decision after the lease has expired; `None` if the bucket decides.
     fn after_lease(&self, held: &mut HeldShare, now: Mono) -> Option<Decision> {
         let known = held.counted_from.is_some() && held.share_milli > 0;
         let even = match self.on_loss {
-            OnLoss::Open => return Some(self.flat(true)),
+            OnLoss::Open => return Some(self.fixed_decision(true)),
             OnLoss::LastShare if known => return None,
             OnLoss::Even(nodes) => self.terms.rate_milli / u64::from(nodes.max(1)),
             // Nothing to fall back on: the first share is still to come.
-            OnLoss::LastShare | OnLoss::Closed => return Some(self.flat(false)),
+            OnLoss::LastShare | OnLoss::Closed => return Some(self.fixed_decision(false)),
         };
         if !held.lost {
             held.lost = true;
@@ -309,7 +309,7 @@ impl ShareHolder {
         None
     }
 
-    fn flat(&self, allowed: bool) -> Decision {
+    fn fixed_decision(&self, allowed: bool) -> Decision {
         let wait = self.terms.lease() / 2;
         Decision {
             allowed,
@@ -321,21 +321,21 @@ impl ShareHolder {
         }
     }
 
-    /// What it was made with.
+    /// The holder's settings.
     #[must_use]
     pub fn terms(&self) -> &ShareTerms {
         &self.terms
     }
 
-    /// How long to wait at `now` before [`ShareHolder::renewal`] has something to say.
+    /// The time from `now` until [`ShareHolder::renewal`] returns a demand.
     #[must_use]
     pub fn due_in(&self, now: Mono) -> Duration {
         let held = self.held();
         held.counted_from.map_or(Duration::ZERO, |_| held.renew_at.since(now))
     }
 
-    /// The demand to renew the lease with, in thousandths of a call per second, if it is time to ask. Time comes every
-    /// half lease; while an answer is outstanding, again after a quarter.
+    /// The demand to renew the lease with, in thousandths of a call per second, if a renewal is due: every half lease,
+    /// and again after a quarter while a response is outstanding.
     pub fn renewal(&self, now: Mono) -> Option<u64> {
         let mut held = self.held();
         if held.counted_from.is_some() && now < held.renew_at {
@@ -343,7 +343,7 @@ impl ShareHolder {
         }
         let lease = self.terms.lease();
         let Some(from) = held.counted_from else {
-            // The first time nothing is known: ask for everything, and be given what is left.
+            // The demand is unknown at first: ask for the whole limit and get the unleased part.
             held.counted_from = Some(now);
             held.renew_at = now.plus(lease / 4);
             held.demand_milli = self.terms.rate_milli;
@@ -352,21 +352,21 @@ impl ShareHolder {
         held.renew_at = now.plus(lease / 4);
         let counted_ns = u64::try_from(now.since(from).as_nanos()).unwrap_or(u64::MAX);
         if counted_ns >= u64::try_from((lease / 4).as_nanos()).unwrap_or(u64::MAX) {
-            let asked = self.asked.swap(0, Relaxed);
+            let requested = self.requested.swap(0, Relaxed);
             held.counted_from = Some(now);
-            let milli = u128::from(asked) * 1_000_000_000_000 / u128::from(counted_ns.max(1));
+            let milli = u128::from(requested) * 1_000_000_000_000 / u128::from(counted_ns.max(1));
             let quarter_more = milli + milli / 4;
             held.demand_milli = u64::try_from(quarter_more).unwrap_or(u64::MAX);
         }
         Some(held.demand_milli)
     }
 
-    /// The share that was asked for at `asked_at` has come.
+    /// Applies a grant that was requested at `asked_at`.
     pub fn granted(&self, grant: Grant, asked_at: Mono, now: Mono) {
         let mut held = self.held();
         held.share_milli = grant.share_milli;
         held.lost = false;
-        // Without a share nothing can be admitted, and the others give theirs up one by one.
+        // Renew sooner without a share: no call is admitted until the other nodes release capacity, one by one.
         let pause = if grant.share_milli == 0 { grant.lease / 8 } else { grant.lease / 2 };
         held.renew_at = asked_at.plus(pause);
         self.bucket.retune(self.quota(grant.share_milli), now);
@@ -379,11 +379,11 @@ impl ShareHolder {
         self.held().share_milli
     }
 
-    /// The bucket's shape for a share: its rate, and `burst` of it at once, but at least one call. No share at all is a
-    /// call in a quarter of an hour.
+    /// The bucket's quota for a share: its rate, with `burst` of it at once but at least one call. A share of 0 allows
+    /// one call per 1000 s.
     fn quota(&self, share_milli: u64) -> Quota {
         let share = share_milli.max(1);
-        // So many calls in so long that neither is rounded away.
+        // Choose the period so that the number of calls is not rounded to zero.
         let (calls, per) = if share >= 1_000_000 {
             (u32::try_from(share / 1_000).unwrap_or(u32::MAX), Duration::from_secs(1))
         } else {

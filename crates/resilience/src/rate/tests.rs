@@ -42,7 +42,7 @@ fn gcra_admits_its_rate_over_every_interval_and_in_the_long_run() {
 }
 
 #[test]
-fn waiting_as_long_as_told_is_enough_and_no_less_is() {
+fn retry_after_is_exactly_long_enough() {
     for algorithm in [Algorithm::Gcra, Algorithm::SlidingWindow] {
         let limiter = RateLimiter::new(algorithm, Quota::new(10, SECOND));
         let mut now = 123_456_789;
@@ -65,7 +65,7 @@ fn waiting_as_long_as_told_is_enough_and_no_less_is() {
 }
 
 #[test]
-fn a_refusal_costs_nothing_and_what_can_never_be_says_so() {
+fn a_refusal_costs_nothing_and_an_impossible_cost_has_no_retry_after() {
     for algorithm in [Algorithm::Gcra, Algorithm::SlidingWindow] {
         let limiter = RateLimiter::new(algorithm, Quota::new(5, SECOND));
         let never = limiter.decide(6, at(0));
@@ -138,7 +138,7 @@ fn a_million_keys_stay_within_their_slots() {
 }
 
 #[test]
-fn the_keys_it_was_made_for_are_remembered() {
+fn keys_up_to_the_capacity_are_remembered() {
     let quota = Quota::new(2, Duration::from_secs(60));
     let limiter = KeyedRateLimiter::new(Algorithm::Gcra, quota, 10_000, 3);
     let names: Vec<String> = (0..10_000).map(|n| format!("user-{n}")).collect();
@@ -151,7 +151,7 @@ fn the_keys_it_was_made_for_are_remembered() {
     assert!(wrong < 300, "{wrong} of 30000");
     limiter.refund(&["user-7"], 1, at(3));
     assert!(limiter.decide(&["user-7"], 1, at(3)).allowed);
-    // An hour later all slots are free, and nothing had to be tidied up.
+    // An hour later all slots are free, without any cleanup.
     let before = limiter.forgotten();
     for n in 0..5_000 {
         assert!(limiter.decide(&[&format!("other-{n}")], 1, at(3_600_000)).allowed);
@@ -167,7 +167,7 @@ fn parts_of_a_key_do_not_run_together() {
     }
 }
 
-/// Nodes that share a limit; the ledger answers 5 ms after it was asked, unless it is away.
+/// Nodes that share a limit; the ledger responds after 5 ms, unless it is unreachable.
 struct Cluster {
     terms: ShareTerms,
     ledger: ShareLedger,
@@ -182,7 +182,8 @@ impl Cluster {
         Self { terms, ledger: ShareLedger::default(), holders, admitted: Vec::new() }
     }
 
-    /// Runs for some milliseconds; `load(node)` calls a millisecond arrive at each node, `reaches(node)` the ledger.
+    /// Runs for `ms` milliseconds. `load(node)` is the node's calls per millisecond; `reaches(node)` is whether it
+    /// reaches the ledger.
     fn run(&mut self, ms: u64, load: impl Fn(usize) -> u32, reaches: impl Fn(usize) -> bool) {
         for _ in 0..ms {
             let now_ms = self.admitted.len() as u64;
@@ -246,7 +247,7 @@ fn without_the_ledger_the_last_shares_hold() {
 }
 
 #[test]
-fn cut_in_two_it_stays_below_twice_the_limit() {
+fn a_partitioned_cluster_stays_below_twice_the_limit() {
     let mut cluster = Cluster::new(10, OnLoss::LastShare);
     cluster.run(5_000, |_| 2, |_| true);
     cluster.run(20_000, |_| 2, |node| node < 5);
@@ -259,7 +260,7 @@ fn cut_in_two_it_stays_below_twice_the_limit() {
 }
 
 #[test]
-fn a_node_too_many_gets_nothing_and_damage_is_seen() {
+fn nodes_are_limited_and_a_damaged_ledger_is_rejected() {
     let terms = ShareTerms::per_second(1);
     let mut ledger = ShareLedger::default();
     for node in 0..2_000 {
@@ -273,7 +274,7 @@ fn a_node_too_many_gets_nothing_and_damage_is_seen() {
 }
 
 #[test]
-fn what_was_stored_may_be_anything() {
+fn extreme_stored_values_do_not_overflow() {
     let mut ledger = ShareLedger::decode(&[0xff; 3 * 32]).unwrap();
     assert_eq!(ledger.leased_milli(Wall(0)), u64::MAX);
     let terms = ShareTerms::per_second(10);
@@ -298,7 +299,7 @@ proptest! {
     }
 
     #[test]
-    fn odd_quotas_do_no_harm(calls: u32, per_ns: u64, burst: u32, steps in proptest::collection::vec((any::<u64>(), any::<u32>()), 0..50)) {
+    fn arbitrary_quotas_do_not_panic(calls: u32, per_ns: u64, burst: u32, steps in proptest::collection::vec((any::<u64>(), any::<u32>()), 0..50)) {
         let quota = Quota::new(calls, Duration::from_nanos(per_ns)).with_burst(burst);
         let bucket = TokenBucket::new(quota);
         for algorithm in [Algorithm::Gcra, Algorithm::SlidingWindow] {

@@ -4,10 +4,10 @@ use super::{Decision, Quota};
 use outrigger_kernel::Mono;
 use std::time::Duration;
 
-/// What is remembered of one key. Two words, so that it fits beside GCRA's one in a table.
+/// The counters of one key. Two words, so that they fit into the same table slot as GCRA's state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counters {
-    /// Which window `now` counts, from 1.
+    /// The number of the window that `now` counts, from 1.
     index: u64,
     before: u32,
     now: u32,
@@ -15,7 +15,7 @@ pub(super) struct Counters {
 
 impl Counters {
     pub(super) fn from_words(index: u64, counts: u64) -> Self {
-        // Two halves of a word, neither of which is cut.
+        // Each half of the word fits into a `u32`.
         let before = u32::try_from(counts >> 32).unwrap_or_default();
         let now = u32::try_from(counts & u64::from(u32::MAX)).unwrap_or_default();
         Self { index, before, now }
@@ -26,11 +26,11 @@ impl Counters {
     }
 
     pub(super) fn decide(&mut self, quota: Quota, cost: u32, now: Mono) -> Decision {
-        let passed = self.turn(quota, now);
+        let passed = self.advance(quota, now);
         let limit = u64::from(quota.calls());
         let cost = u64::from(cost);
-        let in_sight = self.in_sight(quota, passed);
-        let used = in_sight + u64::from(self.now);
+        let weighted_previous = self.weighted_previous(quota, passed);
+        let used = weighted_previous + u64::from(self.now);
         let allowed = used + cost <= limit;
         if allowed {
             self.now = self.now.saturating_add(u32::try_from(cost).unwrap_or(u32::MAX));
@@ -57,14 +57,15 @@ impl Counters {
         self.now = self.now.saturating_sub(cost);
     }
 
-    /// How many calls are still held against the key, in thousandths; what is least is forgotten first.
+    /// The key's usage in thousandths of its quota; the key with the least is evicted first.
     pub(super) fn debt(mut self, quota: Quota, now: Mono) -> u64 {
-        let passed = self.turn(quota, now);
-        (self.in_sight(quota, passed) + u64::from(self.now)) * 1_000 / u64::from(quota.calls())
+        let passed = self.advance(quota, now);
+        (self.weighted_previous(quota, passed) + u64::from(self.now)) * 1_000
+            / u64::from(quota.calls())
     }
 
-    /// Moves on to the window of `now`; how much of it has passed.
-    fn turn(&mut self, quota: Quota, now: Mono) -> u64 {
+    /// Advances to the window of `now`, and returns the nanoseconds that have passed in it.
+    fn advance(&mut self, quota: Quota, now: Mono) -> u64 {
         let index = now.0 / quota.per_ns + 1;
         if index > self.index {
             let follows = index == self.index + 1;
@@ -73,11 +74,11 @@ impl Counters {
         now.0 % quota.per_ns
     }
 
-    fn in_sight(&self, quota: Quota, passed: u64) -> u64 {
+    fn weighted_previous(&self, quota: Quota, passed: u64) -> u64 {
         share(self.before, quota.per_ns - passed, quota.per_ns)
     }
 
-    /// How long until no more than `room` is in sight.
+    /// The nanoseconds until the weighted count has fallen to `room`.
     fn wait(&self, quota: Quota, room: u64, passed: u64) -> u64 {
         let fades = |counted: u32, room: u64| {
             // counted * (1 - x) <= room, rounded up to be on the safe side

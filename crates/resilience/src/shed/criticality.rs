@@ -1,15 +1,16 @@
 //! Criticality and cohort of a call, by which load shedding ranks it.
 //!
-//! Four classes, as in the site reliability handbook of Google: what must always work, what users wait for, what may fail
-//! now and then, what may fail for hours. Inside a class every user belongs to one of 128 *cohorts*; a cohort is kept or
-//! shed as a whole, at every hop alike, because a page that needs four calls is only served if all four are. Four calls
-//! that are each kept with probability one half leave 6 % of the pages; one cohort in two leaves 50 %.
+//! Four classes, as in the site reliability handbook of Google: calls that must always work, that users wait for, that
+//! may fail now and then, and that may fail for hours. Inside a class every user belongs to one of 128 *cohorts*; a
+//! cohort is kept or shed as a whole, at every hop alike, because a page that needs four calls is only served if all
+//! four are. Four calls that are each kept with probability one half leave 6 % of the pages; one cohort in two leaves
+//! 50 %.
 //!
-//! Class and cohort together are a [`Rank`]: one number, the higher the more worth keeping.
+//! Class and cohort together are a [`Rank`]: one number, and lower ranks are shed first.
 
 use std::fmt;
 
-/// How much a call matters. The order is the order of worth.
+/// The importance of a call, ordered from least to most important.
 ///
 /// ```
 /// use outrigger_resilience::Criticality;
@@ -23,25 +24,25 @@ pub enum Criticality {
     Sheddable,
     /// May fail for minutes: work that will be tried again by itself.
     SheddablePlus,
-    /// A user waits for it. What is said of a call that says nothing.
+    /// A user waits for the call. The default.
     #[default]
     Critical,
-    /// Failing it is an incident of its own: payments, logins. Plan capacity for all of it.
+    /// A failure is an incident of its own: payments, logins. Plan capacity for all such calls.
     CriticalPlus,
 }
 
 impl Criticality {
-    /// How many there are.
+    /// The number of criticalities.
     pub const COUNT: usize = 4;
 
-    /// All of them, the least worth first.
+    /// All criticalities, the lowest first.
     pub const ALL: [Self; Self::COUNT] =
         [Self::Sheddable, Self::SheddablePlus, Self::Critical, Self::CriticalPlus];
 
-    /// The one called `word`, in the spelling of [`Criticality::as_str`].
+    /// Parses a name in the spelling of [`Criticality::as_str`], ignoring case.
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.as_str().eq_ignore_ascii_case(word))
+        Self::ALL.into_iter().find(|criticality| criticality.as_str().eq_ignore_ascii_case(word))
     }
 
     /// Its name in headers and settings.
@@ -68,7 +69,7 @@ impl fmt::Display for Criticality {
     }
 }
 
-/// Class and cohort as one number; of two calls the one of higher rank is kept.
+/// Class and cohort as one number; of two calls the one with the higher rank is kept.
 ///
 /// ```
 /// use outrigger_resilience::{Criticality, Rank};
@@ -92,8 +93,8 @@ impl Rank {
         Self(((criticality as u16) << 7) | (cohort & 127) as u16)
     }
 
-    /// The rank of a caller known by these bytes: the same caller is in the same cohort at every hop that has the same
-    /// `seed`. A seed that changes by the hour leaves no caller unlucky for long.
+    /// The rank of a caller identified by these bytes: the same caller is in the same cohort at every hop that has the
+    /// same `seed`. With a seed that changes hourly, no caller stays in a low cohort for long.
     #[must_use]
     pub fn of(criticality: Criticality, seed: u64, caller: &[u8]) -> Self {
         // Seven bits.
@@ -115,7 +116,7 @@ impl Rank {
 }
 
 impl Default for Rank {
-    /// What is said of a call that says nothing: critical, in the middle of its class.
+    /// Critical, in the middle cohort.
     fn default() -> Self {
         Self::new(Criticality::Critical, 64)
     }
@@ -127,10 +128,10 @@ mod tests {
 
     #[test]
     fn names_round_trip() {
-        for one in Criticality::ALL {
-            assert_eq!(Criticality::parse(one.as_str()), Some(one));
-            assert_eq!(Criticality::ALL[one.index()], one);
-            assert_eq!(Rank::new(one, 127).criticality(), one);
+        for criticality in Criticality::ALL {
+            assert_eq!(Criticality::parse(criticality.as_str()), Some(criticality));
+            assert_eq!(Criticality::ALL[criticality.index()], criticality);
+            assert_eq!(Rank::new(criticality, 127).criticality(), criticality);
         }
         assert_eq!(Criticality::parse("urgent"), None);
     }

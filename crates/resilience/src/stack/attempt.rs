@@ -9,23 +9,23 @@ use crate::{
 use outrigger_kernel::{Deadline, Mono};
 use std::time::Duration;
 
-/// An attempt with everything it holds while it is under way. Dropped before it is settled, it was cancelled, which is
-/// recorded.
+/// An attempt with everything it holds while in flight. If it is dropped before it is settled, it is recorded as
+/// cancelled.
 ///
-/// It is filled where it lies: moving it would take longer than all that is decided about a call.
+/// It is initialised in place: moving it would take longer than all decisions about a call.
 pub(super) struct RunningAttempt<'a, T: Target> {
     stack: Stack<'a>,
     rank: Rank,
     permit: HeldPermit<'a>,
     pass: Option<Pass<'a>>,
     watched: Option<BreakerWatch<'a>>,
-    /// Its part of the budget, unless it is the first one.
+    /// The attempt's withdrawals from the common and the hedge budget; none for a first attempt.
     extra: [Option<Extra<'a>>; 2],
-    /// Where it goes; `None` before it has begun, and once it is settled.
+    /// The attempt's endpoint; `None` before it has begun, and once it is settled.
     endpoint: Option<T::Place>,
     attempt: Attempt,
     started: Mono,
-    /// Whether there is time left after it.
+    /// Whether the attempt's deadline is earlier than the call's.
     more_time: bool,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct RunningAttempt<'a, T: Target> {
 pub(super) enum HeldPermit<'a> {
     None,
     Owned(BulkheadPermit),
-    /// The permit of a hedge, whose latency says nothing about how many the target manages.
+    /// The permit of a hedge, whose latency says nothing about the target's capacity.
     Borrowed {
         _permit: BulkheadPermitRef<'a>,
     },
@@ -46,14 +46,14 @@ pub(super) enum AttemptEnd {
     Report(Report),
     /// At its timeout, or the deadline.
     TimedOut,
-    /// Another one was answered first.
+    /// The other attempt responded first.
     Superseded,
-    /// The caller went away.
+    /// The caller cancelled the call.
     Cancelled,
 }
 
 impl<'a, T: Target> RunningAttempt<'a, T> {
-    /// Nothing yet.
+    /// An attempt that has not begun.
     #[inline]
     pub(super) fn new(stack: Stack<'a>, rank: Rank) -> Self {
         Self {
@@ -70,24 +70,24 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
         }
     }
 
-    /// What it is and where it goes, while it is under way.
+    /// The attempt and its endpoint, while it is in flight.
     #[inline]
-    pub(super) fn under_way(&self) -> Option<(Attempt, &T::Place)> {
+    pub(super) fn in_flight(&self) -> Option<(Attempt, &T::Place)> {
         self.endpoint.as_ref().map(|endpoint| (self.attempt, endpoint))
     }
 
-    /// Stores the permit that it has queued for.
+    /// Stores the permit that the attempt has queued for.
     pub(super) fn set_permit(&mut self, permit: BulkheadPermit) {
         self.permit = HeldPermit::Owned(permit);
     }
 
-    /// When it began.
+    /// When the attempt began.
     #[inline]
     pub(super) fn began(&self) -> Mono {
         self.started
     }
 
-    /// When it is given up.
+    /// When the attempt times out.
     #[inline]
     pub(super) fn deadline(&self) -> Mono {
         self.attempt.deadline.0
@@ -103,16 +103,16 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
             _ => None,
         };
         if let Some(pass) = self.pass.take() {
-            tell_breaker(pass, policy, end, verdict, now);
+            report_to_breaker(pass, policy, end, verdict, now);
         }
-        // Which of several gave an answer that all would have given is no matter.
+        // A status that any endpoint would have returned does not count against this one.
         let health = match end {
             AttemptEnd::Report(Report {
                 class: class @ (Class::Http(_) | Class::Grpc(_)), ..
             }) => Some(!class.is_trouble()),
             _ => verdict,
         };
-        tell_endpoint::<T>(endpoint, end, (health, self.attempt.hedge), now);
+        report_to_endpoint::<T>(endpoint, end, (health, self.attempt.hedge), now);
         let accepted = match end {
             AttemptEnd::Report(report) => Some(!report.overloaded()),
             AttemptEnd::TimedOut => Some(true),
@@ -164,13 +164,17 @@ impl<'a, T: Target> CallState<'a, T> {
         let left = self.context.deadline.remaining(now);
         let usual = state.latencies().and_then(|latencies| latencies.usual(now));
         if left.is_zero() || usual.is_some_and(|usual| left < usual) {
-            self.stack.tell(if left.is_zero() { reason::DEADLINE } else { reason::HOPELESS });
+            self.stack.report_decision(if left.is_zero() {
+                reason::DEADLINE
+            } else {
+                reason::HOPELESS
+            });
             return Err(GaveUp::DeadlinePassed { attempts: self.attempts.made() });
         }
         let Some(bulkhead) = state.bulkhead() else { return Ok(None) };
         // Do not queue for a permit while the breaker would refuse the call.
         if let Some(Err(open)) = state.breaker().map(|breaker| breaker.peek(now)) {
-            self.stack.tell(reason::BREAKER_OPEN);
+            self.stack.report_decision(reason::BREAKER_OPEN);
             return Err(open.into());
         }
         let deadline = Some(self.context.deadline);
@@ -192,11 +196,11 @@ impl<'a, T: Target> CallState<'a, T> {
             Why::TooLate => reason::BULKHEAD_TOO_LATE,
             Why::Shed => reason::BULKHEAD_SHED,
         };
-        self.stack.tell(reason);
+        self.stack.report_decision(reason);
         GaveUp::NotAdmitted { reason, retry_after: Some(retry_after) }
     }
 
-    /// Gets what the next attempt needs beside its permit.
+    /// Begins the next attempt, which has its bulkhead permit: asks the breaker and picks an endpoint.
     #[inline]
     pub(super) fn begin(
         &mut self,
@@ -207,10 +211,11 @@ impl<'a, T: Target> CallState<'a, T> {
         held.watched = self.stack.watched(now);
         if let Some(breaker) = state.breaker() {
             let pass = breaker.enter(now);
-            held.pass = Some(pass.inspect_err(|_| self.stack.tell(reason::BREAKER_OPEN))?);
+            held.pass =
+                Some(pass.inspect_err(|_| self.stack.report_decision(reason::BREAKER_OPEN))?);
         }
         let Some(endpoint) = self.target.pick(self.attempts.tried(), now, world) else {
-            self.stack.tell(reason::NO_ENDPOINT);
+            self.stack.report_decision(reason::NO_ENDPOINT);
             return Err(GaveUp::NotAdmitted { reason: reason::NO_ENDPOINT, retry_after: None });
         };
         let left = self.attempts.left(policy.retry.as_ref());
@@ -235,17 +240,17 @@ impl<'a, T: Target> CallState<'a, T> {
         }
     }
 
-    /// The hedge of an attempt, if there is capacity for it at once.
+    /// Begins the hedge of an attempt, if there is capacity for it at once.
     pub(super) fn begin_hedge(&mut self, now: Mono) -> Option<RunningAttempt<'a, T>> {
         let Stack { world, state, .. } = self.stack;
-        let no_capacity = |stack: &Stack<'_>| stack.tell(reason::HEDGE_NO_PLACE);
+        let no_capacity = |stack: &Stack<'_>| stack.report_decision(reason::HEDGE_NO_PLACE);
         let closed = |breaker: &crate::Breaker| breaker.status(now).phase == Phase::Closed;
         if !state.breaker().is_none_or(closed) {
             no_capacity(&self.stack);
             return None;
         }
         let Ok(extra) = self.pay_for_hedge(now) else {
-            self.stack.tell(reason::HEDGE_BUDGET);
+            self.stack.report_decision(reason::HEDGE_BUDGET);
             return None;
         };
         let watched = self.stack.watched(now);
@@ -267,7 +272,7 @@ impl<'a, T: Target> CallState<'a, T> {
             return None;
         };
         let number = self.attempts.begin_hedge();
-        self.stack.tell(reason::HEDGE);
+        self.stack.report_decision(reason::HEDGE);
         let mut held = RunningAttempt::new(self.stack, self.rank);
         (held.watched, held.pass, held.permit, held.extra) = (watched, pass, permit, extra);
         self.mark_running(
@@ -279,7 +284,7 @@ impl<'a, T: Target> CallState<'a, T> {
         Some(held)
     }
 
-    /// From now on an attempt is under way.
+    /// Marks an attempt as in flight.
     #[inline]
     fn mark_running(
         &mut self,
@@ -295,7 +300,7 @@ impl<'a, T: Target> CallState<'a, T> {
         (held.endpoint, held.attempt, held.started) = (Some(endpoint), attempt, now);
     }
 
-    /// A token of the hedges' own budget and one of the common one.
+    /// Withdraws a token from the hedges' own budget and one from the common budget.
     fn pay_for_hedge(&self, now: Mono) -> Result<[Option<Extra<'a>>; 2], crate::Spent> {
         let state = self.stack.state;
         let own = state.hedges().map(|hedges| hedges.withdraw(now)).transpose()?;
@@ -308,7 +313,7 @@ impl<'a, T: Target> CallState<'a, T> {
         }
     }
 
-    /// Gives back what was paid for an attempt that is not made.
+    /// Refunds the tokens of an attempt that is not made.
     pub(super) fn put_back(&self, [common, own]: [Option<Extra<'a>>; 2]) {
         let state = self.stack.state;
         if let Some((budget, extra)) = state.budget().zip(common) {
@@ -319,7 +324,7 @@ impl<'a, T: Target> CallState<'a, T> {
         }
     }
 
-    /// How long the next attempt may take, when there can be `count` more.
+    /// The timeout and deadline of the next attempt, with `count` attempts left.
     #[inline]
     fn limits(&self, count: u32, now: Mono) -> Attempt {
         let Stack { policy, state, .. } = self.stack;
@@ -334,13 +339,13 @@ impl<'a, T: Target> CallState<'a, T> {
     }
 }
 
-/// Whether the target did well; `None` if that is unknown.
+/// Whether the target succeeded; `None` if that is unknown.
 #[inline]
 fn verdict(policy: &Policy, class: Class) -> Option<bool> {
     match class {
         Class::Success => Some(true),
         Class::Failure | Class::Permanent => Some(false),
-        // A status that the user does not count among the failures is an answer like any other.
+        // A status that the policy does not count as a failure is a success.
         Class::Http(_) | Class::Grpc(_) => Some(match (&policy.retry, &policy.breaker) {
             (Some(retry), _) => !retry.matching.has(class),
             (None, Some(breaker)) if !matches!(breaker.trip, Trip::Rates(_)) => false,
@@ -350,7 +355,7 @@ fn verdict(policy: &Policy, class: Class) -> Option<bool> {
     }
 }
 
-fn tell_breaker(
+fn report_to_breaker(
     pass: Pass<'_>,
     policy: &Policy,
     end: AttemptEnd,
@@ -359,7 +364,7 @@ fn tell_breaker(
 ) {
     match (end, verdict) {
         (_, Some(true)) => pass.report(Outcome::Success, now),
-        // The end of the call tells (`CallState::record_unreachable`).
+        // Recorded at the end of the call (`CallState::record_unreachable`).
         (AttemptEnd::Report(report), _) if report.was_unreachable() => drop(pass),
         (AttemptEnd::Report(report), Some(false)) => {
             let retry_after = report.retry_after();
@@ -373,10 +378,10 @@ fn tell_breaker(
                 now,
             );
         }
-        // Given back.
+        // Release the permit without an outcome.
         (AttemptEnd::Report(_), None) => drop(pass),
         (AttemptEnd::TimedOut, _) => pass.report(Outcome::FAILURE, now),
-        // Without a deadline of its own a policy learns of a target that hangs only by its callers leaving.
+        // A policy without its own deadline learns of a hanging target only through cancelled calls.
         (AttemptEnd::Cancelled, _) if policy.restraint.is_none() => {
             pass.report(Outcome::FAILURE, now)
         }
@@ -384,7 +389,7 @@ fn tell_breaker(
     }
 }
 
-/// What the number of permits is found by.
+/// The outcome of an attempt as the adaptive concurrency limit counts it.
 fn ended(end: AttemptEnd, verdict: Option<bool>) -> Ended {
     match (end, verdict) {
         (_, Some(true)) => Ended::Answered,
@@ -395,10 +400,10 @@ fn ended(end: AttemptEnd, verdict: Option<bool>) -> Ended {
 }
 
 #[inline]
-fn tell_endpoint<T: Target>(
+fn report_to_endpoint<T: Target>(
     endpoint: T::Place,
     end: AttemptEnd,
-    (verdict, is_copy): (Option<bool>, bool),
+    (verdict, is_hedge): (Option<bool>, bool),
     now: Mono,
 ) {
     match (end, verdict) {
@@ -409,7 +414,7 @@ fn tell_endpoint<T: Target>(
         (AttemptEnd::Report(_), Some(false)) | (AttemptEnd::TimedOut, _) => {
             T::ended(endpoint, Verdict::Failure, now);
         }
-        (AttemptEnd::Superseded, _) if !is_copy => T::overtaken(endpoint, now),
+        (AttemptEnd::Superseded, _) if !is_hedge => T::overtaken(endpoint, now),
         (AttemptEnd::Report(_), None) | (AttemptEnd::Superseded | AttemptEnd::Cancelled, _) => {
             T::cancelled(endpoint, now)
         }

@@ -1,19 +1,19 @@
 //! The state machine of one call in the policy stack: attempts, and the waits between them.
 //!
 //! ```text
-//!   set out --> a permit is free? --no--> QUEUES --admitted--+
+//!   begin ----> a permit is free? --no--> QUEUED --admitted--+
 //!      ^              | yes                              |
 //!      |              v                                  |
-//!      |            RUNS  <------------------------------+
-//!      |              | all attempts under way have ended
-//!      |              +--> answered, or nothing left to try: handed back
+//!      |           RUNNING <-----------------------------+
+//!      |              | all attempts in flight have ended
+//!      |              +--> succeeded, or no retry left: return
 //!      |              v
-//!      +------------ RESTS until the next attempt
+//!      +------------ BACKOFF until the next attempt
 //! ```
 //!
-//! It lies on the stack of the task that polls the call for the first time, where an attempt that is answered at once ends
-//! it. Only a call that has to wait takes it along, on the heap; its future is as small as the future of its first attempt
-//! allows.
+//! The machine lives on the stack of the task that first polls the call, and ends there if the attempt completes at
+//! once. Only a call that has to wait moves it to the heap, so the call's future is hardly larger than that of its
+//! first attempt.
 
 use super::{
     CallState, Called, Stack, Target,
@@ -28,15 +28,15 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// A call under way. The future of its first attempt, which must not move, lies elsewhere.
+/// A call in progress. The future of its first attempt is pinned and stored elsewhere.
 pub(super) struct Call<'a, T: Target, O, Fut> {
     pub(super) call_state: CallState<'a, T>,
     stage: Stage,
-    /// What the first or repeated attempt holds.
+    /// The first attempt or the current retry.
     pub(super) held: RunningAttempt<'a, T>,
-    /// A hedge.
+    /// The hedge, if one is in flight.
     pub(super) second: Option<Box<Hedged<'a, T, Fut>>>,
-    /// What the last attempt that ended with an outcome left behind.
+    /// The outcome of the last attempt that had one.
     pub(super) outcome: Option<O>,
 }
 
@@ -47,15 +47,15 @@ pub(super) struct Hedged<'a, T: Target, Fut> {
 
 /// What a call waits for.
 enum Stage {
-    Queues(Waiter),
-    Runs,
-    Rests(Mono),
+    Queued(Waiter),
+    Running,
+    Backoff(Mono),
 }
 
-/// What follows when no attempt is under way any more.
+/// The next step when no attempt is in flight any more.
 enum Next {
-    Again(Mono),
-    /// Nothing, and why, if there could have been another attempt.
+    Retry(Mono),
+    /// The call is over, with the reason why there is no retry, if a retry was possible.
     Done {
         failed: bool,
         why: Option<&'static str>,
@@ -69,14 +69,14 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         let rank = context.rank();
         Self {
             call_state: CallState::new(stack, context, rank, target),
-            stage: Stage::Runs,
+            stage: Stage::Running,
             held: RunningAttempt::new(stack, rank),
             second: None,
             outcome: None,
         }
     }
 
-    /// Asks whether the call may be made, and begins its first attempt.
+    /// Admits the call and begins its first attempt.
     #[inline]
     pub(super) fn start(
         &mut self,
@@ -97,7 +97,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         now: Mono,
     ) -> Result<(), GaveUp> {
         if let Some(waiter) = self.call_state.enter_bulkhead(&mut self.held, now)? {
-            self.stage = Stage::Queues(waiter);
+            self.stage = Stage::Queued(waiter);
             return Ok(());
         }
         self.begin(first, op, now)
@@ -111,12 +111,12 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         now: Mono,
     ) -> Result<(), GaveUp> {
         self.call_state.begin(&mut self.held, now)?;
-        first.set(self.held.under_way().map(|(attempt, endpoint)| op(attempt, endpoint)));
-        self.stage = Stage::Runs;
+        first.set(self.held.in_flight().map(|(attempt, endpoint)| op(attempt, endpoint)));
+        self.stage = Stage::Running;
         Ok(())
     }
 
-    /// Goes on as far as it can.
+    /// Advances the call as far as possible.
     #[inline]
     pub(super) fn poll<V: Into<Report>>(
         &mut self,
@@ -127,25 +127,25 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
     ) -> Poll<Called<O>> {
         let world = self.call_state.stack.world;
         loop {
-            let goes_on = match &mut self.stage {
-                Stage::Runs => {
+            let progress = match &mut self.stage {
+                Stage::Running => {
                     let event = ready!(self.next(first.as_mut(), cx));
-                    match self.take(event, first.as_mut(), class, op) {
+                    match self.handle(event, first.as_mut(), class, op) {
                         None => {}
-                        Some(Next::Again(at)) => {
-                            // It may hold a connection.
+                        Some(Next::Retry(at)) => {
+                            // The outcome may hold a connection.
                             self.outcome = None;
-                            self.stage = Stage::Rests(at);
+                            self.stage = Stage::Backoff(at);
                         }
                         Some(Next::Done { failed, why, last }) => {
                             let outcome = self.outcome.take();
-                            let result = outcome.ok_or_else(|| self.call_state.out_of_time(last));
+                            let result = outcome.ok_or_else(|| self.call_state.timeout_error(last));
                             return Poll::Ready(self.call_state.done(result, why, failed));
                         }
                     }
                     Ok(())
                 }
-                Stage::Queues(waiter) => {
+                Stage::Queued(waiter) => {
                     match ready!(waiter.poll_in_time(&mut self.call_state.timer, world, cx)) {
                         Ok(permit) => {
                             self.held.set_permit(permit);
@@ -154,20 +154,20 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
                         Err(refused) => Err(self.call_state.bulkhead_refused(refused)),
                     }
                 }
-                Stage::Rests(at) => {
+                Stage::Backoff(at) => {
                     ready!(self.call_state.timer.poll(world, *at, cx));
                     self.enter_bulkhead(first.as_mut(), op, world.mono())
                 }
             };
-            if let Err(gave_up) = goes_on {
+            if let Err(gave_up) = progress {
                 return Poll::Ready(self.call_state.refused(gave_up));
             }
         }
     }
 
-    /// Takes in what has happened. `None` while there is something to wait for.
+    /// Handles an event. Returns `None` while an attempt is still in flight.
     #[inline]
-    fn take<V: Into<Report>>(
+    fn handle<V: Into<Report>>(
         &mut self,
         event: Event,
         mut first: Pin<&mut Option<Fut>>,
@@ -177,7 +177,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         match event {
             Event::Hedge(now) => {
                 let held = self.call_state.begin_hedge(now)?;
-                let (attempt, endpoint) = held.under_way()?;
+                let (attempt, endpoint) = held.in_flight()?;
                 let future = Box::pin(op(attempt, endpoint));
                 self.second = Some(Box::new(Hedged { future, held }));
                 None
@@ -185,7 +185,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
             Event::TimedOut(which, now) => {
                 let last = self.settle(which, first.as_mut(), AttemptEnd::TimedOut, now);
                 if last.deadline < self.call_state.context.deadline {
-                    self.call_state.stack.tell(reason::ATTEMPT_TIMEOUT);
+                    self.call_state.stack.report_decision(reason::ATTEMPT_TIMEOUT);
                 }
                 self.ended(which, first, &Class::Failure.into(), last, now)
             }
@@ -198,7 +198,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         }
     }
 
-    /// An attempt has ended, and all parts have recorded it.
+    /// Decides the next step after an attempt has ended and all parts have recorded it.
     #[inline]
     fn ended(
         &mut self,
@@ -209,7 +209,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         now: Mono,
     ) -> Option<Next> {
         let after = match report.class {
-            // There is nothing to decide, which most calls need not pay for.
+            // Skip the retry decision for the common case.
             Class::Success => After::HandBack(None),
             _ => self.call_state.after(report, now),
         };
@@ -220,12 +220,12 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
                     Ok(()) => {
                         self.call_state.stack.activated(Part::Retry);
                         let pushed = reason::RETRY_PUSHED_BACK;
-                        self.call_state.stack.tell(if pushed_back {
+                        self.call_state.stack.report_decision(if pushed_back {
                             pushed
                         } else {
                             reason::RETRY
                         });
-                        return Some(Next::Again(at));
+                        return Some(Next::Retry(at));
                     }
                     Err(why) => Some(why),
                 }
@@ -233,7 +233,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
             After::HandBack(why) => {
                 self.supersede(which, first, now);
                 if which == Which::Second && why.is_none() {
-                    self.call_state.stack.tell(reason::HEDGE_WON);
+                    self.call_state.stack.report_decision(reason::HEDGE_WON);
                 }
                 why
             }
@@ -241,7 +241,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         let failed = Matching::default().has(report.class) && why != Some(reason::RETRY_UNMATCHED)
             || report.class == Class::Permanent;
         if let Some(why) = why.filter(|_| failed) {
-            self.call_state.stack.tell(why);
+            self.call_state.stack.report_decision(why);
         }
         if report.was_unreachable() {
             self.call_state.record_unreachable(now);
@@ -268,14 +268,14 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
         held.settle(end, now)
     }
 
-    /// Ends the other one, which is not needed any more.
+    /// Cancels the attempt that lost to `winner`, if it is in flight.
     #[inline]
     fn supersede(&mut self, winner: Which, first: Pin<&mut Option<Fut>>, now: Mono) {
-        let (loser, under_way) = match winner {
+        let (loser, in_flight) = match winner {
             Which::First => (Which::Second, self.second.is_some()),
             Which::Second => (Which::First, first.is_some()),
         };
-        if under_way {
+        if in_flight {
             self.settle(loser, first, AttemptEnd::Superseded, now);
         }
     }

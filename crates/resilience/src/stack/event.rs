@@ -8,28 +8,28 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// Which of the attempts under way.
+/// One of the two attempts that can be in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Which {
-    /// The first or repeated one.
+    /// The first attempt or a retry.
     First,
     /// Its hedge.
     Second,
 }
 
-/// What happened.
+/// An event that advances a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
-    /// An attempt has ended, and left its outcome.
+    /// An attempt has ended, and its outcome is stored in the call.
     Ended(Which),
-    /// An attempt is out of time.
+    /// An attempt has timed out.
     TimedOut(Which, Mono),
     /// It is time for a hedge.
     Hedge(Mono),
 }
 
 impl<T: Target, O, Fut: Future<Output = O>> Call<'_, T, O, Fut> {
-    /// What happens next.
+    /// Polls for the next event.
     #[inline]
     pub(super) fn next(
         &mut self,
@@ -55,7 +55,7 @@ impl<T: Target, O, Fut: Future<Output = O>> Call<'_, T, O, Fut> {
 }
 
 impl<T: Target> CallState<'_, T> {
-    /// What happens next if no attempt ends: these are the instants at which they are given up.
+    /// Polls for the next timer event; `first` and `second` are the deadlines of the attempts in flight.
     fn next(
         &mut self,
         first: Option<Mono>,
@@ -68,7 +68,7 @@ impl<T: Target> CallState<'_, T> {
             let at = [first, second, hedge].into_iter().flatten().min();
             let Some(at) = at else { return Poll::Pending };
             ready!(self.timer.poll(world, at, cx));
-            // A timer that fires a little early has fired all the same.
+            // Treat a timer that fires slightly early as on time.
             let now = world.mono().max(at);
             if first.is_some_and(|first| now >= first) {
                 return Poll::Ready(Event::TimedOut(Which::First, now));

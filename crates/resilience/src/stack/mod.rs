@@ -4,21 +4,21 @@
 //! |---|---|---|---|
 //! | 1 | fallback, cache, single flight | calls | outside: a hit costs no quota, and nothing below sees a call that is not made |
 //! | 2 | overall deadline | calls | bounds everything below, queues and waits included |
-//! | 3 | rate limit | calls | users pay for what they ask, not for our retries |
+//! | 3 | rate limit | calls | users pay for their calls, not for retries |
 //! | 4 | client throttle, by criticality | calls | the cheapest refusal comes before any queue |
 //! | 5 | [`Attempts`]: retries and hedges, one budget | attempts | one count, so nothing multiplies |
 //! | 6 | breaker of the target | attempts | before each attempt, so an open one ends the retrying |
 //! | 7 | bulkhead: a permit, after a bounded wait | attempts | held on the wire only, never while waiting for a retry |
 //! | 8 | pick of an endpoint | attempts | anew each time: a retry and a hedge go elsewhere |
-//! | 9 | attempt timeout | attempts | inside of 6 to 8, so that they hear of it |
-//! | 10 | injected faults | attempts | in what the attempt does itself: they must look like the network to all above |
+//! | 9 | attempt timeout | attempts | inside of 6 to 8, so that they record it |
+//! | 10 | injected faults | attempts | inside the attempt itself: they must look like the network to all above |
 //!
-//! Parts 1 and 10 are machines of their own (`fallback.rs`, `cache/`, `flight.rs`, `fault.rs`), since they have to know what
-//! an answer is. The rest is [`Stack::call`]. The breaker of part 6 is the target's; a single bad endpoint of several is the
-//! balancer's business, which ejects it, or one of ten could cut off the other nine. A part that the [`Policy`] leaves out
-//! costs a look at an `Option`.
+//! Parts 1 and 10 are machines of their own (`fallback.rs`, `cache/`, `flight.rs`, `fault.rs`), since they have to know
+//! the type of a response. The rest is [`Stack::call`]. The breaker of part 6 is the target's; the balancer ejects a
+//! single bad endpoint, so that one of ten cannot cut off the other nine. A part that the [`Policy`] leaves out costs a
+//! check of an `Option`.
 //!
-//! **What each part records.** However an attempt ends, breaker, permit, endpoint and latencies hear of it once:
+//! **What each part records.** However an attempt ends, breaker, permit, endpoint and latencies record it once:
 //!
 //! | | answered | failed | overload | timed out | lost to its hedge | caller gone |
 //! |---|---|---|---|---|---|---|
@@ -27,17 +27,17 @@
 //! | latencies | yes | no | no | yes | yes | no |
 //! | budget | paid in by each call, taken from by each further attempt | | | | | |
 //!
-//! An attempt that did not reach the target ([`crate::Reach::NotSent`]) and is made again is none of the breaker's
-//! business: only the end of the call is. So a retry gets a call past a restart, beside a breaker too.
+//! The breaker does not record an attempt that did not reach the target ([`crate::Reach::NotSent`]) and is retried,
+//! only the end of the call. So retries get a call past a restart even with a breaker.
 //!
 //! **Time.** The clock is read when a call begins and when an attempt ends. There is one timer for the call, made when
 //! something has to be waited for.
 //!
-//! Nothing is allocated for a call whose first attempt is answered at once. One that has to wait allocates its machine
-//! (`call.rs`) and its timer, a hedge itself.
+//! A call whose first attempt completes at once allocates nothing. A call that has to wait allocates its machine
+//! (`call.rs`) and its timer, and a hedge needs allocations of its own.
 //!
-//! **Moving.** The machines decide within nanoseconds; what takes longer is moving what has just been written. So the parts of a
-//! call are filled where they lie, and its future is small.
+//! **Moving.** The machines decide within nanoseconds; moving freshly written data takes longer. So the parts of a call
+//! are initialised in place, and its future is small.
 
 mod attempt;
 mod call;
@@ -58,7 +58,7 @@ use std::{
     task::Poll,
 };
 
-/// A policy and its state, about to be put around calls.
+/// A policy and its state, ready to be applied to calls.
 #[derive(Clone, Copy)]
 pub struct Stack<'a> {
     world: &'a dyn World,
@@ -66,23 +66,23 @@ pub struct Stack<'a> {
     state: &'a PolicyState,
 }
 
-/// How a call went.
+/// The result of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Called<O> {
     /// The last outcome, whatever its class, or why there is none.
     pub result: Result<O, GaveUp>,
     /// How many attempts were made.
     pub attempts: u32,
-    /// Whether one of them was a hedge.
+    /// Whether a hedge was sent.
     pub hedged: bool,
-    /// Why there was no further attempt, if there could have been one; a word of [`crate::reason`].
+    /// Why there was no further attempt, if one was possible; a label of [`crate::reason`].
     pub reason: Option<&'static str>,
-    /// What to tell the caller on trying again: `No` after a failure of a policy with [`crate::Restraint`], which has done what
-    /// can be done. This is what keeps the hops above from retrying as well.
+    /// The pushback for the caller: `No` after a failure under a policy with [`crate::Restraint`], which has already
+    /// retried as far as is safe. This keeps the upstream hops from retrying as well.
     pub pushback: Pushback,
 }
 
-/// What a call goes through on its way to an end.
+/// The state of one call across its attempts.
 struct CallState<'a, T: Target> {
     stack: Stack<'a>,
     context: CallContext,
@@ -90,20 +90,20 @@ struct CallState<'a, T: Target> {
     target: &'a T,
     attempts: Attempts,
     timer: Timer,
-    /// What the budget knows of it.
-    under_way: Option<UnderWay<'a>>,
-    /// What the next attempt was paid with.
+    /// Counts the call as in flight in the budget.
+    in_flight: Option<UnderWay<'a>>,
+    /// The budget withdrawal for the next attempt.
     extra: Option<Extra<'a>>,
 }
 
 impl<'a> Stack<'a> {
-    /// `policy` with what it remembers of a target.
+    /// A stack of `policy` with the state of one target.
     #[must_use]
     pub fn new(world: &'a dyn World, policy: &'a Policy, state: &'a PolicyState) -> Self {
         Self { world, policy, state }
     }
 
-    /// Makes a call: `op` begins an attempt, `class` says how one ended.
+    /// Makes a call: `op` begins an attempt, `class` classifies its outcome.
     ///
     /// ```
     /// use outrigger_kernel::{Deadline, World};
@@ -147,7 +147,7 @@ impl<'a> Stack<'a> {
         async move {
             let (mut first, mut waiting) = (pin!(None), None::<Box<Call<'_, T, O, Fut>>>);
             poll_fn(|cx| {
-                // One place for what is returned, so that it is written there and not moved.
+                // A single variable for the result, so that it is written in place and not moved.
                 let polled;
                 if let Some(call) = &mut waiting {
                     polled = call.poll(first.as_mut(), &class, &mut op, cx);
@@ -167,7 +167,7 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// What a retry is decided by.
+    /// The inputs of a retry decision.
     #[inline]
     fn rules(&self, now: Mono) -> Rules<'a> {
         Rules {
@@ -184,7 +184,7 @@ impl<'a> Stack<'a> {
     }
 
     #[inline]
-    fn tell(&self, reason: &'static str) {
+    fn report_decision(&self, reason: &'static str) {
         if let Some(watch) = self.state.watch() {
             watch.decided(reason);
         }
@@ -214,17 +214,17 @@ impl<'a, T: Target> CallState<'a, T> {
             target,
             attempts: Attempts::NONE,
             timer: Timer::default(),
-            under_way: None,
+            in_flight: None,
             extra: None,
         }
     }
 
-    /// What a call has to get past once, however many attempts it makes.
+    /// Applies the overall timeout, rate limit and throttle, and deposits into the budgets: once per call.
     #[inline]
     fn admit(&mut self, now: Mono) -> Result<(), GaveUp> {
         let Stack { world, policy, state } = self.stack;
-        if let Some(most) = policy.overall {
-            self.context.deadline = self.context.deadline.earliest(Deadline(now.plus(most)));
+        if let Some(overall) = policy.overall {
+            self.context.deadline = self.context.deadline.earliest(Deadline(now.plus(overall)));
         }
         watch::begin(state.watch(), policy);
         let limited = match &policy.share {
@@ -232,47 +232,47 @@ impl<'a, T: Target> CallState<'a, T> {
             None => state.rate().map(|rate| rate.decide(1, now)),
         };
         if let Some(decision) = limited.filter(|decision| !decision.allowed) {
-            self.stack.tell(reason::RATE_LIMITED);
+            self.stack.report_decision(reason::RATE_LIMITED);
             let retry_after = decision.retry_after;
             return Err(GaveUp::NotAdmitted { reason: reason::RATE_LIMITED, retry_after });
         }
         if let Some(throttle) = state.throttle()
             && throttle.admit(self.rank, world.random(), now).is_err()
         {
-            self.stack.tell(reason::THROTTLED);
+            self.stack.report_decision(reason::THROTTLED);
             return Err(GaveUp::NotAdmitted { reason: reason::THROTTLED, retry_after: None });
         }
-        self.under_way = state.budget().map(|budget| budget.begin(now));
+        self.in_flight = state.budget().map(|budget| budget.begin(now));
         if let Some(hedges) = state.hedges() {
             hedges.deposit(now);
         }
         Ok(())
     }
 
-    /// When an attempt ended. Reading the clock costs as much as all the rest of a call, so where no part needs the time, it
-    /// ended when it began.
+    /// The time at which an attempt ended. Reading the clock costs as much as all the rest of a call, so if no part
+    /// needs the time, this returns `began`.
     #[inline]
     fn ended_at(&self, report: &Report, began: Mono) -> Mono {
         let state = self.stack.state;
-        let well = report.class == Class::Success;
-        let wanted = state.breaker().is_some()
+        let succeeded = report.class == Class::Success;
+        let needs_time = state.breaker().is_some()
             || state.bulkhead().is_some()
             || state.throttle().is_some()
             || state.latencies().is_some()
             || !self.attempts.tried().ids().is_empty();
-        if well && !wanted { began } else { self.stack.world.mono() }
+        if succeeded && !needs_time { began } else { self.stack.world.mono() }
     }
 
-    /// What follows an attempt that was not answered well.
+    /// Decides the next step after an attempt that did not succeed.
     fn after(&mut self, report: &Report, now: Mono) -> After {
         let (rules, world) = (self.stack.rules(now), self.stack.world);
         self.attempts.ended(&rules, &self.context, report, now, || world.random())
     }
 
-    /// Pays for a retry at `at`, if breaker and budget have something left for it.
+    /// Withdraws a retry at `at` from the budget, if the breaker and the budget allow it.
     fn pay_for_retry(&mut self, report: &Report, at: Mono, now: Mono) -> Result<(), &'static str> {
         let Stack { policy, state, .. } = self.stack;
-        // Sent elsewhere, where there is no elsewhere.
+        // The callee asks for another endpoint, but there is only one.
         let one_endpoint = self.attempts.tried().ids().is_empty();
         if policy.restraint.is_some() && report.pushback == Pushback::Elsewhere && one_endpoint {
             return Err(reason::RETRY_REFUSED);
@@ -289,21 +289,21 @@ impl<'a, T: Target> CallState<'a, T> {
         Ok(())
     }
 
-    /// The end of a call that is not let in, or not let on.
+    /// Ends a call whose first or next attempt was not admitted.
     #[cold]
     fn refused<O>(&mut self, gave_up: GaveUp) -> Called<O> {
-        // Paid for, and not made.
+        // Refund the retry that is not made.
         let paid = self.extra.take();
         self.put_back([paid, None]);
         self.done(Err(gave_up), None, true)
     }
 
-    fn out_of_time(&self, attempt: Attempt) -> GaveUp {
+    fn timeout_error(&self, attempt: Attempt) -> GaveUp {
         let attempts = self.attempts.made();
         if attempt.deadline < self.context.deadline {
             return GaveUp::TimedOut { after: attempt.limit, attempts };
         }
-        self.stack.tell(reason::DEADLINE);
+        self.stack.report_decision(reason::DEADLINE);
         GaveUp::DeadlinePassed { attempts }
     }
 

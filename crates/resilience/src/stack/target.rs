@@ -5,22 +5,22 @@ use outrigger_kernel::{Mono, World};
 
 /// Where the attempts of a call go. Each picks anew, so that a retry and a hedge go elsewhere.
 pub trait Target: Sync {
-    /// An endpoint for one attempt, held while it is under way.
+    /// An endpoint for one attempt, held while the attempt is in flight.
     type Place: Send;
 
-    /// An endpoint, if possible none of those tried; `None` if there is none at all.
+    /// Picks an endpoint, if possible one that is not in `tried`; `None` if there is none at all.
     fn pick(&self, tried: &Tried, now: Mono, world: &dyn World) -> Option<Self::Place>;
 
-    /// By what [`Tried`] knows the endpoint. For an endpoint without an id, the latency of an attempt is not reported.
+    /// The endpoint's id for [`Tried`]. For an endpoint without an id, the latency of an attempt is not reported.
     fn id(endpoint: &Self::Place) -> Option<u64>;
 
-    /// The attempt ended so.
+    /// Records the verdict of an attempt.
     fn ended(endpoint: Self::Place, verdict: Verdict, now: Mono);
 
-    /// The attempt was dropped before it ended.
+    /// Records that the attempt was dropped before it ended.
     fn cancelled(endpoint: Self::Place, now: Mono);
 
-    /// The attempt was dropped because a copy that was sent later was answered first.
+    /// Records that the attempt was dropped because its hedge responded first.
     fn overtaken(endpoint: Self::Place, now: Mono) {
         Self::cancelled(endpoint, now);
     }
@@ -43,12 +43,12 @@ impl Target for () {
     fn cancelled((): (), _now: Mono) {}
 }
 
-/// The endpoints of a balancer, for a call that may belong to one of them.
+/// The endpoints of a balancer as the target of a call, which may be sticky.
 #[derive(Debug)]
 pub struct Balanced<'a, T> {
     /// The endpoints.
     pub balancer: &'a Balancer<T>,
-    /// What a sticky call belongs to, as [`crate::sticky_key`] makes it.
+    /// The key of a sticky call, from [`crate::sticky_key`].
     pub key: Option<u64>,
 }
 

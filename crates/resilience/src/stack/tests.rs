@@ -1,4 +1,4 @@
-//! The stack in simulated time: what hedges, budgets, marks and deadlines do to calls.
+//! Tests of the stack in simulated time: hedges, budgets, pushback and deadlines.
 
 use super::Stack;
 use crate::{
@@ -44,7 +44,7 @@ fn hedging(after: Duration) -> Policy {
     }
 }
 
-/// A state whose hedge budget has something in it.
+/// A state whose hedge budget has tokens.
 fn filled(world: &dyn World, policy: &Policy) -> PolicyState {
     let state = PolicyState::new(policy);
     for _ in 0..20 {
@@ -53,7 +53,7 @@ fn filled(world: &dyn World, policy: &Policy) -> PolicyState {
     state
 }
 
-/// Makes one call; attempt n takes and answers what the n-th line says, the last one for all that follow.
+/// Makes one call whose n-th attempt has the duration and status of the script's n-th entry; the last entry repeats.
 async fn scripted(
     world: &Arc<SimWorld>,
     (policy, state): (&Policy, &PolicyState),
@@ -78,7 +78,7 @@ async fn scripted(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_companion_of_a_slow_attempt_wins() {
+async fn the_hedge_of_a_slow_attempt_wins() {
     let world = SimWorld::new(1);
     let policy = Policy { breaker: Some(BreakerSettings::default()), ..hedging(20 * MS) };
     let state = filled(&*world, &policy);
@@ -90,13 +90,13 @@ async fn the_companion_of_a_slow_attempt_wins() {
     assert_eq!(world.mono().since(begun), 25 * MS);
     assert!(!made[0].hedge && made[1].hedge);
     let counts = state.breaker().unwrap().status(world.mono()).counts;
-    // The loser's permit is given back: it says nothing about the target.
+    // The loser's permit is released without an outcome.
     assert_eq!((counts.total_successes, counts.total_failures), (1, 0));
     assert_eq!(state.latencies().unwrap().seen().count(world.mono()), 2, "the loser's time counts");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_attempt_can_win_all_the_same() {
+async fn the_first_attempt_can_win_against_its_hedge() {
     let world = SimWorld::new(1);
     let policy = hedging(20 * MS);
     let state = filled(&*world, &policy);
@@ -107,13 +107,13 @@ async fn the_first_attempt_can_win_all_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_copy_is_no_reason_to_give_the_other_one_up() {
+async fn a_failed_attempt_does_not_cancel_the_other() {
     let world = SimWorld::new(1);
     let cases = [
-        // The first fails while the second is under way, and the other way round.
+        // The first attempt fails while the hedge is in flight, and the other way round.
         ([(30 * MS, 503), (50 * MS, 201)], Ok(201)),
         ([(90 * MS, 200), (5 * MS, 503)], Ok(200)),
-        // Both fail: the later word counts.
+        // Both fail: the later response is returned.
         ([(30 * MS, 503), (50 * MS, 500)], Ok(500)),
     ];
     for retry in [None, retry(1, 10 * MS)] {
@@ -128,7 +128,7 @@ async fn a_failed_copy_is_no_reason_to_give_the_other_one_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_hangs_does_not_hide_the_answer_of_the_other() {
+async fn a_hanging_hedge_does_not_hide_the_first_response() {
     let world = SimWorld::new(1);
     let policy = Policy { timeout: Some(100 * MS), ..hedging(20 * MS) };
     let state = filled(&*world, &policy);
@@ -140,7 +140,7 @@ async fn a_copy_that_hangs_does_not_hide_the_answer_of_the_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_must_not_be_repeated_has_no_companion() {
+async fn a_non_idempotent_call_is_not_hedged() {
     let world = SimWorld::new(1);
     let policy = hedging(20 * MS);
     let state = filled(&*world, &policy);
@@ -183,11 +183,11 @@ async fn a_hedge_and_a_retry_go_elsewhere() {
     let balancer = Balancer::new(BalanceSettings { outliers: None, ..BalanceSettings::default() });
     balancer.update(["a", "b", "c"].map(|name| Endpoint::new(name, name)), world.mono());
     for _ in 0..20 {
-        let went = RefCell::new(Vec::new());
+        let endpoints = RefCell::new(Vec::new());
         let stack = Stack::new(&*world, &policy, &state);
         let balanced = Balanced { balancer: &balancer, key: None };
         let called = stack.call(get(&*world), &balanced, http, |attempt, endpoint| {
-            went.borrow_mut().push(*endpoint.value());
+            endpoints.borrow_mut().push(*endpoint.value());
             let sleep = world.sleep(if attempt.hedge { 5 * MS } else { 30 * MS });
             async move {
                 sleep.await;
@@ -195,13 +195,13 @@ async fn a_hedge_and_a_retry_go_elsewhere() {
             }
         });
         let called = called.await;
-        let mut went = went.into_inner();
-        went.sort_unstable();
+        let mut endpoints = endpoints.into_inner();
+        endpoints.sort_unstable();
         if called.attempts == 3 {
-            assert_eq!(went, ["a", "b", "c"]);
+            assert_eq!(endpoints, ["a", "b", "c"]);
         } else {
-            // The budget for hedges may be used up; then it is retries alone.
-            assert!(went.windows(2).all(|two| two[0] != two[1]), "{went:?}");
+            // The hedge budget may be used up; then there are only retries.
+            assert!(endpoints.windows(2).all(|two| two[0] != two[1]), "{endpoints:?}");
         }
     }
 }
@@ -225,7 +225,7 @@ async fn a_dead_target_costs_a_tenth_more_and_not_twice_as_much() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_failed_for_good_says_so_and_is_believed() {
+async fn do_not_retry_is_obeyed_and_propagated() {
     let world = SimWorld::new(1);
     let policy = Policy { restraint: Some(Restraint::default()), ..Policy::default() };
     let policy = Policy { retry: retry(3, MS), ..policy };
@@ -267,7 +267,7 @@ async fn a_retry_gets_calls_past_a_restart_though_there_is_a_breaker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_call_ends_at_its_own_limit() {
+async fn the_call_ends_at_the_overall_timeout() {
     let world = SimWorld::new(1);
     let policy = Policy { overall: Some(SECOND), ..Policy::default() };
     let state = PolicyState::new(&policy);
@@ -295,7 +295,7 @@ async fn an_attempt_gets_its_part_of_the_time_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_starts_that_usually_could_not_end() {
+async fn no_attempt_with_less_time_left_than_the_median_latency() {
     let world = SimWorld::new(1);
     let policy = Policy { adaptive: Some(AdaptiveTimeout::default()), ..Policy::default() };
     let state = PolicyState::new(&policy);
@@ -309,7 +309,7 @@ async fn nothing_starts_that_usually_could_not_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_target_that_is_back_is_asked_though_many_waited_in_vain() {
+async fn a_recovered_target_is_tried_after_many_timeouts() {
     let world = SimWorld::new(1);
     let restraint = Some(Restraint::default());
     let policy = Policy { overall: Some(SECOND), restraint, ..Policy::default() };
@@ -323,7 +323,7 @@ async fn a_target_that_is_back_is_asked_though_many_waited_in_vain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_asked_wrongly_is_not_the_targets_failure() {
+async fn client_errors_open_only_a_breaker_that_counts_consecutive_failures() {
     let world = SimWorld::new(1);
     let breaker = |trip| Policy {
         breaker: Some(BreakerSettings { trip, ..Default::default() }),
@@ -346,7 +346,7 @@ async fn what_was_asked_wrongly_is_not_the_targets_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_timeout_follows_what_attempts_take() {
+async fn the_adaptive_timeout_follows_the_latency() {
     let world = SimWorld::new(1);
     let adaptive = AdaptiveTimeout { max: 10 * SECOND, ..AdaptiveTimeout::default() };
     let policy =
@@ -366,7 +366,7 @@ async fn the_timeout_follows_what_attempts_take() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_leaves_is_a_failure_only_without_restraint() {
+async fn a_cancelled_call_is_a_failure_only_without_restraint() {
     let world = SimWorld::new(1);
     let trip = Trip::ConsecutiveFailures(0);
     let breaker = Some(BreakerSettings { trip, ..BreakerSettings::default() });
@@ -417,7 +417,7 @@ async fn a_permit_is_held_on_the_wire_and_not_while_waiting() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_that_finds_no_permit_is_not_paid_for() {
+async fn a_retry_without_a_permit_is_refunded() {
     let world = SimWorld::new(1);
     let policy = Policy {
         retry: retry(1, 100 * MS),
@@ -459,8 +459,8 @@ async fn a_call_can_be_spawned() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// Whatever the target does, a call ends by its deadline, no attempt begins at or past it, there are no more of them
-    /// than allowed, never more than two under way, and everything taken is given back.
+    /// For any target: a call ends by its deadline, no attempt begins at or past it, there are no more attempts than
+    /// allowed and at most two in flight, and all permits are released.
     #[test]
     fn a_call_keeps_its_bounds(
         script in proptest::collection::vec((0_u32..400, prop_oneof![Just(200_u16), Just(503), Just(404)]), 1..6),
@@ -513,8 +513,8 @@ proptest! {
             prop_assert!(seats.0.is_some() && seats.1.is_some(), "all permits are free");
             drop(seats);
             if let Some(budget) = state.budget() {
-                let under_way = format!("{budget:?}");
-                prop_assert_eq!(under_way, "Budget(0 of 0 under way are extra)");
+                let in_flight = format!("{budget:?}");
+                prop_assert_eq!(in_flight, "Budget(0 of 0 under way are extra)");
             }
             Ok(())
         })?;

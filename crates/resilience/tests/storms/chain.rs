@@ -1,7 +1,7 @@
 //! Three hops before a leaf that is dead: how many attempts at the leaf does one call of a client cost?
 //!
-//! Plain retries multiply: three attempts at each of three hops are 27. Here each hop retries within a budget, believes
-//! a callee that says "do not", and has a breaker.
+//! Plain retries multiply: three attempts at each of three hops are 27. Here each hop retries within a budget, obeys a
+//! callee's "do not retry", and has a breaker.
 
 use crate::{
     load::{Tally, offer},
@@ -25,7 +25,7 @@ const HOPS: usize = 3;
 
 type Leaf = Box<dyn Fn(Arc<SimWorld>) -> BoxFuture<'static, u16> + Send + Sync>;
 
-/// What a hop answers: a status, and what it says on trying again.
+/// A hop's response: a status and a pushback.
 #[derive(Clone, Copy)]
 struct Answer {
     status: u16,
@@ -37,16 +37,16 @@ struct Chain {
     policy: Policy,
     states: Vec<PolicyState>,
     leaf: Leaf,
-    asked: AtomicU64,
-    /// Whether what a hop says on trying again goes along.
-    marks: bool,
+    requests: AtomicU64,
+    /// Whether the hops propagate their pushback.
+    propagates_pushback: bool,
 }
 
 impl Chain {
     fn hop(self: Arc<Self>, depth: usize, deadline: Deadline) -> BoxFuture<'static, (Answer, u32)> {
         Box::pin(async move {
             if depth == HOPS {
-                self.asked.fetch_add(1, Relaxed);
+                self.requests.fetch_add(1, Relaxed);
                 let status = (self.leaf)(self.world.clone()).await;
                 return (Answer { status, pushback: Pushback::None }, 0);
             }
@@ -64,23 +64,31 @@ impl Chain {
             });
             let called = called.await;
             let status = called.result.map_or(503, |(answer, _)| answer.status);
-            let pushback = if self.marks { called.pushback } else { Pushback::None };
+            let pushback = if self.propagates_pushback { called.pushback } else { Pushback::None };
             (Answer { status, pushback }, called.attempts)
         })
     }
 }
 
-/// Attempts at the leaf for each call of a client, and the share of them that ended well; so many calls a second for 30 s.
+/// Offers `rate` calls a second for 30 s. Returns the attempts at the leaf per client call, and the share of calls that
+/// succeeded.
 async fn leaf_calls(
     policy: Policy,
-    marks: bool,
+    propagates_pushback: bool,
     rate: u64,
     leaf: impl FnOnce(&Arc<SimWorld>) -> Leaf,
 ) -> (f64, f64) {
     let world = SimWorld::new(5);
     let states = (0..HOPS).map(|_| PolicyState::new(&policy)).collect();
     let leaf = leaf(&world);
-    let chain = Chain { world: world.clone(), policy, states, leaf, asked: 0.into(), marks };
+    let chain = Chain {
+        world: world.clone(),
+        policy,
+        states,
+        leaf,
+        requests: 0.into(),
+        propagates_pushback,
+    };
     let (chain, tally) = (Arc::new(chain), Tally::default());
     let call = |at: Mono| {
         let (chain, tally, world) = (Arc::clone(&chain), tally.clone(), world.clone());
@@ -95,8 +103,8 @@ async fn leaf_calls(
     let all = tally.between(0, 31);
     assert_eq!(u64::from(all.calls), 30 * rate, "every call has ended");
     #[expect(clippy::cast_precision_loss, reason = "small")]
-    let asked = chain.asked.load(Relaxed) as f64;
-    let attempts = asked / f64::from(all.calls);
+    let requests = chain.requests.load(Relaxed) as f64;
+    let attempts = requests / f64::from(all.calls);
     eprintln!(
         "{rate}/s: {attempts:.3} attempts at the leaf a call, {:.4} of the calls good",
         all.goodput()
@@ -104,7 +112,7 @@ async fn leaf_calls(
     (attempts, all.goodput())
 }
 
-/// A leaf that takes 2 ms to answer what is drawn from a random number.
+/// A leaf that responds after 2 ms with a status derived from a random number.
 fn quick(answer: fn(u64) -> u16) -> impl FnOnce(&Arc<SimWorld>) -> Leaf {
     move |_| {
         Box::new(move |world| {
@@ -133,19 +141,19 @@ async fn plain_retries_multiply() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_leaf_is_asked_hardly_more_often_than_there_are_calls() {
+async fn a_dead_leaf_gets_hardly_more_attempts_than_calls() {
     let (attempts, _) = leaf_calls(Policy::recommended(), true, 300, dead()).await;
     assert!(attempts <= 1.1, "{attempts}");
-    // The breaker is what keeps it far below one.
+    // The breaker keeps the attempts per call far below one.
     assert!(attempts < 0.5, "{attempts}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn budget_and_marks_bound_it_without_a_breaker() {
+async fn budget_and_pushback_bound_retries_without_a_breaker() {
     let policy = Policy { breaker: None, bulkhead: None, ..Policy::recommended() };
     let (attempts, _) = leaf_calls(policy.clone(), true, 300, dead()).await;
     assert!(attempts <= 1.1 + 30.0 / 9_000.0, "{attempts}");
-    // A foreign middle that passes no marks on: budgets alone, at three hops.
+    // Hops that do not propagate pushback: only the three budgets limit the retries.
     let (attempts, _) = leaf_calls(policy, false, 300, dead()).await;
     assert!(attempts <= 1.35, "{attempts}");
 }
@@ -158,9 +166,9 @@ async fn a_leaf_that_fails_now_and_then_is_hidden() {
     assert!(attempts <= 1.03, "{attempts}");
 }
 
-/// Half as much again as it can do comes to a leaf that has a line of any length and knows no deadline.
+/// A leaf with an unbounded queue and no deadlines gets 1.5 times its capacity.
 #[tokio::test(start_paused = true)]
-async fn a_leaf_with_too_much_to_do_goes_on_working_for_those_who_wait() {
+async fn an_overloaded_leaf_keeps_its_goodput() {
     let (workers, takes) = (10, Duration::from_millis(20));
     let overloaded = |policy| {
         leaf_calls(policy, true, 750, |world: &Arc<SimWorld>| {
@@ -168,7 +176,7 @@ async fn a_leaf_with_too_much_to_do_goes_on_working_for_those_who_wait() {
             Box::new(move |_| Box::pin(server.ask()))
         })
     };
-    // 500 of 750 a second are what there is.
+    // The capacity is 500 of the 750 calls a second.
     let most = 500.0 / 750.0;
     let (attempts, goodput) = overloaded(Policy::recommended()).await;
     assert!(goodput >= 0.95 * most, "{goodput} of {most}");

@@ -1,4 +1,4 @@
-//! Everything gets twice as slow at 80 % load. Hedging must not finish it off.
+//! Everything gets twice as slow at 80 % load. Hedging must not turn that into an outage.
 //!
 //! A fixed delay that was right before is too short now for half of the calls; each of them gets a copy, and the copies
 //! are more than there is room for. With the percentile as the delay and a budget, hedging adds 5 % and no more.
@@ -21,11 +21,11 @@ use std::{
 const WORKERS: usize = 4;
 const MS: Duration = Duration::from_millis(1);
 
-/// When it gets slower, and when it ends.
+/// The seconds at which the slowdown begins and the run ends.
 const SLOWER: u64 = 10;
 const ENDS: u64 = 25;
 
-/// Replicas of four workers at 20 ms, and what becomes of some of them.
+/// Replicas of four workers at 20 ms, of which `slowed` slow down to `to`.
 struct Fleet {
     replicas: usize,
     calls_per_second: u64,
@@ -33,20 +33,20 @@ struct Fleet {
     to: Duration,
 }
 
-/// 2000 calls a second, 1000 when slower, of which 800 come.
+/// A capacity of 2000 calls a second, 1000 after the slowdown, at a load of 800.
 const ALL_SLOWER: Fleet =
     Fleet { replicas: 10, calls_per_second: 800, slowed: 10, to: Duration::from_millis(40) };
 
-/// One in five ten times as slow, at half of what the fleet manages.
+/// One replica in five gets ten times as slow, at half the fleet's capacity.
 const ONE_SLOW: Fleet =
     Fleet { replicas: 5, calls_per_second: 500, slowed: 1, to: Duration::from_millis(200) };
 
 struct Outcome {
     /// Requests at the servers for each call.
-    asked: f64,
+    requests: f64,
     healthy: Second,
     slower: Second,
-    /// Of what calls took, from the instant they were meant for; before and after.
+    /// The 99th percentile of latency from the scheduled start, before and after the slowdown.
     p99: [Duration; 2],
 }
 
@@ -77,7 +77,7 @@ async fn run(policy: Policy, idempotency: Idempotency, fleet: Fleet) -> Outcome 
             let called = stack.call(context, &target, class, |_, place| place.value().ask()).await;
             tally.note(at, called.result == Ok(200), called.attempts);
             let since = at.since(Mono(0));
-            // Two seconds to notice.
+            // Allow two seconds to adapt.
             if since < slower_from || since > slower_from + Duration::from_secs(2) {
                 let now = world.mono();
                 took[usize::from(since > slower_from)].record(now.since(at), now);
@@ -93,18 +93,18 @@ async fn run(policy: Policy, idempotency: Idempotency, fleet: Fleet) -> Outcome 
     tokio::join!(offer(&world, ENDS, |_| fleet.calls_per_second, call), slowing);
     world.sleep(Duration::from_secs(2)).await;
     let all = tally.between(0, 30);
-    let asked: u64 = servers.iter().map(|server| server.asked.load(Relaxed)).sum();
+    let requests: u64 = servers.iter().map(|server| server.requests.load(Relaxed)).sum();
     #[expect(clippy::cast_precision_loss, reason = "small")]
-    let asked = asked as f64 / f64::from(all.calls);
+    let requests = requests as f64 / f64::from(all.calls);
     let (slower, ends) = (usize::try_from(SLOWER).unwrap(), usize::try_from(ENDS).unwrap());
     let p99 = [0, 1].map(|at: usize| took[at].percentile(0.99, world.mono()).unwrap());
     let (healthy, slower) = (tally.between(1, slower), tally.between(slower + 2, ends));
     eprintln!(
-        "{asked:.4} requests a call; good {:.4}, then {:.4}; p99 {p99:?}",
+        "{requests:.4} requests a call; good {:.4}, then {:.4}; p99 {p99:?}",
         healthy.goodput(),
         slower.goodput(),
     );
-    Outcome { asked, healthy, slower, p99 }
+    Outcome { requests, healthy, slower, p99 }
 }
 
 fn hedging() -> Policy {
@@ -115,8 +115,8 @@ fn hedging() -> Policy {
 async fn hedges_add_a_twentieth_and_lose_nothing() {
     let without = run(Policy::default(), Idempotency::Method, ALL_SLOWER).await;
     let with = run(hedging(), Idempotency::Method, ALL_SLOWER).await;
-    assert!(with.asked <= 1.055, "{}", with.asked);
-    assert!(with.asked > 1.01, "there are hedges: {}", with.asked);
+    assert!(with.requests <= 1.055, "{}", with.requests);
+    assert!(with.requests > 1.01, "there are hedges: {}", with.requests);
     let (with, without) = (with.slower.goodput(), without.slower.goodput());
     assert!(with >= without - 0.005, "{with} where it was {without}");
 }
@@ -132,15 +132,15 @@ async fn a_fixed_delay_with_next_to_no_budget_is_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_must_not_be_repeated_is_not_hedged() {
+async fn non_idempotent_calls_are_not_hedged() {
     let outcome = run(hedging(), Idempotency::Unknown, ALL_SLOWER).await;
-    assert!((outcome.asked - 1.0).abs() < f64::EPSILON, "{}", outcome.asked);
+    assert!((outcome.requests - 1.0).abs() < f64::EPSILON, "{}", outcome.requests);
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_slow_replica_is_hidden_for_a_twentieth_more_load() {
     let outcome = run(hedging(), Idempotency::Method, ONE_SLOW).await;
-    assert!(outcome.asked <= 1.055, "{}", outcome.asked);
+    assert!(outcome.requests <= 1.055, "{}", outcome.requests);
     assert!(outcome.slower.goodput() > 0.999, "{}", outcome.slower.goodput());
     let [healthy, slower] = outcome.p99;
     assert!(slower.as_secs_f64() <= 1.5 * healthy.as_secs_f64(), "{healthy:?} -> {slower:?}");

@@ -1,4 +1,4 @@
-//! Who calls: instants fixed in advance, and what became of each call by the second it was meant for.
+//! An open-loop load generator, and the outcomes of its calls by the second they were scheduled for.
 
 use outrigger_kernel::{Mono, World};
 use outrigger_sim::SimWorld;
@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-/// What became of the calls of one second.
+/// The outcomes of the calls of one second.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Second {
     pub(crate) calls: u32,
@@ -15,12 +15,12 @@ pub(crate) struct Second {
     pub(crate) attempts: u32,
 }
 
-/// What became of all calls.
+/// The outcomes of all calls.
 #[derive(Clone, Default)]
 pub(crate) struct Tally(Arc<Mutex<Vec<Second>>>);
 
 impl Tally {
-    /// A call meant for `at` came to this.
+    /// Records the outcome of a call that was scheduled for `at`.
     pub(crate) fn note(&self, at: Mono, good: bool, attempts: u32) {
         let second = usize::try_from(at.0 / 1_000_000_000).unwrap();
         let mut seconds = self.0.lock().unwrap();
@@ -33,7 +33,7 @@ impl Tally {
         noted.attempts += attempts;
     }
 
-    /// All of the seconds from `from` up to `to`.
+    /// The sum over the seconds from `from` up to `to`.
     pub(crate) fn between(&self, from: usize, to: usize) -> Second {
         let seconds = self.0.lock().unwrap();
         let mut sum = Second::default();
@@ -47,12 +47,12 @@ impl Tally {
 }
 
 impl Second {
-    /// The share that ended well.
+    /// The share of calls that succeeded.
     pub(crate) fn goodput(&self) -> f64 {
         f64::from(self.good) / f64::from(self.calls.max(1))
     }
 
-    /// Attempts to each call.
+    /// Attempts per call.
     pub(crate) fn attempts_each(&self) -> f64 {
         f64::from(self.attempts) / f64::from(self.calls.max(1))
     }

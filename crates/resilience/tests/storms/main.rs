@@ -1,9 +1,9 @@
-//! Storms: what makes a system go down and stay down, in simulated time, with the policies that keep it up and without.
+//! Retry storms and metastable failures in simulated time, with and without the policies that prevent them.
 //!
-//! The servers are queues (`server.rs`): a number of workers, a line before them, service times. They are foreign ones:
-//! they know nothing of deadlines, cancellation or priorities, and work on for callers that have left. So what is shown
-//! here is what the calling side alone can do. Calls come in at instants fixed in advance, as users do, not when the last
-//! one has been answered. Each scenario has its ablation, which must fail.
+//! The servers are queues (`server.rs`): workers, a queue before them, service times. Like third-party servers, they
+//! ignore deadlines, cancellation and priorities, and keep working for callers that have left. So the tests show what
+//! the client alone can do. Calls arrive at instants fixed in advance (open loop), not when the previous call has
+//! ended. Each scenario has its ablation, which must fail.
 
 #[cfg(test)]
 mod chain;

@@ -1,7 +1,7 @@
 //! A system that runs well at 70 % of its capacity meets twice that for half a minute. Does it come back?
 //!
-//! With plain retries it does not: what timed out is asked again, the line grows longer than the timeout, all work goes
-//! to callers that have left, and so everything times out. No load but none at all would end that (Bronson et al.,
+//! With plain retries it does not: timed-out calls are retried, the queue grows longer than the timeout, all work goes
+//! to callers that have left, and so everything times out. Only removing the load would end that (Bronson et al.,
 //! "Metastable failures in distributed systems", 2021).
 
 use crate::{
@@ -15,7 +15,7 @@ use outrigger_resilience::{
 use outrigger_sim::SimWorld;
 use std::{sync::Arc, time::Duration};
 
-/// When the trigger begins and ends, and for how long it is watched after that.
+/// The seconds at which the trigger begins, the trigger ends, and the run ends.
 const BEGINS: u64 = 10;
 const ENDS: u64 = 40;
 const WATCHED: u64 = 70;
@@ -53,7 +53,7 @@ fn plain() -> Policy {
     Policy { timeout: Some(Duration::from_secs(1)), retry: Some(retry), ..Policy::default() }
 }
 
-/// The first second after the trigger from which on five in a row see at least 95 % of their calls end well.
+/// The first second after the trigger that begins five seconds in a row with at least 95 % successes.
 fn recovered(tally: &Tally) -> Option<u64> {
     (ENDS..WATCHED - 5).find(|second| {
         let second = usize::try_from(*second).unwrap();
@@ -61,17 +61,21 @@ fn recovered(tally: &Tally) -> Option<u64> {
     })
 }
 
-fn shown(tally: &Tally) -> Vec<u32> {
+fn successes_per_second(tally: &Tally) -> Vec<u32> {
     (0..usize::try_from(WATCHED).unwrap()).map(|at| tally.between(at, at + 1).good).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn plain_retries_stay_down() {
     let tally = run(plain(), 700, 1).await;
-    assert!(tally.between(2, 9).goodput() > 0.99, "fine before: {:?}", shown(&tally));
-    assert_eq!(recovered(&tally), None, "{:?}", shown(&tally));
+    assert!(
+        tally.between(2, 9).goodput() > 0.99,
+        "fine before: {:?}",
+        successes_per_second(&tally)
+    );
+    assert_eq!(recovered(&tally), None, "{:?}", successes_per_second(&tally));
     let after = tally.between(60, 70);
-    assert!(after.goodput() < 0.05, "{}: {:?}", after.goodput(), shown(&tally));
+    assert!(after.goodput() < 0.05, "{}: {:?}", after.goodput(), successes_per_second(&tally));
     assert!(after.attempts_each() > 3.0, "{}", after.attempts_each());
 }
 
@@ -84,7 +88,7 @@ async fn the_recommended_policy_is_back_within_seconds() {
         assert!(
             back.is_some_and(|back| back <= ENDS + 10),
             "{usual}: {back:?} {:?}",
-            shown(&tally)
+            successes_per_second(&tally)
         );
         let all = tally.between(0, usize::try_from(WATCHED).unwrap());
         assert!(all.attempts_each() <= 1.12, "{}", all.attempts_each());

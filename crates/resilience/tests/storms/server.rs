@@ -1,4 +1,4 @@
-//! A server: a line, and workers that take from its head.
+//! A simulated server: a queue, and workers that take from its head.
 
 use outrigger_kernel::World;
 use outrigger_sim::SimWorld;
@@ -12,17 +12,17 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// A server with a first-in-first-out line of any length.
+/// A server with an unbounded first-in-first-out queue.
 pub(crate) struct Server {
     world: Arc<SimWorld>,
     /// Mean service time in microseconds.
     service_us: AtomicU64,
-    line: Mutex<Line>,
-    /// How many requests came.
-    pub(crate) asked: AtomicU64,
+    queue: Mutex<Queue>,
+    /// The number of requests received.
+    pub(crate) requests: AtomicU64,
 }
 
-struct Line {
+struct Queue {
     idle: usize,
     waiting: VecDeque<oneshot::Sender<u16>>,
 }
@@ -32,8 +32,8 @@ impl Server {
         let server = Self {
             world: Arc::clone(world),
             service_us: AtomicU64::new(0),
-            line: Mutex::new(Line { idle: workers, waiting: VecDeque::new() }),
-            asked: AtomicU64::new(0),
+            queue: Mutex::new(Queue { idle: workers, waiting: VecDeque::new() }),
+            requests: AtomicU64::new(0),
         };
         server.serves_in(service);
         Arc::new(server)
@@ -44,15 +44,15 @@ impl Server {
         self.service_us.store(u64::try_from(service.as_micros()).unwrap(), Relaxed);
     }
 
-    /// Asks, and waits for the answer. A caller that stops waiting leaves the request in the queue.
+    /// Sends a request and waits for the response. A caller that stops waiting leaves the request in the queue.
     pub(crate) fn ask(self: &Arc<Self>) -> impl Future<Output = u16> + use<> {
-        self.asked.fetch_add(1, Relaxed);
+        self.requests.fetch_add(1, Relaxed);
         let (answer, answered) = oneshot::channel();
         let begins = {
-            let mut line = self.line.lock().unwrap();
-            line.waiting.push_back(answer);
-            let begins = line.idle > 0;
-            line.idle -= usize::from(begins);
+            let mut queue = self.queue.lock().unwrap();
+            queue.waiting.push_back(answer);
+            let begins = queue.idle > 0;
+            queue.idle -= usize::from(begins);
             begins
         };
         if begins {
@@ -65,9 +65,9 @@ impl Server {
     async fn work(self: Arc<Self>) {
         loop {
             let next = {
-                let mut line = self.line.lock().unwrap();
-                let next = line.waiting.pop_front();
-                line.idle += usize::from(next.is_none());
+                let mut queue = self.queue.lock().unwrap();
+                let next = queue.waiting.pop_front();
+                queue.idle += usize::from(next.is_none());
                 next
             };
             let Some(answer) = next else { return };

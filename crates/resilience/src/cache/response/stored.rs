@@ -6,12 +6,12 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use outrigger_kernel::Mono;
 use std::{sync::Arc, time::Duration};
 
-/// A kept response. `B` is its body, cheap to clone.
+/// A stored response. `B` is its body, cheap to clone.
 #[derive(Debug)]
 pub struct Stored<B> {
     /// The status.
     pub status: StatusCode,
-    /// The headers, without those that were for the connection only.
+    /// The headers, without hop-by-hop headers.
     pub headers: HeaderMap,
     /// The body.
     pub body: B,
@@ -19,9 +19,9 @@ pub struct Stored<B> {
     pub(super) varied: Vec<(HeaderName, Vec<HeaderValue>)>,
     pub(super) age: Duration,
     pub(super) lifetime: Lifetime,
-    pub(super) always_ask: bool,
+    pub(super) always_revalidate: bool,
     pub(super) never_stale: bool,
-    pub(super) for_all: bool,
+    pub(super) shareable: bool,
 }
 
 /// A response from the cache.
@@ -29,13 +29,13 @@ pub struct Stored<B> {
 pub struct Hit<B> {
     /// The cached response.
     pub stored: Arc<Stored<B>>,
-    /// How old it is: the `Age` header of the answer.
+    /// The response's age, for the `Age` header.
     pub age: Duration,
-    /// By how much it is stale; zero for fresh.
+    /// How stale the response is; zero if fresh.
     pub late: Duration,
-    /// The client has it already: 304 without the body.
+    /// The client already has the response: send 304 without the body.
     pub not_modified: bool,
-    /// It should be refreshed behind the answer.
+    /// Whether the response should be refreshed in the background.
     pub is_due: bool,
 }
 
@@ -49,25 +49,25 @@ impl<B> Stored<B> {
         tag.into_iter().chain(date)
     }
 
-    /// Whether it has anything that a request can be made conditional on.
+    /// Whether the response has a validator for conditional requests.
     #[must_use]
     pub fn can_be_confirmed(&self) -> bool {
         rules::has_validator(&self.headers)
     }
 
-    /// It as the answer to a request.
+    /// This response as a hit for `request`.
     #[must_use]
     pub fn answer(self: &Arc<Self>, request: &RequestHead<'_>, now: Mono) -> Hit<B> {
         Arc::clone(self).hit(request, now, false)
     }
 
-    /// How old it is.
+    /// The response's age at `now`.
     #[must_use]
     pub fn age(&self, now: Mono) -> Duration {
         self.age.saturating_add(now.since(self.lifetime.stored))
     }
 
-    /// For how much longer it is fresh.
+    /// The remaining freshness lifetime at `now`.
     #[must_use]
     pub fn fresh_left(&self, now: Mono) -> Duration {
         self.lifetime.fresh_for.saturating_sub(now.since(self.lifetime.stored))
@@ -82,27 +82,30 @@ impl<B> Stored<B> {
         now.since(self.lifetime.stored).saturating_sub(self.lifetime.fresh_for)
     }
 
-    /// Whether it is the answer to a request with these headers, as far as it varies with them. A caller that waited for
-    /// another caller's request has to ask: what the answer varies with was not known when they joined.
+    /// Whether the response matches a request with these headers, according to `Vary`. A caller that waited for another
+    /// caller's request must check this: `Vary` was not known when it joined.
     #[must_use]
     pub fn fits(&self, request: &HeaderMap) -> bool {
         self.varied.iter().all(|(name, values)| request.get_all(name).iter().eq(values))
     }
 
-    /// Whether it may be used unasked, and if so whether a refresh is due.
+    /// `None` if the response needs revalidation; otherwise whether a background refresh is due.
     pub(super) fn usable(
         &self,
-        asked: &Directives,
+        directives: &Directives,
         now: Mono,
         early: Early,
         random: u64,
     ) -> Option<bool> {
         let age = self.age(now);
-        if self.always_ask || asked.no_cache || asked.max_age.is_some_and(|most| age > most) {
+        if self.always_revalidate
+            || directives.no_cache
+            || directives.max_age.is_some_and(|max| age > max)
+        {
             return None;
         }
         let left = self.lifetime.fresh_for.saturating_sub(now.since(self.lifetime.stored));
-        if asked.min_fresh.is_some_and(|least| left < least) {
+        if directives.min_fresh.is_some_and(|min| left < min) {
             return None;
         }
         match self.lifetime.standing(now, early, random) {
@@ -111,7 +114,7 @@ impl<B> Stored<B> {
             Standing::Stale => Some(true),
             Standing::OnError | Standing::Gone => {
                 let late = self.late(now);
-                let tolerated = asked.max_stale.is_some_and(|most| late <= most);
+                let tolerated = directives.max_stale.is_some_and(|max| late <= max);
                 (tolerated && !self.never_stale).then_some(true)
             }
         }
@@ -124,7 +127,7 @@ impl<B> Stored<B> {
         is_due: bool,
     ) -> Hit<B> {
         let not_modified =
-            self.status == StatusCode::OK && rules::client_has_it(request.headers, &self.headers);
+            self.status == StatusCode::OK && rules::is_not_modified(request.headers, &self.headers);
         Hit { age: self.age(now), late: self.late(now), not_modified, is_due, stored: self }
     }
 }

@@ -1,4 +1,4 @@
-//! The rules, case by case: what is kept, for how long, for whom, and what is asked again.
+//! Tests of the cache's rules: which responses are stored, for how long and for whom, and when they are revalidated.
 
 use super::{
     CacheSettings, Lookup, RequestHead, ResponseCache, ResponseHead, Times, Uncacheable,
@@ -49,21 +49,22 @@ fn times(seconds: u64) -> Times {
     Times { asked_at: at(seconds), now: at(seconds), wall: WALL.plus(passed), random: 0 }
 }
 
-/// Keeps a response that arrives at second 0.
+/// Stores a response that arrives at second 0.
 fn keep(
     cache: &ResponseCache<&'static str>,
-    asked: &[&str],
+    request_headers: &[&str],
     status: u16,
-    said: &[&str],
+    response_headers: &[&str],
 ) -> Result<(), Uncacheable> {
-    let (asked, said) = (headers(asked), headers(said));
-    let response = ResponseHead { status: StatusCode::from_u16(status).unwrap(), headers: &said };
-    cache.keep(&get(&asked), &response, "body", 4, times(0)).map(drop)
+    let (request_headers, response_headers) = (headers(request_headers), headers(response_headers));
+    let response =
+        ResponseHead { status: StatusCode::from_u16(status).unwrap(), headers: &response_headers };
+    cache.keep(&get(&request_headers), &response, "body", 4, times(0)).map(drop)
 }
 
-/// What a request finds: `fresh age`, `late seconds`, `ask`, `miss`, ...
-fn look(cache: &ResponseCache<&'static str>, asked: &[&str], seconds: u64) -> String {
-    match cache.look(&get(&headers(asked)), at(seconds), 1) {
+/// The lookup result as text: `fresh age`, `late seconds`, `ask`, `miss`, ...
+fn look(cache: &ResponseCache<&'static str>, request_headers: &[&str], seconds: u64) -> String {
+    match cache.look(&get(&headers(request_headers)), at(seconds), 1) {
         Lookup::Bypass => "bypass".to_owned(),
         Lookup::Miss => "miss".to_owned(),
         Lookup::Ask(_) => "ask".to_owned(),
@@ -74,12 +75,12 @@ fn look(cache: &ResponseCache<&'static str>, asked: &[&str], seconds: u64) -> St
     }
 }
 
-/// Asked, status, said; kept in a shared cache, in a private one.
+/// Request headers, status, response headers; the expected result in a shared cache and in a private one.
 type Case<'a> =
     (&'a [&'a str], u16, &'a [&'a str], Result<(), Uncacheable>, Result<(), Uncacheable>);
 
 #[test]
-fn what_may_be_kept_and_what_not() {
+fn cacheability_follows_the_rfc() {
     use Uncacheable::{NoLifetime, NoStore, Private, Status, Varies};
     let cases: &[Case] = &[
         (&[], 200, &["cache-control: max-age=60"], Ok(()), Ok(())),
@@ -135,13 +136,18 @@ fn what_may_be_kept_and_what_not() {
             Err(Uncacheable::Method),
         ),
     ];
-    for (asked, status, said, in_shared, in_private) in cases {
-        let said: Vec<&str> = said.iter().copied().chain([const_date()]).collect();
-        assert_eq!(keep(&shared(), asked, *status, &said), *in_shared, "{asked:?} {said:?} shared");
+    for (request_headers, status, response_headers, in_shared, in_private) in cases {
+        let response_headers: Vec<&str> =
+            response_headers.iter().copied().chain([const_date()]).collect();
         assert_eq!(
-            keep(&private(), asked, *status, &said),
+            keep(&shared(), request_headers, *status, &response_headers),
+            *in_shared,
+            "{request_headers:?} {response_headers:?} shared"
+        );
+        assert_eq!(
+            keep(&private(), request_headers, *status, &response_headers),
             *in_private,
-            "{asked:?} {said:?} private"
+            "{request_headers:?} {response_headers:?} private"
         );
     }
 }
@@ -151,7 +157,7 @@ fn const_date() -> &'static str {
 }
 
 #[test]
-fn how_long_a_response_is_fresh() {
+fn freshness_lifetime_follows_the_headers() {
     let cases: &[(&[&str], bool, u64)] = &[
         (&["cache-control: max-age=60"], true, 60),
         (&["cache-control: max-age=60, s-maxage=600"], true, 600),
@@ -159,19 +165,21 @@ fn how_long_a_response_is_fresh() {
         (&["cache-control: max-age=60", "expires: Thu, 01 Jan 2026 01:00:00 GMT"], true, 60),
         (&["expires: Thu, 01 Jan 2026 00:05:00 GMT"], true, 300),
         (&["cache-control: max-age=60", "age: 20"], true, 40),
-        // Ten days unchanged: a tenth of it, at most a day.
+        // A tenth of the time since `Last-Modified`, at most a day.
         (&["last-modified: Wed, 31 Dec 2025 23:50:00 GMT"], true, 60),
         (&["last-modified: Mon, 01 Jan 2024 00:00:00 GMT"], true, 86_400),
     ];
-    for (said, is_shared, fresh_for) in cases {
+    for (response_headers, is_shared, fresh_for) in cases {
         let cache = if *is_shared { shared() } else { private() };
-        let said: Vec<&str> = said.iter().copied().chain([const_date()]).collect();
-        keep(&cache, &[], 200, &said).unwrap();
-        assert!(look(&cache, &[], fresh_for - 1).starts_with("fresh"), "{said:?}");
-        assert_eq!(look(&cache, &[], *fresh_for), "ask", "{said:?}");
+        let response_headers: Vec<&str> =
+            response_headers.iter().copied().chain([const_date()]).collect();
+        keep(&cache, &[], 200, &response_headers).unwrap();
+        assert!(look(&cache, &[], fresh_for - 1).starts_with("fresh"), "{response_headers:?}");
+        assert_eq!(look(&cache, &[], *fresh_for), "ask", "{response_headers:?}");
     }
-    let told = CacheSettings { fresh_for: Duration::from_secs(5), ..CacheSettings::default() };
-    let cache = ResponseCache::new(CacheSettings { jitter: 0.0, early: Early::Off, ..told });
+    let configured =
+        CacheSettings { fresh_for: Duration::from_secs(5), ..CacheSettings::default() };
+    let cache = ResponseCache::new(CacheSettings { jitter: 0.0, early: Early::Off, ..configured });
     keep(&cache, &[], 200, &["last-modified: Mon, 01 Jan 2024 00:00:00 GMT"]).unwrap();
     assert_eq!(look(&cache, &[], 5), "ask", "what is set goes before what is guessed");
     let cache = shared();
@@ -183,7 +191,7 @@ fn how_long_a_response_is_fresh() {
 }
 
 #[test]
-fn a_clock_that_is_off_ages_and_never_rejuvenates() {
+fn clock_skew_only_increases_the_age() {
     let cache = shared();
     // Dated ten seconds before it arrived, and no Age.
     keep(&cache, &[], 200, &["cache-control: max-age=60", "date: Wed, 31 Dec 2025 23:59:50 GMT"])
@@ -197,20 +205,20 @@ fn a_clock_that_is_off_ages_and_never_rejuvenates() {
     assert_eq!(look(&cache, &[], 59), "fresh 59");
 }
 
-/// A date is cut to its second, so an answer made just now may look nearly a second old.
+/// Dates are truncated to seconds, so a new response may look nearly a second old.
 #[test]
-fn what_is_fresh_for_less_than_a_second_is_kept() {
+fn a_lifetime_below_a_second_is_cacheable() {
     let half = Duration::from_millis(500);
     let cache = cache(CacheSettings { fresh_for: half, ..CacheSettings::default() });
-    let said = headers(&["date: Thu, 01 Jan 2026 00:00:00 GMT"]);
-    let response = ResponseHead { status: StatusCode::OK, headers: &said };
+    let response_headers = headers(&["date: Thu, 01 Jan 2026 00:00:00 GMT"]);
+    let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let times = Times { wall: WALL.plus(Duration::from_millis(900)), ..times(0) };
     assert_eq!(cache.keep(&get(&headers(&[])), &response, "body", 4, times).map(drop), Ok(()));
     assert_eq!(look(&cache, &[], 0), "fresh 0");
 }
 
 #[test]
-fn the_client_has_a_say() {
+fn request_directives_and_conditions_are_obeyed() {
     let cache = shared();
     keep(&cache, &[], 200, &["cache-control: max-age=60", const_date(), "etag: W/\"7\""]).unwrap();
     let cases: &[(&str, u64, &str)] = &[
@@ -230,61 +238,71 @@ fn the_client_has_a_say() {
         ("if-none-match: *", 1, "304"),
         ("range: bytes=0-1", 1, "bypass"),
     ];
-    for (asked, seconds, found) in cases {
-        assert_eq!(look(&cache, &[asked], *seconds), *found, "{asked} at {seconds}");
+    for (request_headers, seconds, found) in cases {
+        assert_eq!(
+            look(&cache, &[request_headers], *seconds),
+            *found,
+            "{request_headers} at {seconds}"
+        );
     }
     assert_eq!(look(&shared(), &["cache-control: only-if-cached"], 0), "not cached");
 }
 
 #[test]
-fn stale_is_used_only_where_it_may_be() {
+fn stale_responses_are_served_only_where_allowed() {
     let cache = shared();
     let generous = "cache-control: max-age=10, stale-while-revalidate=5, stale-if-error=60";
     keep(&cache, &[], 200, &[generous]).unwrap();
     let found: Vec<String> = [9, 11, 14, 15].map(|seconds| look(&cache, &[], seconds)).into();
     assert_eq!(found, ["fresh 9", "late 1", "late 4", "ask"]);
-    let asked = headers(&[]);
-    assert!(matches!(cache.look(&get(&asked), at(12), 1), Lookup::Hit(hit) if hit.is_due));
-    let rescued = |seconds| cache.rescue(&get(&asked), at(seconds)).map(|hit| hit.late.as_secs());
+    let request_headers = headers(&[]);
+    assert!(
+        matches!(cache.look(&get(&request_headers), at(12), 1), Lookup::Hit(hit) if hit.is_due)
+    );
+    let rescued =
+        |seconds| cache.rescue(&get(&request_headers), at(seconds)).map(|hit| hit.late.as_secs());
     assert_eq!((rescued(15), rescued(69), rescued(70)), (Some(5), Some(59), None));
     let lenient = headers(&["cache-control: stale-if-error=600"]);
     assert!(cache.rescue(&get(&lenient), at(600)).is_some());
 
     for strict in ["must-revalidate", "proxy-revalidate", "s-maxage=10"] {
-        let said = format!("{generous}, {strict}");
-        keep(&cache, &[], 200, &[&said]).unwrap();
+        let response_headers = format!("{generous}, {strict}");
+        keep(&cache, &[], 200, &[&response_headers]).unwrap();
         assert_eq!(look(&cache, &[], 10), "ask", "{strict}");
         assert_eq!(look(&cache, &["cache-control: max-stale"], 10), "ask", "{strict}");
         assert!(cache.rescue(&get(&lenient), at(10)).is_none(), "{strict}");
     }
-    let said = ["cache-control: no-cache, max-age=60, stale-if-error=60", "etag: \"1\""];
-    keep(&cache, &[], 200, &said).unwrap();
+    let response_headers =
+        ["cache-control: no-cache, max-age=60, stale-if-error=60", "etag: \"1\""];
+    keep(&cache, &[], 200, &response_headers).unwrap();
     assert_eq!(look(&cache, &[], 0), "ask");
     assert!(cache.rescue(&get(&lenient), at(1)).is_none(), "it was not confirmed");
 }
 
 #[test]
-fn who_says_who_they_are_gets_what_is_for_all() {
-    for (said, found) in [("max-age=60", "miss"), ("max-age=60, public", "fresh 1")] {
+fn authorized_requests_get_only_shareable_responses() {
+    for (response_headers, found) in [("max-age=60", "miss"), ("max-age=60, public", "fresh 1")] {
         let cache = shared();
-        keep(&cache, &[], 200, &[&format!("cache-control: {said}")]).unwrap();
-        assert_eq!(look(&cache, &["authorization: b"], 1), found, "{said}");
+        keep(&cache, &[], 200, &[&format!("cache-control: {response_headers}")]).unwrap();
+        assert_eq!(look(&cache, &["authorization: b"], 1), found, "{response_headers}");
         assert_eq!(look(&cache, &[], 1), "fresh 1");
     }
 }
 
 #[test]
-fn a_304_makes_it_fresh_again() {
+fn a_304_refreshes_the_stored_response() {
     let cache = shared();
-    let said =
+    let response_headers =
         ["cache-control: max-age=10", "etag: \"1\"", "content-type: a/b", "age: 3", "x: old"];
-    keep(&cache, &[], 200, &said).unwrap();
-    let asked = headers(&[]);
-    let Lookup::Ask(stored) = cache.look(&get(&asked), at(20), 1) else { panic!("not stale") };
+    keep(&cache, &[], 200, &response_headers).unwrap();
+    let request_headers = headers(&[]);
+    let Lookup::Ask(stored) = cache.look(&get(&request_headers), at(20), 1) else {
+        panic!("not stale")
+    };
     let conditions: Vec<_> = stored.conditions().collect();
     assert_eq!(conditions, [(http::header::IF_NONE_MATCH, HeaderValue::from_static("\"1\""))]);
     let confirmation = headers(&["cache-control: max-age=30", "content-type: c/d", "x: new"]);
-    let fresh = cache.confirm(&get(&asked), &stored, &confirmation, times(20)).unwrap();
+    let fresh = cache.confirm(&get(&request_headers), &stored, &confirmation, times(20)).unwrap();
     assert_eq!((fresh.body, fresh.status), ("body", StatusCode::OK));
     assert_eq!(
         (&fresh.headers["content-type"], &fresh.headers["x"]),
@@ -295,27 +313,27 @@ fn a_304_makes_it_fresh_again() {
         ("fresh 29".to_owned(), "ask".to_owned())
     );
     let gone = headers(&["cache-control: no-store"]);
-    assert!(cache.confirm(&get(&asked), &stored, &gone, times(50)).is_err());
+    assert!(cache.confirm(&get(&request_headers), &stored, &gone, times(50)).is_err());
     assert_eq!(look(&cache, &[], 50), "miss");
 }
 
 #[test]
 fn variants_are_kept_apart_and_bounded() {
     let cache = shared();
-    let said =
+    let response_headers =
         ["cache-control: max-age=60", "vary: Accept-Language", "connection: x-hop", "x-hop: 1"];
     for language in ["de", "en", "de"] {
-        keep(&cache, &[&format!("accept-language: {language}")], 200, &said).unwrap();
+        keep(&cache, &[&format!("accept-language: {language}")], 200, &response_headers).unwrap();
     }
     assert_eq!(look(&cache, &["accept-language: en"], 1), "fresh 1");
     assert_eq!(look(&cache, &["accept-language: fr"], 1), "miss");
     assert_eq!(look(&cache, &[], 1), "miss");
     assert_eq!(cache.len(), 1);
-    let asked = headers(&["accept-language: de"]);
-    let Lookup::Hit(hit) = cache.look(&get(&asked), at(1), 1) else { panic!("not kept") };
+    let request_headers = headers(&["accept-language: de"]);
+    let Lookup::Hit(hit) = cache.look(&get(&request_headers), at(1), 1) else { panic!("not kept") };
     assert!(!hit.stored.headers.contains_key("x-hop"));
     for n in 0..2 * VARIANTS_MAX {
-        keep(&cache, &[&format!("accept-language: x{n}")], 200, &said).unwrap();
+        keep(&cache, &[&format!("accept-language: x{n}")], 200, &response_headers).unwrap();
     }
     assert_eq!(look(&cache, &["accept-language: de"], 1), "miss");
     assert_eq!(look(&cache, &[&format!("accept-language: x{}", VARIANTS_MAX)], 1), "fresh 1");
@@ -328,9 +346,10 @@ fn variants_are_kept_apart_and_bounded() {
 #[test]
 fn scopes_do_not_see_each_other() {
     let cache = private();
-    let (asked, said) = (headers(&[]), headers(&["cache-control: private, max-age=60"]));
-    let response = ResponseHead { status: StatusCode::OK, headers: &said };
-    let of = |scope| RequestHead { scope, ..get(&asked) };
+    let (request_headers, response_headers) =
+        (headers(&[]), headers(&["cache-control: private, max-age=60"]));
+    let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
+    let of = |scope| RequestHead { scope, ..get(&request_headers) };
     cache.keep(&of("alice"), &response, "hers", 4, times(0)).unwrap();
     assert!(matches!(cache.look(&of("alice"), at(1), 1), Lookup::Hit(_)));
     assert!(matches!(cache.look(&of("bob"), at(1), 1), Lookup::Miss));
@@ -339,9 +358,9 @@ fn scopes_do_not_see_each_other() {
 }
 
 #[test]
-fn a_write_removes_what_it_may_have_changed() {
-    let (cache, asked) = (shared(), headers(&[]));
-    let post = RequestHead { method: &Method::POST, ..get(&asked) };
+fn a_successful_write_invalidates_the_uri() {
+    let (cache, request_headers) = (shared(), headers(&[]));
+    let post = RequestHead { method: &Method::POST, ..get(&request_headers) };
     assert!(matches!(cache.look(&post, at(0), 1), Lookup::Bypass));
     for (method, status, found) in [
         (Method::POST, 500, "fresh 1"),
@@ -349,26 +368,26 @@ fn a_write_removes_what_it_may_have_changed() {
         (Method::POST, 201, "miss"),
     ] {
         keep(&cache, &[], 200, &["cache-control: max-age=60"]).unwrap();
-        let request = RequestHead { method: &method, ..get(&asked) };
+        let request = RequestHead { method: &method, ..get(&request_headers) };
         cache.after(&request, StatusCode::from_u16(status).unwrap(), at(1));
         assert_eq!(look(&cache, &[], 1), found, "{method} {status}");
     }
 }
 
 #[test]
-fn an_answer_from_before_a_write_is_not_kept_after_it() {
-    let (cache, asked) = (shared(), headers(&[]));
-    let before = cache.flight_key(&get(&asked));
-    let post = RequestHead { method: &Method::POST, ..get(&asked) };
+fn a_response_requested_before_a_write_is_not_stored() {
+    let (cache, request_headers) = (shared(), headers(&[]));
+    let before = cache.flight_key(&get(&request_headers));
+    let post = RequestHead { method: &Method::POST, ..get(&request_headers) };
     cache.after(&post, StatusCode::NO_CONTENT, at(5));
-    assert_ne!(cache.flight_key(&get(&asked)), before);
-    let said = headers(&["cache-control: max-age=60"]);
-    let response = ResponseHead { status: StatusCode::OK, headers: &said };
+    assert_ne!(cache.flight_key(&get(&request_headers)), before);
+    let response_headers = headers(&["cache-control: max-age=60"]);
+    let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let arrives = |asked_at| Times { asked_at, ..times(7) };
-    let late = cache.keep(&get(&asked), &response, "old", 3, arrives(at(4)));
+    let late = cache.keep(&get(&request_headers), &response, "old", 3, arrives(at(4)));
     assert_eq!(late.unwrap_err(), Uncacheable::Outdated);
     assert_eq!(look(&cache, &[], 7), "miss");
-    assert!(cache.keep(&get(&asked), &response, "new", 3, arrives(at(6))).is_ok());
+    assert!(cache.keep(&get(&request_headers), &response, "new", 3, arrives(at(6))).is_ok());
     assert_eq!(look(&cache, &[], 7), "fresh 1");
 }
 
@@ -376,15 +395,16 @@ fn an_answer_from_before_a_write_is_not_kept_after_it() {
 fn bodies_and_bytes_are_bounded() {
     let bounds = StoreBounds { entries_max: 100, bytes_max: 10_000 };
     let cache = cache(CacheSettings { bounds, body_max: 4_000, ..CacheSettings::default() });
-    let (asked, said) = (headers(&[]), headers(&["cache-control: max-age=60", "etag: \"1\""]));
-    let response = ResponseHead { status: StatusCode::OK, headers: &said };
-    let long = cache.keep(&get(&asked), &response, "", 4_001, times(0));
+    let (request_headers, response_headers) =
+        (headers(&[]), headers(&["cache-control: max-age=60", "etag: \"1\""]));
+    let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
+    let long = cache.keep(&get(&request_headers), &response, "", 4_001, times(0));
     assert_eq!(long.unwrap_err(), Uncacheable::TooLong);
     for n in 0..50 {
         let uri = format!("http://shop/{n}");
-        let request = RequestHead { uri: &uri, ..get(&asked) };
+        let request = RequestHead { uri: &uri, ..get(&request_headers) };
         let stored = cache.keep(&request, &response, "", 3_000, times(0)).unwrap();
-        // Confirming does not make it heavier.
+        // Revalidation does not change the entry's size.
         let again = cache.confirm(&request, &stored, &HeaderMap::new(), times(1)).unwrap();
         assert_eq!(again.bytes, stored.bytes);
     }
@@ -393,7 +413,7 @@ fn bodies_and_bytes_are_bounded() {
 }
 
 #[test]
-fn a_share_that_is_no_number_is_no_lifetime() {
+fn a_nan_heuristic_share_gives_no_lifetime() {
     let cache = cache(CacheSettings { heuristic_share: f64::NAN, ..CacheSettings::default() });
     let modified = "last-modified: Mon, 01 Dec 2025 00:00:00 GMT";
     let date = format!("date: {DATE}");

@@ -1,9 +1,8 @@
-//! What a breaker must do to protect callers and targets, in simulated time.
+//! Scenarios in which a breaker must protect callers and targets, in simulated time.
 //!
-//! (a) a long healthy life does not slow the opening; (b) calls that an outer timeout cancels open it; (c) of a thousand
-//! waiting callers exactly three probe; (e) one bad replica of ten is left out, and the service is not; (f) what has
-//! recovered is not knocked over by the calls that come back. (d), what it costs, is a matter of wall-clock time and
-//! stands in `examples/guard_nanoseconds.rs`.
+//! A long healthy history does not delay opening; calls that an outer timeout cancels open the breaker; of a thousand
+//! waiting callers exactly three probe; one bad replica of ten is left out, and the service is not; returning traffic
+//! does not overload a recovered target. `examples/guard_nanoseconds.rs` measures the breaker's cost.
 
 use outrigger_kernel::Mono;
 use outrigger_resilience::{Breaker, BreakerSettings, Open, Outcome, Phase, Rates, Trip, Window};
@@ -24,7 +23,7 @@ fn call(breaker: &Breaker, ok: bool, now: Mono) -> Result<(), Open> {
 }
 
 #[test]
-fn a_long_healthy_life_does_not_slow_the_opening() {
+fn a_long_healthy_history_does_not_delay_opening() {
     let by_share = |window| {
         let trip = Trip::Rates(Rates { window, consecutive: 0, ..Rates::default() });
         Breaker::new(BreakerSettings { trip, ..BreakerSettings::recommended() })
@@ -45,7 +44,7 @@ fn a_long_healthy_life_does_not_slow_the_opening() {
 }
 
 #[test]
-fn calls_cancelled_by_an_outer_timeout_open_it() {
+fn calls_cancelled_by_an_outer_timeout_open_the_breaker() {
     let breaker = recommended(0);
     let mut opened_after = None;
     for n in 0..100_u64 {
@@ -90,7 +89,7 @@ fn one_bad_replica_of_ten_is_left_out_and_the_service_is_not() {
         let now = at(n);
         let pass = service.enter(now).unwrap();
         let mut ok = false;
-        // One more try elsewhere.
+        // One retry at another replica.
         for _ in 0..2 {
             let picked = (0..10).find_map(|_| {
                 turn += 1;
@@ -114,9 +113,9 @@ fn one_bad_replica_of_ten_is_left_out_and_the_service_is_not() {
 }
 
 /// A server that is down for ten seconds and comes back cold: from a fifth of its capacity to all of it within eight
-/// seconds. 900 calls a second want to go to a capacity of 1000; what waits longer than 100 ms has failed. How often the
-/// breaker opened, and the share of good answers from 30 s after the recovery on.
-fn heals(ramp: Duration) -> (u64, f64) {
+/// seconds. 900 calls a second arrive at a capacity of 1000; a call that waits longer than 100 ms fails. Returns how
+/// often the breaker opened, and the share of successes from 30 s after the recovery on.
+fn recover(ramp: Duration) -> (u64, f64) {
     let breaker = Breaker::seeded(BreakerSettings { ramp, ..BreakerSettings::recommended() }, 5);
     let (down, up) = (5_000, 15_000);
     let mut queue: VecDeque<(u64, outrigger_resilience::Permit)> = VecDeque::new();
@@ -142,7 +141,7 @@ fn heals(ramp: Duration) -> (u64, f64) {
                 break;
             }
             let Some((_, permit)) = queue.pop_front() else { break };
-            // One that has run out of time is not answered, but has been worked on.
+            // A call that timed out gets no response, but has used capacity.
             credit -= 1.0;
             permit.report(if late { Outcome::FAILURE } else { Outcome::Success }, at(ms));
             if late {
@@ -154,9 +153,9 @@ fn heals(ramp: Duration) -> (u64, f64) {
 }
 
 #[test]
-fn what_has_recovered_is_not_knocked_over() {
-    let (with_ramp, good) = heals(Duration::from_secs(10));
-    let (without, _) = heals(Duration::ZERO);
+fn the_ramp_protects_a_recovering_target() {
+    let (with_ramp, good) = recover(Duration::from_secs(10));
+    let (without, _) = recover(Duration::ZERO);
     eprintln!("opened {with_ramp} times with a ramp, {without} without; {good:.3} good at the end");
     assert!(good > 0.999, "{good}");
     assert!(without > with_ramp, "the experiment proves nothing");
