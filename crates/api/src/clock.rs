@@ -13,13 +13,13 @@ pub(crate) fn rfc3339(time: Wall) -> String {
     if time.subsec_millisecond() == 0 { format!("{time:.0}") } else { format!("{time:.3}") }
 }
 
-/// The instant that an RFC 3339 text names; one before 1970 is 1970.
+/// Parses an RFC 3339 timestamp; times before 1970 are clamped to 1970.
 pub(crate) fn instant(text: &str) -> Option<Wall> {
     let time = text.trim().parse::<Timestamp>().ok()?;
     Some(Wall(u64::try_from(time.as_millisecond()).unwrap_or(0)))
 }
 
-/// A `ttlInSeconds`: whole seconds, or a duration such as `10s`; zero and below are none.
+/// Parses a `ttlInSeconds`: whole seconds, or a duration such as `10s`. Empty, zero and negative values mean no TTL.
 pub(crate) fn lifetime(text: &str) -> Result<Option<Duration>, String> {
     let text = text.trim();
     if text.is_empty() {

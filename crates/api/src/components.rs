@@ -1,4 +1,4 @@
-//! The components that one app may use, ready for use.
+//! The initialised components that one app may use.
 //!
 //! The binary builds a [`Components`] from resource files and swaps it in whole, so that a request sees either the old
 //! set or the new one. Names are unique per kind; the name is what requests address.
@@ -33,17 +33,17 @@ pub struct Components {
     pub secrets: BTreeMap<String, Arc<SecretComponent>>,
     /// Bindings.
     pub bindings: BTreeMap<String, Arc<BindingComponent>>,
-    /// Sources of keys.
+    /// Cryptography components.
     pub crypto: BTreeMap<String, Arc<CryptoComponent>>,
-    /// Names of the HTTP endpoints outside, for `metadata`; the endpoints themselves are in the directory.
+    /// Names of the external HTTP endpoints, for `metadata`; the endpoints themselves are in the directory.
     pub endpoints: Vec<String>,
-    /// How calls to other apps and endpoints are retried.
+    /// The resiliency policies of calls to other apps and endpoints.
     pub calls: CallPolicies,
-    /// What `metadata` lists, in its order.
+    /// The components that `metadata` lists, in order.
     pub registered: Vec<Registered>,
     /// Names of the resiliency resources in force, for `metadata`.
     pub resiliencies: Vec<String>,
-    /// Components that the files have and that are not served: why, by type and name.
+    /// The reason why a configured component is not served, by type and name.
     pub left_out: BTreeMap<(String, String), String>,
     /// The middleware for requests to the HTTP API.
     pub http_pipeline: Option<Arc<Pipeline>>,
@@ -56,7 +56,7 @@ impl Components {
     #[must_use]
     pub fn keeping(mut self, old: &Self) -> Self {
         self.calls = std::mem::take(&mut self.calls).keeping(&old.calls);
-        // Made a moment ago, they have no other owner yet.
+        // `Arc::get_mut` succeeds: the new components are not shared yet.
         for (name, store) in &mut self.state {
             if let Some((store, old)) = Arc::get_mut(store).zip(old.state.get(name)) {
                 store.outbound = store.outbound.keeping(&old.outbound);
@@ -78,7 +78,7 @@ impl Components {
             }
         }
         for (name, store) in &mut self.configurations {
-            // What is known of flags stays known, also while the store is away.
+            // Keep the cached flags, so that they stay available while the store is not.
             if let Some((store, old)) = Arc::get_mut(store).zip(old.configurations.get(name))
                 && old.flags.is_same(&store.flags)
             {
@@ -88,7 +88,7 @@ impl Components {
         self
     }
 
-    /// Why the files' component `name` is not served, as the end of a message; empty where there is none.
+    /// Why the configured component `name` is not served, as the end of a message; empty if it was not left out.
     pub(crate) fn why_left_out(&self, name: &str) -> String {
         let found = self.left_out.iter().find(|((_, left_out), _)| left_out == name);
         found
@@ -109,21 +109,21 @@ impl Components {
 /// A component as `metadata` lists it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Registered {
-    /// Its name.
+    /// The component's name.
     pub name: String,
     /// Its type as written, such as `state.redis`.
     pub type_name: String,
     /// Its version, such as `v1`.
     pub version: String,
-    /// What it can do, such as `ETAG`.
+    /// Its capabilities, such as `ETAG`.
     pub capabilities: Vec<String>,
-    /// Whether another system serves it.
+    /// Whether an external system serves it.
     pub outside: bool,
     /// The addresses of that system, if known.
     pub addresses: Vec<HostPort>,
 }
 
-/// The component called `name` of one `kind`. The two error entries are for "none configured" and "not found".
+/// Finds the component `name` of one `kind`. The two error entries are for "none configured" and "not found".
 pub(crate) fn find<T>(
     components: &Components,
     of_kind: impl Fn(&Components) -> &BTreeMap<String, Arc<T>>,
@@ -152,7 +152,7 @@ mod tests {
     use crate::errors::catalogue;
 
     #[test]
-    fn a_caller_is_told_why_a_component_is_not_there() {
+    fn not_found_error_says_why_a_component_is_not_served() {
         let mut components = Components::default();
         let entries = [&catalogue::STATE_STORE_NOT_CONFIGURED, &catalogue::STATE_STORE_NOT_FOUND];
         let error_of = |components: &Components| {

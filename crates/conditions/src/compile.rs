@@ -1,9 +1,9 @@
 //! Compiles a CEL rule on a thread with a large stack, and validates the result.
 //!
-//! The compiler goes down by recursion, some 130 KiB of stack for every bracket in a build without optimisation: two
-//! dozen brackets would overflow the stack of a worker thread, and that ends the process. So it gets a stack that the
-//! longest rule cannot exhaust. Evaluation recurses too, but less, and on its caller's thread: rules that are nested
-//! too deeply for that are refused here.
+//! The compiler is recursive and uses some 130 KiB of stack for each bracket in a debug build: two dozen brackets would
+//! overflow the stack of a worker thread and abort the process. So it gets a stack that the longest rule cannot
+//! exhaust. Evaluation recurses too, but less, and on its caller's thread: rules that are nested too deeply for that
+//! are rejected here.
 
 use crate::{ConditionError, DEPTH_MAX, ENV};
 use cel::{
@@ -12,10 +12,10 @@ use cel::{
 };
 use std::{sync::Arc, thread};
 
-/// Virtual memory; only what is used becomes real.
+/// Virtual memory; only the pages that are used take physical memory.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// Names that are no variables.
+/// Type names, which are identifiers but not variables.
 const TYPES: [&str; 11] = [
     "bool",
     "bytes",
@@ -30,8 +30,8 @@ const TYPES: [&str; 11] = [
     "uint",
 ];
 
-/// Compiles `rule`. A panic in the compiler, which is foreign code fed with foreign text, is the rule's fault and not the
-/// process's end.
+/// Compiles `rule`. The compiler is third-party code that reads untrusted text, so a panic in it becomes a syntax
+/// error.
 pub(super) fn on_own_thread(
     rule: &str,
     variable: &'static str,
@@ -48,8 +48,8 @@ fn on_stack_of(
     thread::scope(|scope| {
         let work = || {
             let program = ENV.compile(rule).map_err(|errors| syntax(errors.to_string()))?;
-            look(program.expression(), &mut vec![variable], 1)
-                .map_err(|flaw| flaw.about(rule, variable))?;
+            validate(program.expression(), &mut vec![variable], 1)
+                .map_err(|invalid| invalid.into_error(rule, variable))?;
             Ok(program.expression().clone())
         };
         let thread =
@@ -65,76 +65,78 @@ fn on_stack_of(
     })
 }
 
-/// What is wrong with a rule that can be parsed.
+/// Why a rule that parses is invalid.
 enum InvalidRule {
-    Deep,
-    Unknown(String),
-    NoFunction(String),
+    TooDeep,
+    UnknownVariable(String),
+    UnknownFunction(String),
 }
 
 impl InvalidRule {
-    fn about(self, rule: &str, variable: &'static str) -> ConditionError {
+    fn into_error(self, rule: &str, variable: &'static str) -> ConditionError {
         let rule = rule.to_owned();
         match self {
-            Self::Deep => ConditionError::TooDeep { rule },
-            Self::Unknown(name) => ConditionError::UnknownVariable { rule, name, variable },
-            Self::NoFunction(name) => ConditionError::UnknownFunction { rule, name },
+            Self::TooDeep => ConditionError::TooDeep { rule },
+            Self::UnknownVariable(name) => ConditionError::UnknownVariable { rule, name, variable },
+            Self::UnknownFunction(name) => ConditionError::UnknownFunction { rule, name },
         }
     }
 }
 
-/// Looks for nesting that is too deep, for functions that there are not, and for variables that are not in `scope`: there is the
-/// document, and what macros such as `exists` introduce.
-fn look<'a>(
+/// Checks for nesting that is too deep, unknown functions, and variables that are not in `scope`. The scope has the
+/// document, and the variables that macros such as `exists` introduce.
+fn validate<'a>(
     expression: &'a IdedExpr,
     scope: &mut Vec<&'a str>,
     depth: usize,
 ) -> Result<(), InvalidRule> {
     if depth > DEPTH_MAX {
-        return Err(InvalidRule::Deep);
+        return Err(InvalidRule::TooDeep);
     }
     if let Expr::Ident(name) = &expression.expr {
         let known = TYPES.contains(&&**name) || scope.contains(&&**name);
-        return if known { Ok(()) } else { Err(InvalidRule::Unknown(name.clone())) };
+        return if known { Ok(()) } else { Err(InvalidRule::UnknownVariable(name.clone())) };
     }
     if let Expr::Call(call) = &expression.expr
         && !exists(call)
     {
-        return Err(InvalidRule::NoFunction(call.func_name.clone()));
+        return Err(InvalidRule::UnknownFunction(call.func_name.clone()));
     }
     for part in parts(&expression.expr) {
-        look(part, scope, depth + 1)?;
+        validate(part, scope, depth + 1)?;
     }
-    if let Expr::Comprehension(over) = &expression.expr {
-        let outside = scope.len();
-        scope.extend([&*over.iter_var, &*over.accu_var]);
-        scope.extend(over.iter_var2.as_deref());
-        for part in [&over.loop_cond, &over.loop_step, &over.result] {
-            look(part, scope, depth + 1)?;
+    if let Expr::Comprehension(comprehension) = &expression.expr {
+        let outer_len = scope.len();
+        scope.extend([&*comprehension.iter_var, &*comprehension.accu_var]);
+        scope.extend(comprehension.iter_var2.as_deref());
+        for part in [&comprehension.loop_cond, &comprehension.loop_step, &comprehension.result] {
+            validate(part, scope, depth + 1)?;
         }
-        scope.truncate(outside);
+        scope.truncate(outer_len);
     }
     Ok(())
 }
 
-/// Whether there is a function of this name, for any operands. The `cel` crate tells only when one is called.
+/// Whether a function of this name exists, for any operands. The `cel` crate reports that only when it is called.
 fn exists(call: &CallExpr) -> bool {
-    let nothing = || IdedExpr { id: 0, expr: Expr::Literal(LiteralValue::Null) };
-    let tried = CallExpr {
+    let null = || IdedExpr { id: 0, expr: Expr::Literal(LiteralValue::Null) };
+    let probe = CallExpr {
         func_name: call.func_name.clone(),
-        target: call.target.as_ref().map(|_| Box::new(nothing())),
-        args: call.args.iter().map(|_| nothing()).collect(),
+        target: call.target.as_ref().map(|_| Box::new(null())),
+        args: call.args.iter().map(|_| null()).collect(),
     };
-    let tried = IdedExpr { id: 0, expr: Expr::Call(tried) };
-    let answer = cel::Value::resolve(&tried, &Context::with_env(Arc::clone(&ENV)));
-    !matches!(answer, Err(ExecutionError::UndeclaredReference(name)) if *name == call.func_name)
+    let probe = IdedExpr { id: 0, expr: Expr::Call(probe) };
+    let result = cel::Value::resolve(&probe, &Context::with_env(Arc::clone(&ENV)));
+    !matches!(result, Err(ExecutionError::UndeclaredReference(name)) if *name == call.func_name)
 }
 
-/// The parts of an expression that see the same variables as it does.
+/// The subexpressions that have the same scope as `expression`.
 fn parts(expression: &Expr) -> Vec<&IdedExpr> {
     match expression {
         Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
-        Expr::Comprehension(over) => vec![&over.iter_range, &over.accu_init],
+        Expr::Comprehension(comprehension) => {
+            vec![&comprehension.iter_range, &comprehension.accu_init]
+        }
         Expr::List(list) => list.elements.iter().collect(),
         Expr::Select(select) => vec![&*select.operand],
         Expr::Map(map) => map.entries.iter().flat_map(|entry| entry_parts(&entry.expr)).collect(),

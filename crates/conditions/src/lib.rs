@@ -1,23 +1,24 @@
 //! # Conditions: boolean CEL expressions over a JSON document
 //!
-//! Conditions are written in CEL (the Common Expression Language) over one variable, which the user of this crate names:
-//! `event.type == "order.created" && event.data.amount > 100`. They are compiled once, and hold or do not hold for as many
-//! documents as there are. The `cel` crate behind them is used only here.
+//! Conditions are written in CEL (the Common Expression Language) over one variable, which the user of this crate
+//! names: `event.type == "order.created" && event.data.amount > 100`. They are compiled once and evaluated for any
+//! number of documents. Only this crate uses the `cel` crate.
 //!
 //! ```text
 //!   text --Condition::compile--> Condition --holds(&Subject)--> bool
 //!                JSON --Subject::new--'  made once per document, however many conditions look at it
 //! ```
 //!
-//! Most conditions compare fields with literals and with each other. These are evaluated on the JSON itself, in tens of nanoseconds
-//! (`plain.rs`). For the others the `cel` crate needs the document in its own types, which is made when the first of them looks at it.
+//! Most conditions compare fields with literals and with each other. These are evaluated on the JSON itself, in tens of
+//! nanoseconds (`plain.rs`). For the others, the document is converted to the types of the `cel` crate, once, on first
+//! use.
 //!
-//! Invariants, whatever text and documents come from outside:
+//! Invariants, even for untrusted rules and documents:
 //!
-//! - compiling and evaluating end, within the stack of a worker thread, and neither panics;
+//! - compilation and evaluation terminate, within the stack of a worker thread, and neither panics;
 //! - an evaluation takes some tenths of a second at most, and memory in proportion (`meter.rs`);
-//! - a condition that cannot be evaluated (the document lacks the field it asks for) does not hold;
-//! - a condition that could never be evaluated, because it names a variable that is not there, is refused at the start.
+//! - a condition that cannot be evaluated (for example, the document lacks a field) is false;
+//! - a condition that could never be evaluated, because it names an unknown variable, is rejected when it is compiled.
 //!
 //! ```
 //! use outrigger_conditions::{Condition, Subject};
@@ -60,38 +61,37 @@ use std::{
 
 /// Longest text of a condition, in bytes.
 pub const TEXT_BYTES_MAX: usize = 2 * 1024;
-/// Deepest nesting, in operators, calls and selections. Evaluation goes by recursion, and runs on whatever stack its caller
-/// has.
+/// Deepest nesting, in operators, calls and selections. Evaluation is recursive, and runs on its caller's stack.
 pub const DEPTH_MAX: usize = 24;
 
 /// Why a condition cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConditionError {
-    /// Nothing there.
+    /// The rule is empty.
     #[error("the rule is empty")]
     Empty,
-    /// Too long.
+    /// The rule is longer than [`TEXT_BYTES_MAX`].
     #[error("a rule of {bytes} bytes is longer than {TEXT_BYTES_MAX}")]
     TooLong {
-        /// Its length.
+        /// Its length in bytes.
         bytes: usize,
     },
-    /// Not CEL.
+    /// The rule is not valid CEL.
     #[error("the rule `{rule}` is not a CEL expression: {message}")]
     Syntax {
         /// The rule.
         rule: String,
-        /// What is wrong, and where.
+        /// The compiler's message, with the position.
         message: String,
     },
-    /// The rule may be fine, but could not be compiled.
+    /// The compiler's thread could not be started; the rule itself may be valid.
     #[error(
         "the rule `{rule}` could not be compiled now: no thread could be started for it ({message})"
     )]
     NoThread {
         /// The rule.
         rule: String,
-        /// What the operating system says.
+        /// The operating system's error.
         message: String,
     },
     /// Nested too deeply to be evaluated safely.
@@ -100,13 +100,13 @@ pub enum ConditionError {
         /// The rule.
         rule: String,
     },
-    /// Loops within loops, or texts that grow, over what is in the rule itself.
+    /// The rule exceeds the cost limit for any document, by nested loops or growing strings over its own literals.
     #[error("the rule `{rule}` is too much work for any document; put fewer loops into each other")]
     TooMuch {
         /// The rule.
         rule: String,
     },
-    /// It calls a function that is not there.
+    /// The rule calls an unknown function.
     #[error("the rule `{rule}` calls `{name}`, and there is no such function")]
     UnknownFunction {
         /// The rule.
@@ -114,28 +114,28 @@ pub enum ConditionError {
         /// The function it calls.
         name: String,
     },
-    /// It asks for a variable that is not there.
+    /// The rule uses an unknown variable.
     #[error("the rule `{rule}` uses `{name}`; the only variable is `{variable}`")]
     UnknownVariable {
         /// The rule.
         rule: String,
-        /// The variable it asks for.
+        /// The unknown variable.
         name: String,
-        /// The one there is.
+        /// The only valid variable.
         variable: &'static str,
     },
 }
 
-/// A document that conditions look at.
+/// A document that conditions are evaluated on.
 pub struct Subject<'a> {
     document: &'a Value,
-    /// It in the types of the `cel` crate, under the name that the first condition which needed that has for it.
-    /// Boxed, as it is seldom there.
+    /// The document in the types of the `cel` crate, bound to the variable name of the first condition that needed it.
+    /// Boxed, as it is seldom needed.
     context: OnceCell<Box<(&'static str, Context<'a, 'a>)>>,
 }
 
 impl<'a> Subject<'a> {
-    /// `document`, to be looked at.
+    /// Wraps `document` for evaluation.
     #[must_use]
     pub fn new(document: &'a Value) -> Self {
         Self { document, context: OnceCell::new() }
@@ -169,12 +169,13 @@ pub struct Condition {
     rule: String,
     variable: &'static str,
     metered: Metered,
-    /// The same, if it is of the plain part.
+    /// The fast-path form, if the rule has one.
     plain: Option<Plain>,
 }
 
 impl Condition {
-    /// Compiles `rule`, in which documents are called `variable`. Takes milliseconds, so it is done once.
+    /// Compiles `rule`, in which the document is called `variable`. Takes milliseconds, so compile once and reuse the
+    /// result.
     ///
     /// # Errors
     /// See [`ConditionError`].
@@ -193,19 +194,19 @@ impl Condition {
             message: error.to_string(),
         })?;
         let condition = Self { rule: rule.to_owned(), variable, metered, plain };
-        // What is too much for the least document is too much for all.
+        // A rule that exceeds the budget for the smallest document exceeds it for all.
         match condition.evaluate(&Subject::new(&Value::Null)) {
             (_, false) => Err(ConditionError::TooMuch { rule: condition.rule }),
             (_, true) => Ok(condition),
         }
     }
 
-    /// Whether it holds for `subject`.
+    /// Whether the condition is true for `subject`.
     #[must_use]
     pub fn holds(&self, subject: &Subject<'_>) -> bool {
         match self.plain.as_ref().map(|plain| plain.holds(subject.document)) {
             Some(Ok(holds)) => holds,
-            // The `cel` crate says why, for those levels that are on.
+            // With debug logging on, the `cel` crate evaluates it again, to log the error.
             Some(Err(Unresolved::Error)) if !tracing::enabled!(tracing::Level::DEBUG) => false,
             _ => self.holds_in_cel(subject),
         }
@@ -214,26 +215,26 @@ impl Condition {
     /// The value of the expression for `subject`, whatever its type, within the same limits.
     ///
     /// # Errors
-    /// Why it has no value that JSON can represent.
+    /// A message, if the evaluation fails or JSON cannot represent the result.
     pub fn value(&self, subject: &Subject<'_>) -> Result<Value, String> {
-        let answer = self.evaluate(subject).0.map_err(|_| "the evaluation panicked")?;
-        let value = answer.map_err(|error| error.to_string())?;
+        let result = self.evaluate(subject).0.map_err(|_| "the evaluation panicked")?;
+        let value = result.map_err(|error| error.to_string())?;
         to_json(&value).ok_or_else(|| "the result cannot be represented in JSON".to_owned())
     }
 
-    /// What the `cel` crate answers, and whether the evaluation was within its limits.
+    /// Returns the result of the `cel` crate, and whether the evaluation stayed within its budget.
     fn evaluate(&self, subject: &Subject<'_>) -> (thread::Result<cel::ResolveResult>, bool) {
         self.metered.run(|rule| {
-            // As for the compiler: a panic for some document must not end its caller.
+            // As with the compiler, a panic for some document must not reach the caller.
             catch_unwind(AssertUnwindSafe(|| subject.execute(rule, self.variable)))
         })
     }
 
     fn holds_in_cel(&self, subject: &Subject<'_>) -> bool {
-        let (answer, is_whole) = self.evaluate(subject);
-        match answer {
+        let (result, within_budget) = self.evaluate(subject);
+        match result {
             Ok(Ok(cel::Value::Bool(holds))) => holds,
-            Ok(Err(_)) if !is_whole => {
+            Ok(Err(_)) if !within_budget => {
                 tracing::warn!(
                     rule = self.rule,
                     "the rule does not hold: it is too much work for so large a document"
@@ -265,7 +266,7 @@ impl fmt::Debug for Condition {
     }
 }
 
-/// JSON as CEL sees it. Whole numbers are integers as long as they fit.
+/// Converts JSON to CEL values. Whole numbers become integers if they fit.
 fn convert<'a>(json: &'a Value) -> Box<dyn Val + 'a> {
     match json {
         Value::Null => Box::new(CelNull),

@@ -1,15 +1,15 @@
 //! Cost metering: limits the time and memory that evaluating a CEL condition may take.
 //!
-//! Loops within loops, and texts that are put together again and again, can keep a thread busy for hours or take all memory,
-//! with a rule of one line and a document that fits a request. How much it is depends on the document, so the rule itself
-//! does the counting: calls are written into it where work depends on the size of a value.
+//! Nested loops and repeated string concatenation can keep a thread busy for hours or exhaust memory, with a rule of
+//! one line and a document that fits a request. The cost depends on the document, so the rule is instrumented: metering
+//! calls are inserted wherever the work depends on the size of a value.
 //!
 //! ```text
 //!   event.a.exists(x, x in event.b)   -->   @each(event.a, 5).exists(x, x in @read(event.b))
 //! ```
 //!
-//! `@each`, `@read` and `@copied` answer their first argument, after paying for it. A rule that has nothing left to pay with
-//! gets an error there, as if the value were missing. So a condition either costs at most [`UNITS`] or does not hold.
+//! `@each`, `@read` and `@copied` charge the budget and return their first argument. Once the budget is exhausted they
+//! fail, as if the value were missing. So a condition either costs at most [`UNITS`] or is false.
 
 use cel::{
     Env, ExecutionError,
@@ -22,16 +22,16 @@ use cel::{
 use regex::{Regex, RegexBuilder};
 use std::{cell::RefCell, sync::Arc};
 
-/// What an evaluation may cost. A unit takes ten to thirty nanoseconds, so this is some tenths of a second at most. It is enough
-/// for a loop over 50,000 lines of an order, which is nearly the largest event there can be.
+/// The budget of one evaluation. A unit takes ten to thirty nanoseconds, so this is some tenths of a second at most. It
+/// is enough for a loop over 50,000 lines of an order, which is nearly the largest possible event.
 const UNITS: u64 = 10_000_000;
-/// What a part of a loop's body costs, each time.
-const UNITS_PER_PART: u64 = 5;
-/// Bytes of text that are read, or copied, for a unit. Few, since what is copied takes memory too.
+/// The cost of one node of a loop's body, per iteration.
+const UNITS_PER_NODE: u64 = 5;
+/// Bytes of a string that are read or copied for one unit. Few, since copies take memory too.
 const BYTES_PER_UNIT: u64 = 16;
-/// How much more a copy costs than reading: it takes memory, of which an evaluation gets some 60 MB.
-const COPY: u64 = 8;
-/// What it costs to compile a pattern that is no literal.
+/// How many times more a copy costs than a read: it takes memory, of which an evaluation gets some 60 MB.
+const COPY_FACTOR: u64 = 8;
+/// The cost of compiling a pattern that is not a literal.
 const UNITS_PER_PATTERN: u64 = 100_000;
 /// Largest compiled pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;
@@ -42,9 +42,9 @@ const COPIED: &str = "@copied";
 const MATCHES: &str = "@matches";
 const PLACE: &str = "@place";
 
-type Answer<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
+type CelResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
 
-/// What an evaluation on this thread can still pay with, and the patterns of its rule.
+/// The remaining budget of the evaluation on this thread, and the compiled patterns of its rule.
 struct Budget {
     units: u64,
     patterns: Arc<[Regex]>,
@@ -54,7 +54,7 @@ thread_local! {
     static BUDGET: RefCell<Budget> = RefCell::new(Budget { units: 0, patterns: Arc::new([]) });
 }
 
-/// A rule that pays for what it does.
+/// A rule that is instrumented with metering calls.
 pub(super) struct Metered {
     pub(super) expression: IdedExpr,
     patterns: Arc<[Regex]>,
@@ -62,23 +62,23 @@ pub(super) struct Metered {
 
 impl Metered {
     /// # Errors
-    /// What is wrong with a pattern that the rule has texts matched with.
+    /// If a literal pattern of the rule is not a valid regular expression.
     pub(super) fn new(mut expression: IdedExpr) -> Result<Self, regex::Error> {
         let mut patterns = Vec::new();
         meter(&mut expression, &mut patterns)?;
         Ok(Self { expression, patterns: patterns.into() })
     }
 
-    /// Evaluates the rule as `evaluate` does it, and answers whether it could pay for all of it.
+    /// Runs `evaluate` on the rule. Returns its result, and whether it stayed within the budget.
     pub(super) fn run<T>(&self, evaluate: impl FnOnce(&IdedExpr) -> T) -> (T, bool) {
         let budget = Budget { units: UNITS, patterns: Arc::clone(&self.patterns) };
         BUDGET.set(budget);
-        let answer = evaluate(&self.expression);
-        (answer, BUDGET.with_borrow(|budget| budget.units > 0))
+        let result = evaluate(&self.expression);
+        (result, BUDGET.with_borrow(|budget| budget.units > 0))
     }
 }
 
-/// The standard environment, and what metered rules call.
+/// The standard environment, with the metering functions.
 pub(super) fn environment() -> Env {
     let mut env = Env::stdlib();
     let declared = [
@@ -93,64 +93,65 @@ pub(super) fn environment() -> Env {
     env
 }
 
-/// Writes into `expression` what it pays for; answers how many parts it has, without the bodies of its loops.
+/// Inserts metering calls into `expression`. Returns its number of nodes, without the bodies of its loops.
 fn meter(expression: &mut IdedExpr, patterns: &mut Vec<Regex>) -> Result<u64, regex::Error> {
-    let mut parts = 1;
+    let mut nodes = 1;
     match &mut expression.expr {
         Expr::Ident(_) | Expr::Literal(_) | Expr::Unspecified => {}
-        Expr::Select(select) => parts += meter(&mut select.operand, patterns)?,
+        Expr::Select(select) => nodes += meter(&mut select.operand, patterns)?,
         Expr::List(list) => {
             for element in &mut list.elements {
-                parts += meter(element, patterns)?;
-                pay(element, COPIED);
+                nodes += meter(element, patterns)?;
+                charge(element, COPIED);
             }
         }
         Expr::Map(map) => {
-            parts += meter_entries(map.entries.iter_mut().map(|e| &mut e.expr), patterns)?;
+            nodes += meter_entries(map.entries.iter_mut().map(|e| &mut e.expr), patterns)?;
         }
         Expr::Struct(record) => {
-            parts += meter_entries(record.entries.iter_mut().map(|e| &mut e.expr), patterns)?;
+            nodes += meter_entries(record.entries.iter_mut().map(|e| &mut e.expr), patterns)?;
         }
         Expr::Call(call) => {
             for operand in call.target.as_deref_mut().into_iter().chain(&mut call.args) {
-                parts += meter(operand, patterns)?;
+                nodes += meter(operand, patterns)?;
             }
-            pay_for_call(call, patterns)?;
+            charge_call(call, patterns)?;
         }
-        Expr::Comprehension(over) => {
-            parts += meter(&mut over.iter_range, patterns)? + meter(&mut over.accu_init, patterns)?;
-            let body =
-                meter(&mut over.loop_cond, patterns)? + meter(&mut over.loop_step, patterns)?;
-            parts += meter(&mut over.result, patterns)?;
-            let units = usize::try_from(body * UNITS_PER_PART).unwrap_or(usize::MAX);
+        Expr::Comprehension(comprehension) => {
+            nodes += meter(&mut comprehension.iter_range, patterns)?
+                + meter(&mut comprehension.accu_init, patterns)?;
+            let body = meter(&mut comprehension.loop_cond, patterns)?
+                + meter(&mut comprehension.loop_step, patterns)?;
+            nodes += meter(&mut comprehension.result, patterns)?;
+            let units = usize::try_from(body * UNITS_PER_NODE).unwrap_or(usize::MAX);
             let units = IdedExpr { id: 0, expr: number(units) };
-            wrap(&mut over.iter_range, EACH, vec![units]);
+            wrap(&mut comprehension.iter_range, EACH, vec![units]);
         }
     }
-    Ok(parts)
+    Ok(nodes)
 }
 
 fn meter_entries<'a>(
     entries: impl Iterator<Item = &'a mut EntryExpr>,
     patterns: &mut Vec<Regex>,
 ) -> Result<u64, regex::Error> {
-    let mut parts = 0;
+    let mut nodes = 0;
     for entry in entries {
         let value = match entry {
             EntryExpr::StructField(field) => &mut field.value,
             EntryExpr::MapEntry(entry) => {
-                parts += meter(&mut entry.key, patterns)?;
+                nodes += meter(&mut entry.key, patterns)?;
                 &mut entry.value
             }
         };
-        parts += meter(value, patterns)?;
-        pay(value, COPIED);
+        nodes += meter(value, patterns)?;
+        charge(value, COPIED);
     }
-    Ok(parts)
+    Ok(nodes)
 }
 
-/// These look at their operands, not into them.
-const LOOK_AT: [&str; 10] = [
+/// Operators whose cost does not depend on the size of their operands.
+const CONSTANT_COST: [&str; 10] = [
     operators::CONDITIONAL,
     operators::LOGICAL_AND,
     operators::LOGICAL_OR,
@@ -163,8 +164,8 @@ const LOOK_AT: [&str; 10] = [
     operators::NEGATE,
 ];
 
-/// Has `call` pay for the operands that it reads as a whole.
-fn pay_for_call(call: &mut CallExpr, patterns: &mut Vec<Regex>) -> Result<(), regex::Error> {
+/// Charges `call` for the operands that it reads in full.
+fn charge_call(call: &mut CallExpr, patterns: &mut Vec<Regex>) -> Result<(), regex::Error> {
     use operators as op;
     if call.func_name == "matches" {
         return compile_pattern(call, patterns);
@@ -172,35 +173,35 @@ fn pay_for_call(call: &mut CallExpr, patterns: &mut Vec<Regex>) -> Result<(), re
     let mut operands: Vec<&mut IdedExpr> =
         call.target.as_deref_mut().into_iter().chain(&mut call.args).collect();
     match (&*call.func_name, &mut operands[..]) {
-        (name, _) if LOOK_AT.contains(&name) => {}
-        (op::IN, [_, container]) => pay(container, READ),
-        // An optional is made of a copy, of a part of this at most.
-        (op::OPT_SELECT | op::OPT_INDEX, [container, _]) => pay(container, COPIED),
+        (name, _) if CONSTANT_COST.contains(&name) => {}
+        (op::IN, [_, container]) => charge(container, READ),
+        // An optional holds a copy, of a part of the container at most.
+        (op::OPT_SELECT | op::OPT_INDEX, [container, _]) => charge(container, COPIED),
         (op::INDEX, [_, index]) => {
             if !matches!(index.expr, Expr::Literal(LiteralValue::Int(_) | LiteralValue::String(_)))
             {
                 wrap(index, PLACE, Vec::new());
             }
         }
-        // These end where the shorter one does.
+        // These comparisons stop at the end of the shorter operand.
         (op::EQUALS | op::NOT_EQUALS | "startsWith" | "endsWith", [left, right])
         | (op::LESS | op::LESS_EQUALS | op::GREATER | op::GREATER_EQUALS, [left, right]) => {
             if !matches!(right.expr, Expr::Literal(_)) {
-                pay(left, READ);
+                charge(left, READ);
             }
         }
-        (op::ADD, operands) => operands.iter_mut().for_each(|operand| pay(operand, COPIED)),
-        (_, operands) => operands.iter_mut().for_each(|operand| pay(operand, READ)),
+        (op::ADD, operands) => operands.iter_mut().for_each(|operand| charge(operand, COPIED)),
+        (_, operands) => operands.iter_mut().for_each(|operand| charge(operand, READ)),
     }
     Ok(())
 }
 
-/// Has a pattern that is a literal compiled once, and named by its place in `patterns`.
+/// Compiles a literal pattern once, and replaces it by its index in `patterns`.
 fn compile_pattern(call: &mut CallExpr, patterns: &mut Vec<Regex>) -> Result<(), regex::Error> {
     call.args.splice(0..0, call.target.take().map(|text| *text));
     MATCHES.clone_into(&mut call.func_name);
     if let Some(text) = call.args.first_mut() {
-        pay(text, READ);
+        charge(text, READ);
     }
     if let Some(pattern) = call.args.get_mut(1)
         && let Expr::Literal(LiteralValue::String(text)) = &pattern.expr
@@ -216,18 +217,18 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build()
 }
 
-/// Has `value` paid for when it is used (`READ` or `COPIED`), unless it is as large as its text in the rule. What loops gather
-/// is free, too: they append to it in place.
-fn pay(value: &mut IdedExpr, used: &str) {
-    let gathered = |name: &String| name.starts_with('@');
+/// Charges for `value` when it is used (`READ` or `COPIED`), unless it is no larger than its text in the rule. The
+/// accumulators of loops are free too: they are appended to in place.
+fn charge(value: &mut IdedExpr, used: &str) {
+    let is_accumulator = |name: &String| name.starts_with('@');
     match &value.expr {
         Expr::Literal(_) | Expr::List(_) => {}
-        Expr::Ident(name) if gathered(name) => {}
+        Expr::Ident(name) if is_accumulator(name) => {}
         _ => wrap(value, used, Vec::new()),
     }
 }
 
-/// Puts a call of `function` around `value`.
+/// Wraps `value` in a call of `function`.
 fn wrap(value: &mut IdedExpr, function: &str, more: Vec<IdedExpr>) {
     let mut args = vec![std::mem::take(value)];
     args.extend(more);
@@ -239,76 +240,76 @@ fn number(number: usize) -> Expr {
     Expr::Literal(LiteralValue::Int(CelInt::from(number)))
 }
 
-/// `@each(list, units)`: pays for a loop over all of it whose body costs `units`.
-fn each<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Answer<'b, 'v> {
+/// `@each(list, units)`: charges for a loop over the list, whose body costs `units`.
+fn each<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
     let units = args.pop().and_then(|units| units.downcast_ref::<CelInt>().map(|n| *n.inner()));
     let units = units.and_then(|units| u64::try_from(units).ok()).unwrap_or(u64::MAX);
-    let list = args.pop().ok_or_else(misused)?;
+    let list = args.pop().ok_or_else(wrong_operands)?;
     let count = list.as_sizer().map_or(0, |sizer| *sizer.size().inner());
     let count = u64::try_from(count).unwrap_or_default();
-    // What is looped over is copied, item by item.
+    // The loop copies each item.
     spend(|left| take(left, count.saturating_mul(units)) && measure(&*list, left))?;
     Ok(list)
 }
 
-/// `@read(value)`: pays for reading all of it.
-fn read<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Answer<'b, 'v> {
-    let value = args.pop().ok_or_else(misused)?;
+/// `@read(value)`: charges for reading the whole value.
+fn read<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
+    let value = args.pop().ok_or_else(wrong_operands)?;
     spend(|left| measure(&*value, left))?;
     Ok(value)
 }
 
-/// `@copied(value)`: pays for a copy of all of it.
-fn copied<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Answer<'b, 'v> {
-    let value = args.pop().ok_or_else(misused)?;
+/// `@copied(value)`: charges for copying the whole value.
+fn copied<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
+    let value = args.pop().ok_or_else(wrong_operands)?;
     spend(|left| {
-        let mut copies = *left / COPY;
-        let paid = measure(&*value, &mut copies);
-        *left = copies * COPY;
-        paid
+        let mut copies = *left / COPY_FACTOR;
+        let within_budget = measure(&*value, &mut copies);
+        *left = copies * COPY_FACTOR;
+        within_budget
     })?;
     Ok(value)
 }
 
-/// `@place(index)`: refuses an index between two places, for which the `cel` crate would copy the whole list into its error.
-fn place<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Answer<'b, 'v> {
-    let index = args.pop().ok_or_else(misused)?;
+/// `@place(index)`: rejects a fractional index, for which the `cel` crate would copy the whole list into its error.
+fn place<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
+    let index = args.pop().ok_or_else(wrong_operands)?;
     if index.downcast_ref::<CelDouble>().is_some_and(|index| index.inner().fract() != 0.0) {
         return Err(ExecutionError::function_error("condition", "an index is a whole number"));
     }
     Ok(index)
 }
 
-/// `@matches(text, place)`: whether the rule's pattern of that place matches.
-fn matches_literal<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Answer<'b, 'v> {
-    let [text, place] = &args[..] else { return Err(misused()) };
-    let place = place.downcast_ref::<CelInt>().and_then(|n| usize::try_from(*n.inner()).ok());
-    let pattern = BUDGET.with_borrow(|budget| budget.patterns.get(place?).cloned());
-    matched(text, &pattern.ok_or_else(misused)?)
+/// `@matches(text, index)`: whether the rule's pattern with that index matches.
+fn matches_literal<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
+    let [text, index] = &args[..] else { return Err(wrong_operands()) };
+    let index = index.downcast_ref::<CelInt>().and_then(|n| usize::try_from(*n.inner()).ok());
+    let pattern = BUDGET.with_borrow(|budget| budget.patterns.get(index?).cloned());
+    matched(text, &pattern.ok_or_else(wrong_operands)?)
 }
 
-/// `@matches(text, pattern)`: the same for a pattern that is known only now.
-fn matches_text<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Answer<'b, 'v> {
-    let [text, pattern] = &args[..] else { return Err(misused()) };
+/// `@matches(text, pattern)`: whether a pattern that is known only at run time matches.
+fn matches_text<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
+    let [text, pattern] = &args[..] else { return Err(wrong_operands()) };
     spend(|left| take(left, UNITS_PER_PATTERN))?;
-    let pattern = pattern.downcast_ref::<CelString>().ok_or_else(misused)?;
+    let pattern = pattern.downcast_ref::<CelString>().ok_or_else(wrong_operands)?;
     let pattern = compile(pattern.inner());
     matched(text, &pattern.map_err(|error| ExecutionError::function_error("matches", error))?)
 }
 
-fn matched<'b, 'v>(text: &CowVal<'_, '_>, pattern: &Regex) -> Answer<'b, 'v> {
-    let text = text.downcast_ref::<CelString>().ok_or_else(misused)?;
+fn matched<'b, 'v>(text: &CowVal<'_, '_>, pattern: &Regex) -> CelResult<'b, 'v> {
+    let text = text.downcast_ref::<CelString>().ok_or_else(wrong_operands)?;
     Ok(CowVal::owned(CelBool::from(pattern.is_match(text.inner()))))
 }
 
-fn misused() -> ExecutionError {
+fn wrong_operands() -> ExecutionError {
     ExecutionError::function_error("condition", "a function has operands of the wrong type")
 }
 
-/// Takes from the budget what `pay` does. Once it could not pay, nothing is left for anything else either.
-fn spend(pay: impl FnOnce(&mut u64) -> bool) -> Result<(), ExecutionError> {
+/// Lets `charge` deduct from the budget. If it fails, the budget is zeroed, so that all later charges fail too.
+fn spend(charge: impl FnOnce(&mut u64) -> bool) -> Result<(), ExecutionError> {
     BUDGET.with_borrow_mut(|budget| {
-        if pay(&mut budget.units) {
+        if charge(&mut budget.units) {
             return Ok(());
         }
         budget.units = 0;
@@ -321,7 +322,7 @@ fn take(left: &mut u64, units: u64) -> bool {
     *left > 0
 }
 
-/// Pays for all that is in `value`, as far as there is something to pay with.
+/// Deducts the size of `value` from `left`; stops and returns false when the budget is exhausted.
 fn measure(value: &dyn Val, left: &mut u64) -> bool {
     match value.as_builtin() {
         BuiltinRef::String(text) => take(left, 1 + text.inner().len() as u64 / BYTES_PER_UNIT),

@@ -1,10 +1,10 @@
 //! Fast path for the common subset of CEL, evaluated directly on the JSON.
 //!
-//! Fields, literals and what comes of them by `size` and arithmetic are compared or looked for in one another, asked for with `has`,
-//! `startsWith`, `endsWith`, `contains` and `matches`, for each item of a list with `exists` and `all`, and all this under `!`, `&&`
-//! and `||`. Such a condition becomes a small tree here, which costs some ten nanoseconds for each part and allocates nothing
-//! but texts that are joined. The `cel` crate wants the document in a shape of its own first, which is what takes most of
-//! its time. Everything else is left to it, and a property in the tests holds the two to the same answers.
+//! The subset: fields, literals, `size` and arithmetic; comparisons and `in`; `has`, `startsWith`, `endsWith`,
+//! `contains` and `matches`; `exists` and `all` over lists; `!`, `&&` and `||`. Such a condition becomes a small tree,
+//! which costs some ten nanoseconds per node and allocates only for concatenated strings. The `cel` crate has to
+//! convert the document to its own types first, which takes most of its time. All other conditions are left to it, and
+//! a property test checks that both give the same results.
 
 use crate::{meter, term::Term};
 use cel::common::ast::{CallExpr, ComprehensionExpr, Expr, IdedExpr, LiteralValue, operators};
@@ -12,14 +12,14 @@ use regex::Regex;
 use serde_json::Value;
 use std::{cell::Cell, cmp::Ordering};
 
-/// Bytes of text that are read for a unit.
+/// Bytes of a string that are read for one unit.
 const BYTES_PER_UNIT: usize = 16;
 
-/// Why there is no answer here.
+/// Why the fast path has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unresolved {
-    /// CEL's error: a field that is not there, or something of the wrong type. It goes through every operator except where the
-    /// other side of an `&&` is false, or that of an `||` true.
+    /// CEL's error value: a missing field, or a wrong type. It propagates through every operator, unless the other side
+    /// of an `&&` is false, or that of an `||` true.
     Error,
     /// The `cel` crate has to evaluate it.
     NeedsCel,
@@ -27,12 +27,13 @@ pub(super) enum Unresolved {
 
 pub(super) type Resolved<T> = Result<T, Unresolved>;
 
-/// What an evaluation here can still pay with. When it is used up, the document is so large that the `cel` crate, which is metered more
-/// finely, decides whether it is too much work.
+/// The remaining budget of a fast-path evaluation. When it is exhausted, the `cel` crate takes over, and its finer
+/// metering decides whether the document is too expensive.
 pub(super) struct Allowance(Cell<usize>);
 
 impl Allowance {
-    /// A part, an item of a list and [`BYTES_PER_UNIT`] bytes of text cost one each: a millisecond or two in all.
+    /// A node, an item of a list and [`BYTES_PER_UNIT`] bytes of a string cost one unit each: a millisecond or two in
+    /// all.
     const UNITS: usize = 100_000;
 
     pub(super) fn take(&self, units: usize) -> Resolved<()> {
@@ -45,24 +46,24 @@ impl Allowance {
     }
 }
 
-/// A condition of the plain part.
+/// A condition in the fast-path subset.
 pub(super) enum Plain {
     True(Term),
     Has(Term, String),
     Equal(Box<[Term; 2]>),
     Ordered(fn(Ordering) -> bool, Box<[Term; 2]>),
-    /// The first is an item of the second, a list, or the name of one of its fields.
-    Within(Box<[Term; 2]>),
+    /// The first term is an item of the second (a list), or the name of one of its fields (an object).
+    In(Box<[Term; 2]>),
     Text(fn(&str, &str) -> bool, Box<[Term; 2]>),
     Matches(Term, Regex),
     Not(Box<Self>),
-    /// Two sides, of which one alone decides if it is `decisive`: false for `&&`, true for `||`.
-    Both {
+    /// `&&` or `||`. One side alone decides the result if it equals `decisive`: false for `&&`, true for `||`.
+    Logical {
         decisive: bool,
         sides: Box<[Self; 2]>,
     },
-    /// The same for all items of a list: `all` and `exists`. `each` knows nothing but the item, so that a loop within it goes over
-    /// parts of that.
+    /// `all` or `exists` over a list, with `decisive` as above. `each` sees only the item, so a nested loop can only go
+    /// over parts of that item.
     Each {
         decisive: bool,
         list: Term,
@@ -71,12 +72,12 @@ pub(super) enum Plain {
 }
 
 impl Plain {
-    /// `expression` as a plain condition, if it is one.
+    /// Converts `expression`; `None` if it is outside the subset.
     pub(super) fn new(expression: &IdedExpr, variable: &str) -> Option<Self> {
         let truth = || Some(Self::True(Term::new(expression, variable)?));
         match &expression.expr {
             Expr::Call(call) => Self::call(call, variable).or_else(truth),
-            Expr::Comprehension(over) => Self::each(over, variable),
+            Expr::Comprehension(comprehension) => Self::each(comprehension, variable),
             Expr::Select(select) if select.test => {
                 Some(Self::Has(Term::new(&select.operand, variable)?, select.field.clone()))
             }
@@ -90,7 +91,7 @@ impl Plain {
         let terms = |left, right| Some(Box::new([term(left)?, term(right)?]));
         let not = |inner| Some(Self::Not(Box::new(inner)));
         let both = |decisive, left, right| {
-            Some(Self::Both { decisive, sides: Box::new([plain(left)?, plain(right)?]) })
+            Some(Self::Logical { decisive, sides: Box::new([plain(left)?, plain(right)?]) })
         };
         let ordered = |is, left, right| Some(Self::Ordered(is, terms(left, right)?));
         let text = |is, text, other| Some(Self::Text(is, terms(text, other)?));
@@ -106,9 +107,9 @@ impl Plain {
             (operators::GREATER_EQUALS, None, [left, right]) => {
                 ordered(Ordering::is_ge, left, right)
             }
-            (operators::IN, None, [sought, place]) => {
-                let place = Term::list(place).or_else(|| term(place))?;
-                Some(Self::Within(Box::new([term(sought)?, place])))
+            (operators::IN, None, [needle, container]) => {
+                let container = Term::list(container).or_else(|| term(container))?;
+                Some(Self::In(Box::new([term(needle)?, container])))
             }
             ("startsWith", Some(field), [start]) => {
                 text(|t, start| t.starts_with(start), field, start)
@@ -125,27 +126,30 @@ impl Plain {
         }
     }
 
-    /// What the macros `exists` and `all` become: a loop that joins what it found so far and what the item says.
-    fn each(over: &ComprehensionExpr, variable: &str) -> Option<Self> {
-        let (Expr::Literal(LiteralValue::Boolean(begun)), Expr::Call(step), None) =
-            (&over.accu_init.expr, &over.loop_step.expr, &over.iter_var2)
-        else {
+    /// Recognises the expansion of the macros `exists` and `all`: a loop that combines its accumulator with each item's
+    /// result.
+    fn each(comprehension: &ComprehensionExpr, variable: &str) -> Option<Self> {
+        let (Expr::Literal(LiteralValue::Boolean(initial)), Expr::Call(step), None) = (
+            &comprehension.accu_init.expr,
+            &comprehension.loop_step.expr,
+            &comprehension.iter_var2,
+        ) else {
             return None;
         };
-        let decisive = !begun.inner();
+        let decisive = !initial.inner();
         let joins = if decisive { operators::LOGICAL_OR } else { operators::LOGICAL_AND };
         let [_, each] = step.args.as_slice() else { return None };
-        let each = Box::new(Self::new(each, &over.iter_var)?);
-        let list = Term::new(&over.iter_range, variable)?;
+        let each = Box::new(Self::new(each, &comprehension.iter_var)?);
+        let list = Term::new(&comprehension.iter_range, variable)?;
         (step.func_name == joins).then_some(Self::Each { decisive, list, each })
     }
 
-    /// Whether it holds for `document`.
+    /// Whether the condition is true for `document`.
     pub(super) fn holds(&self, document: &Value) -> Resolved<bool> {
-        self.look(document, &Allowance(Cell::new(Allowance::UNITS)))
+        self.evaluate(document, &Allowance(Cell::new(Allowance::UNITS)))
     }
 
-    fn look(&self, document: &Value, allowance: &Allowance) -> Resolved<bool> {
+    fn evaluate(&self, document: &Value, allowance: &Allowance) -> Resolved<bool> {
         allowance.take(1)?;
         match self {
             Self::True(term) => term.value(document, allowance)?.as_bool().ok_or(Unresolved::Error),
@@ -153,14 +157,14 @@ impl Plain {
                 let value = term.value(document, allowance)?;
                 Ok(value.as_object().ok_or(Unresolved::Error)?.contains_key(name))
             }
-            Self::Equal(terms) => seen(terms, document, allowance, equal),
-            Self::Ordered(is, terms) => seen(terms, document, allowance, |left, right| {
+            Self::Equal(terms) => with_values(terms, document, allowance, equal),
+            Self::Ordered(is, terms) => with_values(terms, document, allowance, |left, right| {
                 order(left, right).map(is).ok_or(Unresolved::Error)
             }),
-            Self::Within(terms) => {
-                seen(terms, document, allowance, |sought, place| within(sought, place, allowance))
-            }
-            Self::Text(is, terms) => seen(terms, document, allowance, |text, other| {
+            Self::In(terms) => with_values(terms, document, allowance, |needle, container| {
+                within(needle, container, allowance)
+            }),
+            Self::Text(is, terms) => with_values(terms, document, allowance, |text, other| {
                 let text = text.as_str().ok_or(Unresolved::Error)?;
                 allowance.read(text)?;
                 Ok(is(text, other.as_str().ok_or(Unresolved::Error)?))
@@ -171,13 +175,13 @@ impl Plain {
                 allowance.read(text)?;
                 Ok(pattern.is_match(text))
             }
-            Self::Not(inner) => inner.look(document, allowance).map(|holds| !holds),
-            Self::Both { decisive, sides } => {
-                let left = sides[0].look(document, allowance);
+            Self::Not(inner) => inner.evaluate(document, allowance).map(|holds| !holds),
+            Self::Logical { decisive, sides } => {
+                let left = sides[0].evaluate(document, allowance);
                 if left == Ok(*decisive) {
                     return left;
                 }
-                match (left, sides[1].look(document, allowance)) {
+                match (left, sides[1].evaluate(document, allowance)) {
                     (_, right) if right == Ok(*decisive) => right,
                     (_, Err(Unresolved::NeedsCel)) => Err(Unresolved::NeedsCel),
                     (left, right) => left.and(right),
@@ -186,8 +190,10 @@ impl Plain {
             Self::Each { decisive, list, each } => {
                 let list = list.value(document, allowance)?;
                 for item in list.as_array().ok_or(Unresolved::NeedsCel)? {
-                    // What an error comes to depends on the other items.
-                    if each.look(item, allowance).map_err(|_| Unresolved::NeedsCel)? == *decisive {
+                    // The effect of an error depends on the other items.
+                    if each.evaluate(item, allowance).map_err(|_| Unresolved::NeedsCel)?
+                        == *decisive
+                    {
                         return Ok(*decisive);
                     }
                 }
@@ -197,27 +203,28 @@ impl Plain {
     }
 }
 
-/// What `look` sees in both terms.
+/// Evaluates both terms and passes their values to `test`.
 #[inline]
-fn seen(
+fn with_values(
     terms: &[Term; 2],
     document: &Value,
     allowance: &Allowance,
-    look: impl FnOnce(&Value, &Value) -> Resolved<bool>,
+    test: impl FnOnce(&Value, &Value) -> Resolved<bool>,
 ) -> Resolved<bool> {
-    // Mostly both are there, and nothing has to be made.
-    if let (Some(left), Some(right)) = (terms[0].found(document)?, terms[1].found(document)?) {
-        return look(left, right);
+    // Usually both values can be borrowed, and nothing has to be computed.
+    if let (Some(left), Some(right)) = (terms[0].borrowed(document)?, terms[1].borrowed(document)?)
+    {
+        return test(left, right);
     }
-    look(&*terms[0].value(document, allowance)?, &*terms[1].value(document, allowance)?)
+    test(&*terms[0].value(document, allowance)?, &*terms[1].value(document, allowance)?)
 }
 
-fn within(sought: &Value, place: &Value, allowance: &Allowance) -> Resolved<bool> {
-    match (place, sought) {
+fn within(needle: &Value, container: &Value, allowance: &Allowance) -> Resolved<bool> {
+    match (container, needle) {
         (Value::Array(items), _) => {
             allowance.take(items.len())?;
             for item in items {
-                if equal(item, sought)? {
+                if equal(item, needle)? {
                     return Ok(true);
                 }
             }
@@ -228,7 +235,7 @@ fn within(sought: &Value, place: &Value, allowance: &Allowance) -> Resolved<bool
     }
 }
 
-/// Things of different types are different, and no error.
+/// Values of different types are unequal; that is not an error.
 fn equal(left: &Value, right: &Value) -> Resolved<bool> {
     match (left, right) {
         (Value::Null, Value::Null) => Ok(true),

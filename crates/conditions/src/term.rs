@@ -6,16 +6,16 @@ use serde_json::{Number, Value};
 use std::borrow::Cow;
 
 pub(super) enum Term {
-    /// The names that lead to it from the document: none for the document itself.
+    /// The path of a field in the document; empty for the document itself.
     Field(Vec<String>),
     Literal(Value),
-    Made(Box<Made>),
+    Computed(Box<Computed>),
 }
 
-/// What is made of other terms.
-pub(super) enum Made {
+/// A term that is computed from other terms.
+pub(super) enum Computed {
     Size(Term),
-    Calculated(Operator, Term, Term),
+    Arithmetic(Operator, Term, Term),
 }
 
 #[derive(Clone, Copy)]
@@ -28,7 +28,7 @@ pub(super) enum Operator {
 }
 
 impl Term {
-    /// `expression` as a term, if it is one.
+    /// Converts `expression`; `None` if it is outside the subset.
     pub(super) fn new(expression: &IdedExpr, variable: &str) -> Option<Self> {
         match &expression.expr {
             Expr::Literal(value) => literal(value).map(Self::Literal),
@@ -52,47 +52,47 @@ impl Term {
         let (left, right) = match (call.func_name.as_str(), call.target.as_deref(), &call.args[..])
         {
             ("size", Some(of), []) | ("size", None, [of]) => {
-                return Some(Self::Made(Box::new(Made::Size(Self::new(of, variable)?))));
+                return Some(Self::Computed(Box::new(Computed::Size(Self::new(of, variable)?))));
             }
             (_, None, [left, right]) => (left, right),
             _ => return None,
         };
-        // JSON has no numbers of its own for these, and CEL does not calculate with them and others.
+        // JSON has no separate type for unsigned numbers, and CEL does not mix them with other numbers in arithmetic.
         let unsigned = |side: &IdedExpr| matches!(side.expr, Expr::Literal(LiteralValue::UInt(_)));
         if unsigned(left) || unsigned(right) {
             return None;
         }
         let operator = Operator::of(&call.func_name)?;
         let (left, right) = (Self::new(left, variable)?, Self::new(right, variable)?);
-        Some(Self::Made(Box::new(Made::Calculated(operator, left, right))))
+        Some(Self::Computed(Box::new(Computed::Arithmetic(operator, left, right))))
     }
 
-    /// It, if it stands in `document` or in the rule.
+    /// The value, if it can be borrowed from `document` or from the rule.
     #[inline]
-    pub(super) fn found<'a>(&'a self, document: &'a Value) -> Resolved<Option<&'a Value>> {
+    pub(super) fn borrowed<'a>(&'a self, document: &'a Value) -> Resolved<Option<&'a Value>> {
         match self {
-            Self::Field(path) => follow(path, document).map(Some),
+            Self::Field(path) => lookup(path, document).map(Some),
             Self::Literal(value) => Ok(Some(value)),
-            Self::Made(_) => Ok(None),
+            Self::Computed(_) => Ok(None),
         }
     }
 
-    /// What it is in `document`.
+    /// Evaluates the term on `document`.
     pub(super) fn value<'a>(
         &'a self,
         document: &'a Value,
         allowance: &Allowance,
     ) -> Resolved<Cow<'a, Value>> {
         match self {
-            Self::Field(path) => follow(path, document).map(Cow::Borrowed),
+            Self::Field(path) => lookup(path, document).map(Cow::Borrowed),
             Self::Literal(value) => Ok(Cow::Borrowed(value)),
-            Self::Made(made) => made.value(document, allowance).map(Cow::Owned),
+            Self::Computed(computed) => computed.value(document, allowance).map(Cow::Owned),
         }
     }
 }
 
 #[inline]
-fn follow<'a>(path: &[String], document: &'a Value) -> Resolved<&'a Value> {
+fn lookup<'a>(path: &[String], document: &'a Value) -> Resolved<&'a Value> {
     let mut value = document;
     for name in path {
         let field = value.as_object().and_then(|fields| fields.get(name));
@@ -101,7 +101,7 @@ fn follow<'a>(path: &[String], document: &'a Value) -> Resolved<&'a Value> {
     Ok(value)
 }
 
-impl Made {
+impl Computed {
     fn value(&self, document: &Value, allowance: &Allowance) -> Resolved<Value> {
         allowance.take(1)?;
         match self {
@@ -114,14 +114,14 @@ impl Made {
                 Value::Object(fields) => Ok(fields.len().into()),
                 _ => Err(Unresolved::Error),
             },
-            Self::Calculated(operator, left, right) => {
+            Self::Arithmetic(operator, left, right) => {
                 let left = left.value(document, allowance)?;
                 let right = right.value(document, allowance)?;
                 let value = match (&*left, &*right) {
                     (Value::String(left), Value::String(right)) => {
-                        // Whatever is joined takes memory, and may be joined again.
+                        // A concatenation takes memory, and may be concatenated again.
                         allowance.take(left.len() + right.len())?;
-                        operator.texts(left, right).map(Value::String)
+                        operator.strings(left, right).map(Value::String)
                     }
                     (Value::Number(left), Value::Number(right)) => {
                         operator.numbers(left, right).map(Value::Number)
@@ -146,11 +146,11 @@ impl Operator {
         }
     }
 
-    fn texts(self, left: &str, right: &str) -> Option<String> {
+    fn strings(self, left: &str, right: &str) -> Option<String> {
         matches!(self, Self::Add).then(|| [left, right].concat())
     }
 
-    /// `None` as well for what overflows, and for numbers of different types.
+    /// `None` also on overflow, and for numbers of different types.
     fn numbers(self, left: &Number, right: &Number) -> Option<Number> {
         if let (Some(left), Some(right)) = (left.as_i64(), right.as_i64()) {
             let number = match self {

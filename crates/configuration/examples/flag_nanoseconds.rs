@@ -1,5 +1,5 @@
-//! What one evaluation of a flag takes, in nanoseconds: `cargo run --release -p outrigger-configuration --example
-//! flag_nanoseconds`. The median of 2,000 batches; the target is made anew each time, as for a request.
+//! Measures one evaluation of a flag, in nanoseconds: `cargo run --release -p outrigger-configuration --example
+//! flag_nanoseconds`. Prints the median of 2,000 batches; the target is built each time, as for a request.
 #![expect(clippy::print_stdout, reason = "a benchmark reports on its standard output")]
 #![expect(clippy::disallowed_methods, reason = "this measures what the clock says")]
 
@@ -44,11 +44,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         };
         let mut batches = Vec::new();
         for _ in 0..2_000 {
-            let begun = Instant::now();
+            let started = Instant::now();
             for _ in 0..50 {
                 evaluate()?;
             }
-            batches.push(begun.elapsed().as_nanos() / 50);
+            batches.push(started.elapsed().as_nanos() / 50);
         }
         batches.sort_unstable();
         println!("{name:22} {:>6} ns", batches[batches.len() / 2]);

@@ -5,7 +5,7 @@ use crate::{
     limits::{
         CHANGES_BYTES_MAX, CHANGES_KEPT, CHANGES_MAX, HISTORY_MAX, NOTE_BYTES_MAX, VALUE_BYTES_MAX,
     },
-    tables::{CHANGED, HISTORY, STANDING, VersionRow},
+    tables::{CHANGED, CURRENT, HISTORY, VersionRow},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, logical};
@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 type Refused = TransactError<ApplyError>;
 
 impl Store {
-    /// Makes all of `changes` in one commit, or none of them. Answers what stands at their keys then, deletions included;
-    /// a key that was forgotten, or never had a value, is left out.
+    /// Applies all of `changes` in one commit, or none of them. Returns the current version of each of their keys,
+    /// deletions included; a key that was forgotten, or never had a value, is left out.
     ///
     /// # Errors
     /// See [`ApplyError`].
@@ -31,17 +31,17 @@ impl Store {
             return Err(ApplyError::TooLate);
         }
         let body = |tx: Tx| async move {
-            let mut standing = BTreeMap::new();
+            let mut current = BTreeMap::new();
             for change in changes {
                 if let Some(row) = self.change(&tx, change, signature).await? {
-                    standing.insert(change.key.clone(), row.into());
+                    current.insert(change.key.clone(), row.into());
                 }
             }
-            Ok(standing)
+            Ok(current)
         };
         let done = self.space().transact::<_, ApplyError, _, _>(deadline, body).await;
-        let (standing, _) = done.map_err(TransactError::into_error)?;
-        Ok(standing)
+        let (current, _) = done.map_err(TransactError::into_error)?;
+        Ok(current)
     }
 
     fn check(&self, changes: &[Change], signature: &Signature) -> Result<(), ApplyError> {
@@ -53,14 +53,14 @@ impl Store {
         }
         let (mut seen, mut sum) = (BTreeSet::new(), 0);
         for Change { key, action, .. } in changes {
-            self.standing(key)?;
+            self.current_key(key)?;
             if !seen.insert(key) {
                 return Err(ApplyError::Twice { key: key.clone() });
             }
             if let Action::Set { value, metadata } = action {
-                let beside: usize =
+                let metadata_bytes: usize =
                     metadata.iter().map(|(name, text)| name.len() + text.len()).sum();
-                let bytes = value.len() + beside;
+                let bytes = value.len() + metadata_bytes;
                 if bytes > VALUE_BYTES_MAX {
                     return Err(ApplyError::ValueTooLarge { key: key.clone(), bytes });
                 }
@@ -70,7 +70,7 @@ impl Store {
         if sum > CHANGES_BYTES_MAX { Err(ApplyError::TooLarge { bytes: sum }) } else { Ok(()) }
     }
 
-    /// Gathers the writes of one change; answers what stands then.
+    /// Adds the writes of one change to `tx`. Returns the key's resulting version.
     async fn change(
         &self,
         tx: &Tx,
@@ -79,13 +79,13 @@ impl Store {
     ) -> Result<Option<VersionRow>, Refused> {
         let Change { key, expected, action } = change;
         let refused = TransactError::Refused;
-        let row_key = self.standing(key).map_err(|error| refused(error.into()))?;
-        let standing = tx.get(&STANDING, &row_key).await?.map(|(row, _)| row);
-        let found = standing.as_ref().filter(|row| row.value.is_some()).map_or(0, |row| row.number);
+        let row_key = self.current_key(key).map_err(|error| refused(error.into()))?;
+        let current = tx.get(&CURRENT, &row_key).await?.map(|(row, _)| row);
+        let found = current.as_ref().filter(|row| row.value.is_some()).map_or(0, |row| row.number);
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(refused(ApplyError::Version { key: key.clone(), expected, found }));
         }
-        let number = standing.as_ref().map_or(0, |row| row.number);
+        let number = current.as_ref().map_or(0, |row| row.number);
         let (value, metadata) = match action {
             Action::Set { value, metadata } => (Some(value.clone()), metadata.clone()),
             Action::Delete => (None, BTreeMap::new()),
@@ -99,18 +99,18 @@ impl Store {
                 (past.value, past.metadata)
             }
             Action::Forget => {
-                tx.delete(&STANDING, &row_key);
-                tx.write(Write::DeleteRange { range: self.past(key) });
-                self.tell_followers(tx, key);
+                tx.delete(&CURRENT, &row_key);
+                tx.write(Write::DeleteRange { range: self.history_range(key) });
+                self.record_change(tx, key);
                 return Ok(None);
             }
         };
-        let as_it_was = match &standing {
+        let unchanged = match &current {
             Some(row) => row.value == value && row.metadata == metadata,
             None => value.is_none(),
         };
-        if as_it_was {
-            return Ok(standing);
+        if unchanged {
+            return Ok(current);
         }
         let Signature { author, note } = signature.clone();
         let now = self.space().now();
@@ -118,16 +118,16 @@ impl Store {
         let number = number + 1;
         let row = VersionRow { number, value, metadata, at: now.0, author, note, stamp };
         let past = |number| (row_key.0.clone(), row_key.1, row_key.2.clone(), number);
-        tx.put(&STANDING, &row_key, &row, None);
+        tx.put(&CURRENT, &row_key, &row, None);
         tx.put(&HISTORY, &past(row.number), &row, None);
         if let Some(oldest) = row.number.checked_sub(HISTORY_MAX).filter(|number| *number > 0) {
             tx.delete(&HISTORY, &past(oldest));
         }
-        self.tell_followers(tx, key);
+        self.record_change(tx, key);
         Ok(Some(row))
     }
 
-    fn tell_followers(&self, tx: &Tx, key: &str) {
+    fn record_change(&self, tx: &Tx, key: &str) {
         tx.write(Write::PutStamped {
             prefix: CHANGED.start_with(&self.section()),
             suffix: Bytes::new(),

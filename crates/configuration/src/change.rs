@@ -7,30 +7,30 @@ use std::collections::BTreeMap;
 pub struct Change {
     /// The key.
     pub key: String,
-    /// The version it must have now; 0 for a key that must not have a value. `None` for whatever it has.
+    /// The version that the key must have; 0 if it must have no value; `None` for no condition.
     pub expected: Option<u64>,
-    /// What becomes of it.
+    /// The action on the key.
     pub action: Action,
 }
 
-/// What becomes of a key.
+/// An action on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It has this value. No change if it has it already.
+    /// Sets the value. No change if value and metadata are the same already.
     Set {
         /// The value.
         value: String,
-        /// What is said beside it.
+        /// Metadata stored with the value.
         metadata: BTreeMap<String, String>,
     },
-    /// It has no value; its history stays. No change if it has none.
+    /// Deletes the value and keeps the history. No change if there is no value.
     Delete,
-    /// It has the value and metadata of an earlier version again, as a new version.
+    /// Restores the value and metadata of an earlier version, as a new version.
     Restore {
-        /// That version.
+        /// The version to restore.
         version: u64,
     },
-    /// It is as if it had never been: no value, no history, and versions begin anew.
+    /// Removes the value and the history; version numbers restart at 1.
     Forget,
 }
 
@@ -42,13 +42,13 @@ impl Change {
         Self { key: key.into(), expected: None, action }
     }
 
-    /// Any other action on `key`.
+    /// An unconditional `action` on `key`.
     #[must_use]
     pub fn new(key: impl Into<String>, action: Action) -> Self {
         Self { key: key.into(), expected: None, action }
     }
 
-    /// The same, iff the key has the version `expected`; 0 for no value.
+    /// Makes the change conditional on the key having the version `expected`; 0 for no value.
     #[must_use]
     pub fn if_version(self, expected: u64) -> Self {
         Self { expected: Some(expected), ..self }
@@ -60,6 +60,6 @@ impl Change {
 pub struct Signature {
     /// The author; may be empty.
     pub author: String,
-    /// Why; may be empty.
+    /// The reason; may be empty.
     pub note: String,
 }

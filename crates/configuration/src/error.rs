@@ -1,4 +1,4 @@
-//! Errors of configuration reads and commits. Each variant names what to look at.
+//! Errors of configuration reads and commits.
 
 use crate::limits::{
     ANSWER_BYTES_MAX, CHANGES_BYTES_MAX, CHANGES_MAX, KEY_BYTES_MAX, KEYS_MAX, NOTE_BYTES_MAX,
@@ -6,16 +6,16 @@ use crate::limits::{
 };
 use outrigger_keyspace::StoreFault;
 
-/// A key that no store takes.
+/// An invalid key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IllegalKey {
-    /// Nothing to go by.
+    /// The key is empty.
     #[error("a key must not be empty")]
     Empty,
-    /// Too long.
+    /// The key is too long.
     #[error("a key of {bytes} bytes is longer than {KEY_BYTES_MAX}")]
     TooLong {
-        /// Its length.
+        /// Its length in bytes.
         bytes: usize,
     },
 }
@@ -23,21 +23,21 @@ pub enum IllegalKey {
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GetError {
-    /// A key no store takes.
+    /// An invalid key.
     #[error(transparent)]
     Key(#[from] IllegalKey),
     /// Too many keys.
     #[error("{count} keys in one request are more than {KEYS_MAX}; name none for all")]
     TooManyKeys {
-        /// How many.
+        /// The number of keys.
         count: usize,
     },
-    /// The values together are larger than one answer may be.
+    /// The values together exceed the size limit of one response.
     #[error("the values are larger than {ANSWER_BYTES_MAX} bytes together; name the keys")]
     AnswerTooLarge,
-    /// Another system keeps the values, and no history.
+    /// The store is external, and has no history.
     #[error("it is in another system, which has no history")]
-    Elsewhere,
+    Unsupported,
     /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
@@ -49,20 +49,20 @@ impl<T: Into<StoreFault>> From<T> for GetError {
     }
 }
 
-/// Why changes were not made. Unless the store's fault [`is_uncertain`](StoreFault::is_uncertain), nothing changed.
+/// Why changes were not applied. Unless the store's fault [`is_uncertain`](StoreFault::is_uncertain), nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// The key has another version than its change was decided on.
+    /// The key does not have the expected version.
     #[error("{key:?} has the version {found}, not {expected}")]
     Version {
         /// The key.
         key: String,
-        /// The version asked for.
+        /// The expected version.
         expected: u64,
-        /// The one it has; 0 for no value.
+        /// The current version; 0 for no value.
         found: u64,
     },
-    /// A version to go back to that is not kept (any more), or has no value.
+    /// The version to restore is not in the history, or is a deletion.
     #[error("{key:?} has no value of version {version} to go back to")]
     NoSuchVersion {
         /// The key.
@@ -70,7 +70,7 @@ pub enum ApplyError {
         /// The version.
         version: u64,
     },
-    /// A key no store takes.
+    /// An invalid key.
     #[error(transparent)]
     Key(#[from] IllegalKey),
     /// Two changes of one key.
@@ -82,7 +82,7 @@ pub enum ApplyError {
     /// Too many changes.
     #[error("{count} changes in one request are more than {CHANGES_MAX}")]
     TooMany {
-        /// How many.
+        /// The number of changes.
         count: usize,
     },
     /// A value is too large.
@@ -92,21 +92,21 @@ pub enum ApplyError {
     ValueTooLarge {
         /// Its key.
         key: String,
-        /// Its size.
+        /// Its size in bytes.
         bytes: usize,
     },
     /// The changes are too large together.
     #[error("changes of {bytes} bytes are more than {CHANGES_BYTES_MAX} in one request")]
     TooLarge {
-        /// Their size.
+        /// Their size in bytes.
         bytes: usize,
     },
     /// An author or a note is too long.
     #[error("author and note have at most {NOTE_BYTES_MAX} bytes each")]
     NoteTooLong,
-    /// Another system keeps the values.
+    /// The store is external, and read-only here.
     #[error("it is in another system, and is changed there")]
-    Elsewhere,
+    Unsupported,
     /// The deadline had passed before the commit began.
     #[error("the deadline passed before the changes were committed; nothing was written")]
     TooLate,

@@ -1,7 +1,7 @@
 //! External configuration stores, such as Redis: the trait that connectors implement, and one type for external and
 //! embedded stores.
 //!
-//! Apps read and follow it; it is changed with the system's own tools, and has no history here.
+//! Apps read and follow an external store; it is changed with the system's own tools, and has no history here.
 
 use crate::{ApplyError, Change, Follower, GetError, Signature, Store, Version};
 use outrigger_kernel::{BoxFuture, Deadline, World};
@@ -13,14 +13,14 @@ use std::{
     time::Duration,
 };
 
-/// Pauses between two tries to reach a system that is away.
-const AWAY: Backoff =
+/// The backoff between attempts to reach an unavailable system.
+const RETRY_BACKOFF: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(100), max: Duration::from_millis(1_500) };
 
-/// Values that another system keeps.
+/// An external configuration store.
 pub trait ExternalStore: Send + Sync + 'static {
-    /// The values of `keys`, or of all keys where none is named. Keys without a value are left out. Of a [`Version`], the value, the
-    /// metadata and the `label` are used.
+    /// Reads the values of `keys`, or of all keys if `keys` is empty. Keys without a value are left out. Only the
+    /// value, the metadata and the `label` of a [`Version`] are used.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -29,7 +29,7 @@ pub trait ExternalStore: Send + Sync + 'static {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<BTreeMap<String, Version>, GetError>>;
 
-    /// Begins to listen for changes of `keys`, or of all keys where none is named.
+    /// Starts watching `keys`, or all keys if `keys` is empty.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -38,27 +38,27 @@ pub trait ExternalStore: Send + Sync + 'static {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<Box<dyn ExternalWatch>, GetError>>;
 
-    /// What it can do beyond reading and following.
+    /// Its capabilities beyond reading and following.
     fn capabilities(&self) -> &'static [&'static str];
 }
 
-/// Listens for changes. It need not know what has changed, or whether: the values are read again and compared.
+/// A watch on an external store. It may be imprecise or fire spuriously: the values are read again and compared.
 pub trait ExternalWatch: Send {
-    /// Waits for changes, and answers the keys that may have changed; none for any. Cancel-safe.
+    /// Waits for changes, and returns the keys that may have changed; empty for any key. Cancel-safe.
     ///
     /// # Errors
-    /// When it hears nothing any more: then it is replaced by another one.
+    /// When the watch is broken; it is then replaced by a new one.
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>>;
 }
 
-/// A configuration store, ours or another system's. Cheap to clone; clones are the same store.
+/// An embedded or external configuration store. Cheap to clone; clones are the same store.
 #[derive(Clone)]
 pub enum AnyStore {
-    /// In our own key space.
+    /// In the key space.
     Embedded(Store),
-    /// In another system.
+    /// In an external system.
     External {
-        /// That system.
+        /// The connector.
         store: Arc<dyn ExternalStore>,
         /// Clocks, randomness and tasks.
         world: Arc<dyn World>,
@@ -80,18 +80,18 @@ impl AnyStore {
     /// As [`Store::history`].
     ///
     /// # Errors
-    /// See [`GetError`]; another system has no history.
+    /// See [`GetError`]; an external store has no history.
     pub async fn history(&self, key: &str, limit: usize) -> Result<Vec<Version>, GetError> {
         match self {
             Self::Embedded(store) => store.history(key, limit).await,
-            Self::External { .. } => Err(GetError::Elsewhere),
+            Self::External { .. } => Err(GetError::Unsupported),
         }
     }
 
     /// As [`Store::apply`].
     ///
     /// # Errors
-    /// See [`ApplyError`]; what another system keeps is changed there.
+    /// See [`ApplyError`]; an external store is read-only here.
     pub async fn apply(
         &self,
         changes: &[Change],
@@ -100,7 +100,7 @@ impl AnyStore {
     ) -> Result<BTreeMap<String, Version>, ApplyError> {
         match self {
             Self::Embedded(store) => Box::pin(store.apply(changes, signature, deadline)).await,
-            Self::External { .. } => Err(ApplyError::Elsewhere),
+            Self::External { .. } => Err(ApplyError::Unsupported),
         }
     }
 
@@ -115,15 +115,15 @@ impl AnyStore {
             }
             Self::External { store, world } => (Arc::clone(store), Arc::clone(world)),
         };
-        // The watch first: what changes while we read is then read again, rather than missed.
+        // Watch before reading, so that a change during the read is not missed.
         let watch = store.watch(keys).await?;
         let seen = match store.get(keys).await {
-            // Too much to remember: then each change is shown as it is heard of.
+            // Too large to cache: each change is then reported as it is notified.
             Err(GetError::AnswerTooLarge) if keys.is_empty() => BTreeMap::new(),
             seen => seen?,
         };
         let (keys, watch) = (keys.to_vec(), Some(watch));
-        let follower = ExternalFollower { store, world, keys, watch, seen, due: None };
+        let follower = ExternalFollower { store, world, keys, watch, seen, to_read: None };
         Ok(AnyFollower::External(Box::new(follower)))
     }
 
@@ -140,12 +140,12 @@ impl AnyStore {
     }
 }
 
-/// Sees the changes of some keys of a store, or of all of them.
+/// A subscription to some or all keys of a store.
 #[derive(Debug)]
 pub enum AnyFollower {
-    /// Of our own store.
+    /// Of an embedded store.
     Embedded(Box<Follower>),
-    /// Of another system's.
+    /// Of an external store.
     External(Box<ExternalFollower>),
 }
 
@@ -159,16 +159,16 @@ impl AnyFollower {
     }
 }
 
-/// Follows another system's store. What changed while that was away is seen once it is back.
+/// A subscription to an external store. Changes during an outage are reported after it.
 pub struct ExternalFollower {
     store: Arc<dyn ExternalStore>,
     world: Arc<dyn World>,
     keys: Vec<String>,
-    /// `None` when the system has to be reached anew.
+    /// `None` if the watch has to be reopened.
     watch: Option<Box<dyn ExternalWatch>>,
     seen: BTreeMap<String, Version>,
-    /// What is to be read: nothing, some keys, or for an empty list all that are followed.
-    due: Option<Vec<String>>,
+    /// The keys to read next: `None` for none, an empty list for all followed keys.
+    to_read: Option<Vec<String>>,
 }
 
 impl ExternalFollower {
@@ -185,20 +185,20 @@ impl ExternalFollower {
             };
             failures = failures.saturating_add(1);
             tracing::warn!(%failed, "configuration cannot be followed; trying again");
-            self.world.sleep(AWAY.delay(failures, self.world.random())).await;
+            self.world.sleep(RETRY_BACKOFF.delay(failures, self.world.random())).await;
         }
     }
 
-    /// Does what is next, and answers the changes that it found.
+    /// Does the next step (open the watch, wait, or read), and returns the changes that it found.
     async fn step(&mut self) -> Result<BTreeMap<String, Version>, GetError> {
         let Some(watch) = &mut self.watch else {
             self.watch = Some(self.store.watch(&self.keys).await?);
-            self.due = Some(Vec::new());
+            self.to_read = Some(Vec::new());
             return Ok(BTreeMap::new());
         };
-        let Some(due) = &self.due else {
+        let Some(to_read) = &self.to_read else {
             match watch.changed().await {
-                Ok(keys) => self.due = Some(keys),
+                Ok(keys) => self.to_read = Some(keys),
                 Err(error) => {
                     self.watch = None;
                     return Err(error);
@@ -206,27 +206,27 @@ impl ExternalFollower {
             }
             return Ok(BTreeMap::new());
         };
-        let asked = if due.is_empty() { &self.keys } else { due };
-        let found = match self.store.get(asked).await {
-            // Keys that no subscriber named, and more than can be remembered.
-            Err(GetError::AnswerTooLarge) if asked.is_empty() => BTreeMap::new(),
+        let requested = if to_read.is_empty() { &self.keys } else { to_read };
+        let found = match self.store.get(requested).await {
+            // No keys were named, and all keys together are too large to cache.
+            Err(GetError::AnswerTooLarge) if requested.is_empty() => BTreeMap::new(),
             found => found?,
         };
-        let looked_at: BTreeSet<String> = match asked.is_empty() {
+        let compared: BTreeSet<String> = match requested.is_empty() {
             true => self.seen.keys().chain(found.keys()).cloned().collect(),
-            false => asked.iter().cloned().collect(),
+            false => requested.iter().cloned().collect(),
         };
-        self.due = None;
-        Ok(self.differences(looked_at, found))
+        self.to_read = None;
+        Ok(self.differences(compared, found))
     }
 
     fn differences(
         &mut self,
-        looked_at: BTreeSet<String>,
+        compared: BTreeSet<String>,
         mut found: BTreeMap<String, Version>,
     ) -> BTreeMap<String, Version> {
         let mut changed = BTreeMap::new();
-        for key in looked_at {
+        for key in compared {
             match found.remove(&key) {
                 Some(now) if self.seen.get(&key) != Some(&now) => {
                     self.seen.insert(key.clone(), now.clone());

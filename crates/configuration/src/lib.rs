@@ -12,14 +12,14 @@
 //! Invariants:
 //!
 //! - The versions of a key are 1, 2, 3 and so on. A deletion is a version too, and a value set after it has the next one,
-//!   so a stale version never matches by accident. Only [`Action::Forget`] begins anew.
+//!   so a stale version never matches by accident. Only [`Action::Forget`] restarts the numbering.
 //! - All conditions of a request are checked against the state before it; one that fails changes nothing.
-//! - Setting what a key has already is no change: no follower is woken, and the version stays.
-//! - A [`Follower`] misses no last value. What changed several times while it was busy it sees once, as it is now.
+//! - Setting a key to its current value is no change: no follower is woken, and the version stays.
+//! - A [`Follower`] never misses the latest value. A key that changed several times while it was busy is reported once.
 //!
 //! [`flags`] are documents in a section of their own in the same store.
 //!
-//! What it is not: a store for data of users. It is made for thousands of keys that change a few times a day.
+//! It is not a store for application data: it is made for thousands of keys that change a few times a day.
 //!
 //! ```
 //! use outrigger_configuration::{Change, Signature, Store};

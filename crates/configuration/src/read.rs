@@ -3,57 +3,57 @@
 use crate::{
     GetError, Store, Version,
     limits::{ANSWER_BYTES_MAX, CHANGES_KEPT, KEYS_MAX},
-    tables::{CHANGED, HISTORY, STANDING},
+    tables::{CHANGED, CURRENT, HISTORY},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, logical};
 use outrigger_keyspace::{Corrupt, Direction, Level, Stamp, Value, limits::PAGE_ENTRIES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The current version of a key, and how it is stored.
-pub(crate) struct Standing {
+/// The current version of a key, with its revision and size.
+pub(crate) struct CurrentVersion {
     pub(crate) version: Version,
-    /// The commit that wrote it. Unlike the number of the version it never comes again, whatever was forgotten.
+    /// The revision of the commit that wrote it. Unlike a version number it never repeats, even after a key is
+    /// forgotten.
     pub(crate) revision: u64,
-    /// Its size.
+    /// Its stored size in bytes.
     pub(crate) bytes: usize,
 }
 
-/// Up to where a store was read.
+/// The position up to which a store was read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadTo {
+pub(crate) struct ReadPosition {
     revision: u64,
     /// A time before that read.
     at: Wall,
 }
 
 impl Store {
-    /// The values of `keys`, or of all keys where none is named, as of one moment after the call began. Keys without a
-    /// value are left out.
+    /// The values of `keys` (of all keys if empty), from one linearizable snapshot. Keys without a value are left out.
     ///
     /// # Errors
     /// See [`GetError`].
     pub async fn get(&self, keys: &[String]) -> Result<BTreeMap<String, Version>, GetError> {
         let mut found = BTreeMap::new();
         let mut bytes = 0;
-        let whole = self.visit(keys, |key, standing| {
-            if standing.version.value.is_some() {
-                bytes += standing.bytes;
-                found.insert(key, standing.version);
+        let complete = self.visit(keys, |key, current| {
+            if current.version.value.is_some() {
+                bytes += current.bytes;
+                found.insert(key, current.version);
             }
             bytes <= ANSWER_BYTES_MAX
         });
-        if whole.await?.is_some() { Ok(found) } else { Err(GetError::AnswerTooLarge) }
+        if complete.await?.is_some() { Ok(found) } else { Err(GetError::AnswerTooLarge) }
     }
 
-    /// The versions of `key` that are kept, newest first, at most `limit`. The first is the one that stands.
+    /// The history of `key`, newest first, at most `limit` versions. The first is the current version.
     ///
     /// # Errors
     /// See [`GetError`].
     pub async fn history(&self, key: &str, limit: usize) -> Result<Vec<Version>, GetError> {
-        self.standing(key)?;
+        self.current_key(key)?;
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
-        let (mut range, mut found) = (self.past(key), Vec::new());
+        let (mut range, mut found) = (self.history_range(key), Vec::new());
         while found.len() < limit {
             let page = snapshot.scan(&range, limit - found.len(), Direction::Backward).await?;
             let last = page.entries.last().map(|entry| entry.key.clone());
@@ -68,17 +68,17 @@ impl Store {
         Ok(found)
     }
 
-    /// Shows `each` what stands at `keys` (at all keys where none is named), deletions included, until it has seen enough.
-    /// Answers up to where it has seen everything; `None` when it has not.
+    /// Calls `each` with the current version of each of `keys` (all keys if empty), deletions included, until it
+    /// returns false. Returns the position of the read; `None` if it was stopped early.
     pub(crate) async fn visit(
         &self,
         keys: &[String],
-        mut each: impl FnMut(String, Standing) -> bool,
-    ) -> Result<Option<ReadTo>, GetError> {
+        mut each: impl FnMut(String, CurrentVersion) -> bool,
+    ) -> Result<Option<ReadPosition>, GetError> {
         if keys.len() > KEYS_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
-        let stored = keys.iter().map(|key| Ok(STANDING.key(&self.standing(key)?)));
+        let stored = keys.iter().map(|key| Ok(CURRENT.key(&self.current_key(key)?)));
         let stored = stored.collect::<Result<Vec<Bytes>, GetError>>()?;
         let at = self.space().now();
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
@@ -97,20 +97,21 @@ impl Store {
                 range = range.after(&last.key);
             }
             for entry in page.entries {
-                let (_, _, key) = STANDING.decode_key(&entry.key)?;
+                let (_, _, key) = CURRENT.decode_key(&entry.key)?;
                 if !each(key, self.read(entry.value)?) {
                     return Ok(None);
                 }
             }
         }
-        Ok(Some(ReadTo { revision: snapshot.revision(), at }))
+        Ok(Some(ReadPosition { revision: snapshot.revision(), at }))
     }
 
-    /// The keys that have changed after `read`, and up to where; `None` when they are too many, or that is too long ago.
+    /// The keys that have changed after `read`, and the new position; `None` if they are too many, or `read` is too
+    /// old.
     pub(crate) async fn changed_after(
         &self,
-        read: ReadTo,
-    ) -> Result<Option<(BTreeSet<String>, ReadTo)>, GetError> {
+        read: ReadPosition,
+    ) -> Result<Option<(BTreeSet<String>, ReadPosition)>, GetError> {
         let at = self.space().now();
         if at.since(read.at) >= CHANGES_KEPT / 2 {
             return Ok(None);
@@ -127,14 +128,14 @@ impl Store {
                 .map_err(|_| Corrupt("a key that is no text"))
         };
         let keys = page.entries.into_iter().map(key).collect::<Result<_, _>>()?;
-        Ok(Some((keys, ReadTo { revision: snapshot.revision(), at })))
+        Ok(Some((keys, ReadPosition { revision: snapshot.revision(), at })))
     }
 
-    fn read(&self, value: Value) -> Result<Standing, GetError> {
+    fn read(&self, value: Value) -> Result<CurrentVersion, GetError> {
         let (revision, bytes) = (value.revision, value.bytes.len());
-        let version = Version::from(STANDING.decode(value.bytes)?);
-        // Whatever the reader does next comes after it.
+        let version = Version::from(CURRENT.decode(value.bytes)?);
+        // Advance the hybrid clock: everything that the reader does next is stamped later.
         logical::hear(&**self.space().world(), version.stamp);
-        Ok(Standing { version, revision, bytes })
+        Ok(CurrentVersion { version, revision, bytes })
     }
 }

@@ -3,7 +3,7 @@
 use crate::{
     IllegalKey,
     limits::KEY_BYTES_MAX,
-    tables::{HISTORY, STANDING, VersionRow},
+    tables::{CURRENT, HISTORY, VersionRow},
 };
 use outrigger_kernel::{Wall, logical::HybridStamp};
 use outrigger_keyspace::{KeyRange, Space};
@@ -22,24 +22,24 @@ pub struct Store {
 pub struct Version {
     /// Its number: 1 for the first.
     pub number: u64,
-    /// What another system calls the version, in place of a number.
+    /// The version as an external store names it, in place of a number.
     pub label: Option<String>,
     /// The value; `None` for a deletion.
     pub value: Option<String>,
-    /// What was said beside the value.
+    /// Metadata stored with the value.
     pub metadata: BTreeMap<String, String>,
-    /// When it was made.
+    /// When it was written.
     pub at: Wall,
     /// The author; empty where none was given.
     pub author: String,
     /// The reason; empty where none was given.
     pub note: String,
-    /// What the hybrid clock of the process that made it said; the least there is in versions of releases that stamped none.
+    /// The hybrid clock of the process that wrote it; the minimum in versions of releases that had none.
     pub stamp: HybridStamp,
 }
 
 impl Store {
-    /// The store called `name` in `space`: what apps read as configuration.
+    /// The configuration store called `name` in `space`.
     #[must_use]
     pub fn new(space: Space, name: impl Into<String>) -> Self {
         Self { space, name: name.into(), section: 0 }
@@ -62,24 +62,24 @@ impl Store {
         &self.name
     }
 
-    /// The space it lives in.
+    /// The key space of the store.
     #[must_use]
     pub fn space(&self) -> &Space {
         &self.space
     }
 
-    /// What the keys of its rows begin with.
+    /// The prefix of the keys of its rows.
     pub(crate) fn section(&self) -> (String, u8) {
         (self.name.clone(), self.section)
     }
 
-    /// Every key of the store, as it is now.
+    /// The range of the current versions of all keys.
     pub(crate) fn range(&self) -> KeyRange {
-        STANDING.range(&self.section())
+        CURRENT.range(&self.section())
     }
 
-    /// The key of what stands at `key`, if it is one a store takes.
-    pub(crate) fn standing(&self, key: &str) -> Result<(String, u8, String), IllegalKey> {
+    /// Validates `key`, and returns the table key of its current version.
+    pub(crate) fn current_key(&self, key: &str) -> Result<(String, u8, String), IllegalKey> {
         match key.len() {
             0 => Err(IllegalKey::Empty),
             bytes if bytes > KEY_BYTES_MAX => Err(IllegalKey::TooLong { bytes }),
@@ -87,8 +87,8 @@ impl Store {
         }
     }
 
-    /// Every version of `key` that is kept.
-    pub(crate) fn past(&self, key: &str) -> KeyRange {
+    /// The range of the history of `key`.
+    pub(crate) fn history_range(&self, key: &str) -> KeyRange {
         HISTORY.range(&(self.name.clone(), self.section, key.to_owned()))
     }
 }

@@ -8,9 +8,8 @@
 //! | `0x0502` | store, flag, start of its roll-out's step, 1 for its variant, 1 for success | a counter |
 //! | `0x0503` | store, section, stamp | a key that changed; expires |
 //!
-//! A store has sections so that documents of different kinds share its code but not its names: section 0 has what apps read as
-//! configuration,
-//! section 1 feature flags.
+//! Sections let documents of different kinds share a store's code but not its names: section 0 has the configuration
+//! that apps read, section 1 feature flags.
 //!
 //! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
@@ -18,14 +17,14 @@ use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, Record, Stamp, Table};
 use std::collections::BTreeMap;
 
-/// What stands.
-pub(crate) const STANDING: Table<(String, u8, String), VersionRow> = Table::new(0x0500);
-/// What stood.
+/// The current version of each key.
+pub(crate) const CURRENT: Table<(String, u8, String), VersionRow> = Table::new(0x0500);
+/// All versions that are kept.
 pub(crate) const HISTORY: Table<(String, u8, String, u64), VersionRow> = Table::new(0x0501);
-/// How often calls went well or failed, for keys with and without the variant of a roll-out.
+/// How many calls succeeded or failed, with and without the variant of a roll-out.
 pub(crate) const OUTCOMES: Table<(String, String, u64, u8, u8), Count> = Table::new(0x0502);
 
-/// Which keys changed lately, in the order of their commits: so followers read what changed, not all that is there.
+/// The recently changed keys, in commit order, so that followers need not read all keys.
 pub(crate) const CHANGED: Table<(String, u8, Stamp), Bytes> = Table::new(0x0503);
 
 /// A counter of the key space: 8 bytes, little-endian, moved by `Write::Add`.
@@ -51,10 +50,10 @@ pub(crate) struct VersionRow {
     /// The value; absent for a deletion.
     #[prost(string, optional, tag = "2")]
     pub(crate) value: Option<String>,
-    /// What was said beside the value.
+    /// Metadata stored with the value.
     #[prost(btree_map = "string, string", tag = "3")]
     pub(crate) metadata: BTreeMap<String, String>,
-    /// When, in milliseconds since 1970.
+    /// When it was written, in milliseconds since 1970.
     #[prost(uint64, tag = "4")]
     pub(crate) at: u64,
     /// The author; empty where none was given.
@@ -63,7 +62,7 @@ pub(crate) struct VersionRow {
     /// The reason; empty where none was given.
     #[prost(string, tag = "6")]
     pub(crate) note: String,
-    /// The hybrid clock of the process that made it; 0 in versions of releases that stamped none.
+    /// The hybrid clock of the process that wrote it; 0 in versions of releases that had none.
     #[prost(fixed64, tag = "7")]
     pub(crate) stamp: u64,
 }

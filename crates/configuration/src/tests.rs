@@ -22,7 +22,7 @@ async fn apply(store: &Store, changes: &[Change]) -> Result<BTreeMap<String, Ver
 }
 
 /// What stands, as `key=value@version`.
-async fn standing(store: &Store, keys: &[&str]) -> Vec<String> {
+async fn current(store: &Store, keys: &[&str]) -> Vec<String> {
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
     shown(store.get(&keys).await.unwrap())
 }
@@ -42,9 +42,9 @@ async fn versions_grow_also_over_a_deletion() {
     // What it has already is no change.
     assert_eq!(shown(apply(&store, &[Change::set("a", "2")]).await.unwrap()), ["a=2@2"]);
     assert_eq!(shown(apply(&store, &[Change::new("a", Action::Delete)]).await.unwrap()), ["a=-@3"]);
-    assert_eq!(standing(&store, &[]).await, ["b=x@1"]);
+    assert_eq!(current(&store, &[]).await, ["b=x@1"]);
     assert_eq!(shown(apply(&store, &[Change::set("a", "3")]).await.unwrap()), ["a=3@4"]);
-    assert_eq!(standing(&store, &["a", "none"]).await, ["a=3@4"]);
+    assert_eq!(current(&store, &["a", "none"]).await, ["a=3@4"]);
     assert_eq!(apply(&store, &[Change::new("none", Action::Delete)]).await.unwrap().len(), 0);
 
     let past = store.history("a", 10).await.unwrap();
@@ -61,12 +61,12 @@ async fn one_condition_that_fails_changes_nothing() {
     let late = [Change::set("b", "1"), Change::set("a", "2").if_version(7)];
     let refused = apply(&store, &late).await.unwrap_err();
     assert_eq!(refused, ApplyError::Version { key: "a".to_owned(), expected: 7, found: 1 });
-    assert_eq!(standing(&store, &[]).await, ["a=1@1"]);
+    assert_eq!(current(&store, &[]).await, ["a=1@1"]);
     // A deleted key is one without a value: 0, whatever its number.
     apply(&store, &[Change::new("a", Action::Delete).if_version(1)]).await.unwrap();
     assert!(apply(&store, &[Change::set("a", "2").if_version(2)]).await.is_err());
     apply(&store, &[Change::set("a", "2").if_version(0)]).await.unwrap();
-    assert_eq!(standing(&store, &[]).await, ["a=2@3"]);
+    assert_eq!(current(&store, &[]).await, ["a=2@3"]);
 }
 
 #[tokio::test]
@@ -118,7 +118,7 @@ async fn bounds_are_errors_that_change_nothing() {
     ] {
         assert!(apply(&store, &changes).await.is_err());
     }
-    assert!(standing(&store, &[]).await.is_empty());
+    assert!(current(&store, &[]).await.is_empty());
     apply(&store, &many(12, &full)).await.unwrap();
     let keys = vec!["k".to_owned(); limits::KEYS_MAX + 1];
     assert!(matches!(store.get(&keys).await, Err(GetError::TooManyKeys { .. })));
@@ -142,7 +142,7 @@ async fn stores_of_one_space_do_not_see_each_other() {
     let other = Store::new(store.space().clone(), "other");
     let mut follower = other.follow(&[]).await.unwrap();
     apply(&store, &[Change::set("a", "1")]).await.unwrap();
-    assert!(standing(&other, &[]).await.is_empty());
+    assert!(current(&other, &[]).await.is_empty());
     apply(&other, &[Change::set("b", "1")]).await.unwrap();
     assert_eq!(shown(follower.changed().await), ["b=1@1"]);
 }

@@ -11,7 +11,8 @@ const COUNTED_PER_PAGE: usize = 1_000;
 pub(crate) struct Capacity(AtomicUsize);
 
 impl Capacity {
-    /// Whether `count` more rows fit into `range`, which may have `max`. Processes that count at once may go over it a little.
+    /// Whether `count` more rows fit into `range`, which may hold `max`. Processes that count concurrently may exceed
+    /// it a little.
     pub(crate) async fn reserve(
         &self,
         space: &Space,
@@ -23,7 +24,7 @@ impl Capacity {
         if self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok() {
             return Ok(true);
         }
-        // Not within a transaction, which would rest on everything that it reads.
+        // Count outside any transaction, which would conflict with every change of the rows that it read.
         let snapshot = space.snapshot(Level::Local).await?;
         let mut total = count;
         loop {
@@ -35,7 +36,7 @@ impl Capacity {
                 _ => break,
             }
         }
-        // Others add rows as well.
+        // Reserve only a part of the free room: other processes add rows as well.
         self.0.store((max - total) / 8, Ordering::Relaxed);
         Ok(true)
     }

@@ -1,7 +1,7 @@
 //! Fencing: conditions under which a commit happens only while a lock is held or a slot is owned.
 //!
-//! A lock's token and a slot's epoch are the same thing: the revision of the commit that gave it. So whatever rests on
-//! ownership rests on one condition, whether a user's state or a block of this runtime is protected.
+//! A lock's token and a slot's epoch are the same thing: the revision of the commit that granted it. So one kind of
+//! condition protects everything that depends on ownership, a user's state as well as the blocks of this runtime.
 
 use crate::{Groups, Locks};
 use outrigger_keyspace::{Space, TransactError, Tx};
@@ -9,8 +9,8 @@ use std::{fmt, sync::Arc};
 
 /// A condition on a commit: that a lock is held with this token, or a slot owned in this epoch, until the commit.
 ///
-/// Where what is owned and what it protects are in one store, an owner that is late cannot do harm: the commit finds that the
-/// ownership has ended or changed hands, and does not happen. No clock is trusted for it but the store's own.
+/// If the lock or slot and the data that it protects are in one store, a stale owner can do no harm: its commit finds
+/// that the ownership has ended or changed, and fails. Only the store's own clock is trusted.
 #[derive(Clone, Debug)]
 pub struct Fence {
     claim: Claim,
@@ -24,13 +24,13 @@ enum Claim {
 }
 
 impl Fence {
-    /// That the lock on `resource` is held with `token`.
+    /// Requires that the lock on `resource` is held with `token`.
     #[must_use]
     pub fn lock(locks: Locks, resource: &str, token: u64) -> Self {
         Self { claim: Claim::Lock { locks, resource: resource.to_owned() }, token }
     }
 
-    /// That `slot` of `group` has the owner it had in `epoch`.
+    /// Requires that `slot` of `group` is still owned in `epoch`.
     #[must_use]
     pub fn slot(groups: Groups, group: &str, slot: u32, epoch: u64) -> Self {
         Self { claim: Claim::Slot { groups, group: group.to_owned(), slot }, token: epoch }
@@ -42,7 +42,7 @@ impl Fence {
         self.token
     }
 
-    /// Whether a commit in `space` can carry it: what is owned and the work must be in one store.
+    /// Whether the lock or slot is stored in `space`, so that a commit there can be fenced by it.
     #[must_use]
     pub fn is_of(&self, space: &Space) -> bool {
         let own = match &self.claim {
@@ -52,7 +52,8 @@ impl Fence {
         Arc::ptr_eq(own.engine(), space.engine())
     }
 
-    /// Whether it is still owned. To be asked in the transaction that does the work, which then commits only if it still is.
+    /// Whether the lock or slot is still owned. Call it in the transaction to protect, which then commits only if that
+    /// stays so.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -66,7 +67,7 @@ impl Fence {
     }
 }
 
-/// What is owned, in words.
+/// Describes the lock or slot, for error messages.
 impl fmt::Display for Fence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.claim {

@@ -3,30 +3,31 @@
 //! ```text
 //!   process A --announce--> registry (rows in the key space) <--announce-- process B
 //!       ^                        |
-//!       +--------- watch --------+--> who is there, which apps, how to reach them
+//!       +--------- watch --------+--> processes, their apps and addresses
 //! ```
 //!
 //! | file | what |
 //! |---|---|
-//! | `registry/` | [`Registry`]: which processes there are, and their apps; [`Profile`]: what an app says of itself |
-//! | `nodes/` | [`nodes::Membership`]: which of them can be heard; suspicion that comes and goes, clocks that differ |
+//! | `registry/` | [`Registry`]: which processes there are, and their apps; [`Profile`]: the metadata that an app publishes |
+//! | `nodes/` | [`nodes::Membership`]: failure detection by heartbeats, and clock skew |
 //! | `session/` | [`Sessions`], [`SessionRenewer`]: one lease that many things depend on, and its renewal |
 //! | `lock/` | [`Locks`]: locks with fencing tokens, lifetimes and a fair queue |
 //! | `group/` | [`Groups`]: members that share slots, each with one owner and an epoch |
 //! | `fence.rs` | [`Fence`]: commits that happen only while a lock is held or a slot owned |
-//! | `limits/` | [`SharedLimits`]: rate limits that are one for all processes |
+//! | `limits/` | [`SharedLimits`]: rate limits shared by all processes |
 //! | `capacity.rs` | how many sessions and slots a store may have |
 //!
-//! **Registry.** A row says that a process *was* there, never that it still is. Whether it is, is asked of the process itself,
-//! by connecting to its socket; a process that finds no listener there removes exactly the row it read ([`Registry::remove_dead`]). So
-//! nothing is written while nothing changes, and a process that is merely slow or paused is never taken for dead: its silence
-//! makes it suspected ([`nodes`]), which sends its calls elsewhere and takes nothing away. Shares of limits are the exception:
-//! they are leases, because a share that is not used is a loss to all others.
+//! **Registry.** A row says that a process *was* alive, never that it still is. Liveness is checked by connecting to
+//! its socket; a process that finds no listener there removes exactly the row it read ([`Registry::remove_dead`]). So
+//! nothing is written while nothing changes, and a process that is merely slow or paused is never declared dead: it is
+//! only suspected ([`nodes`]), which sends its calls elsewhere and revokes nothing. Shares of limits are the exception:
+//! they are leases, because an unused share is a loss to all other processes.
 //!
-//! **Locks.** A later holder's fencing token is the greater one, so what a lock protects can refuse a former holder. The same
-//! holds for the owners of a group's slots and their epochs.
+//! **Locks.** A later holder has a greater fencing token, so the protected resource can reject a former holder. The
+//! same holds for the owners of a group's slots and their epochs.
 //!
-//! **Sessions.** What depends on one is void from the very commit that ends it, and one that ended never comes back.
+//! **Sessions.** Everything that depends on a session is void from the commit that ends it, and an ended session never
+//! comes back.
 //!
 //! It is not a failure detector for other machines: a socket without a listener is proof on one machine only.
 #![forbid(unsafe_code)]

@@ -1,9 +1,9 @@
 //! State writes: applies a list of changes atomically, in one commit.
 //!
 //! The list is first *planned*, without touching the store: keys, etags and sizes are checked, records encoded, expiry
-//! instants fixed. A plan without conditions is committed blind, since nothing anyone else does could make it wrong. A
-//! plan with conditions (or fences) runs as a transaction: its conditions are checked against one snapshot, and the commit is
-//! refused if any of those keys has changed since.
+//! times fixed. A plan without conditions is committed as a blind write, since no concurrent write could invalidate it.
+//! A plan with conditions (or fences) runs as a transaction: its conditions are checked against one snapshot, and the
+//! commit is refused if any of those keys has changed since.
 
 use crate::{ApplyError, Change, Concurrency, Set, Store, Ttl, etag, tables::Entry};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use prost::Message;
 pub const OPERATIONS_MAX: usize = 10_000;
 
 /// 9999-12-31T23:59:59.999Z, the last instant RFC 3339 can write.
-const NAMEABLE_MAX: Wall = Wall(253_402_300_799_999);
+const EXPIRY_MAX: Wall = Wall(253_402_300_799_999);
 
 /// A request, checked and encoded.
 struct Plan {
@@ -29,7 +29,7 @@ struct Plan {
     fences: Vec<Fence>,
 }
 
-/// What must hold for a key before the request.
+/// The condition that a key must meet before the request.
 struct Condition {
     stored_key: Bytes,
     key: String,
@@ -78,11 +78,11 @@ impl Store {
         }
         let mut plan = Plan { fences, ..self.plan(changes)? };
         plan.writes.extend(also);
-        self.carry_out(plan, deadline).await
+        self.commit_plan(plan, deadline).await
     }
 
-    async fn carry_out(&self, plan: Plan, deadline: Deadline) -> Result<Committed, ApplyError> {
-        self.in_time(deadline)?;
+    async fn commit_plan(&self, plan: Plan, deadline: Deadline) -> Result<Committed, ApplyError> {
+        self.check_deadline(deadline)?;
         let is_blind = plan.conditions.is_empty() && plan.fences.is_empty();
         if is_blind && !plan.writes.is_empty() {
             return self.commit_blind(plan.writes, deadline).await;
@@ -125,7 +125,7 @@ impl Store {
             return Err(ApplyError::TooManyOperations { count: changes.len() });
         }
         let now = self.space().now();
-        // One for all: they become visible together.
+        // One stamp for all changes: they become visible together.
         let stamp = logical::stamp(&**self.space().world(), now);
         let mut plan = Plan {
             writes: Vec::with_capacity(changes.len()),
@@ -166,7 +166,7 @@ impl Store {
     }
 }
 
-/// What `change` demands of its key; `None` when it demands nothing.
+/// The condition of `change` on its key; `None` if it is unconditional.
 fn expected(change: &Change) -> Result<Option<Expected>, ApplyError> {
     match (change.etag(), change.concurrency()) {
         (Some(given), _) => match etag::parse(given) {
@@ -184,7 +184,7 @@ fn expected(change: &Change) -> Result<Option<Expected>, ApplyError> {
 fn put(stored_key: Bytes, set: Set, now: Wall, stamp: HybridStamp) -> Result<Write, ApplyError> {
     let content_type = set.content_type.unwrap_or_default();
     let entry = Entry { data: set.data, content_type, stamp: stamp.to_bits() };
-    // Asked before encoding, so that a value over the bound is not copied first.
+    // Checked before encoding, so that a value over the limit is not copied first.
     let bytes = entry.encoded_len();
     if bytes > limits::VALUE_BYTES_MAX {
         return Err(ApplyError::ValueTooLarge { key: set.key, bytes });
@@ -199,9 +199,9 @@ fn put(stored_key: Bytes, set: Set, now: Wall, stamp: HybridStamp) -> Result<Wri
 fn expiry(ttl: Ttl, now: Wall) -> Option<Wall> {
     match ttl {
         Ttl::After(lifetime) if !lifetime.is_zero() => {
-            // A lifetime below the clock's millisecond still ends later than it began.
+            // A lifetime of less than a millisecond still expires after `now`.
             let at = now.plus(lifetime).max(Wall(now.0.saturating_add(1)));
-            (at <= NAMEABLE_MAX).then_some(at)
+            (at <= EXPIRY_MAX).then_some(at)
         }
         Ttl::After(_) | Ttl::Never => None,
     }

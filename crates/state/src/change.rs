@@ -41,7 +41,7 @@ impl Change {
         etag.filter(|etag| !etag.is_empty())
     }
 
-    /// What a missing etag means.
+    /// The concurrency mode, which applies if there is no etag.
     #[must_use]
     pub fn concurrency(&self) -> Concurrency {
         match self {
@@ -62,34 +62,34 @@ pub struct Set {
     pub content_type: Option<String>,
     /// The etag the key must have.
     pub etag: Option<String>,
-    /// What a missing etag means.
+    /// The concurrency mode, which applies if there is no etag.
     pub concurrency: Concurrency,
-    /// How long the value lives. A set without a lifetime ends the lifetime an earlier set gave the key.
+    /// How long the value lives. A set without a TTL removes the TTL of the key's earlier value.
     pub ttl: Ttl,
 }
 
 impl Set {
-    /// Sets `key` to `data`, unconditionally and for ever.
+    /// Sets `key` to `data`, unconditionally and without expiry.
     #[must_use]
     pub fn new(key: impl Into<String>, data: impl Into<Bytes>) -> Self {
         Self { key: key.into(), data: data.into(), ..Self::default() }
     }
 
-    /// The same, only if the key has this etag.
+    /// Makes the set conditional on the key having this etag.
     #[must_use]
     pub fn if_match(mut self, etag: impl Into<String>) -> Self {
         self.etag = Some(etag.into());
         self
     }
 
-    /// The same, only if the key is absent (or, with an etag, has that etag).
+    /// Makes the set conditional on the key being absent (or, with an etag, having that etag).
     #[must_use]
     pub fn first_write(mut self) -> Self {
         self.concurrency = Concurrency::FirstWrite;
         self
     }
 
-    /// The same with a lifetime.
+    /// Sets the TTL.
     #[must_use]
     pub fn expiring(mut self, ttl: Ttl) -> Self {
         self.ttl = ttl;
@@ -104,7 +104,7 @@ pub struct Delete {
     pub key: String,
     /// The etag the key must have.
     pub etag: Option<String>,
-    /// What a missing etag means.
+    /// The concurrency mode, which applies if there is no etag.
     pub concurrency: Concurrency,
 }
 
@@ -115,7 +115,7 @@ impl Delete {
         Self { key: key.into(), ..Self::default() }
     }
 
-    /// The same, only if the key has this etag.
+    /// Makes the delete conditional on the key having this etag.
     #[must_use]
     pub fn if_match(mut self, etag: impl Into<String>) -> Self {
         self.etag = Some(etag.into());
@@ -123,12 +123,12 @@ impl Delete {
     }
 }
 
-/// What a change without an etag demands. A given etag is honoured either way.
+/// The condition of a change without an etag. A given etag is checked in either mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Concurrency {
     /// The key must be absent: the first write wins.
     FirstWrite,
-    /// Nothing: the last write wins.
+    /// No condition: the last write wins.
     #[default]
     LastWrite,
 }
@@ -136,15 +136,16 @@ pub enum Concurrency {
 /// How long a value lives, from the moment the request is planned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Ttl {
-    /// For ever.
+    /// No expiry.
     #[default]
     Never,
-    /// This long. Zero means for ever, as does an expiry past the year 9999, which no timestamp format could name.
+    /// Expires after this time. Zero means no expiry, as does an expiry past the year 9999, which RFC 3339 cannot
+    /// represent.
     After(Duration),
 }
 
 impl Ttl {
-    /// A lifetime in seconds, where zero and below mean for ever.
+    /// A TTL in seconds; zero and below mean no expiry.
     ///
     /// ```
     /// use outrigger_state::Ttl;

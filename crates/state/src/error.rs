@@ -10,18 +10,18 @@ pub enum IllegalKey {
     /// The key is empty.
     #[error("a key must not be empty")]
     Empty,
-    /// It contains what separates prefix and key, so it could name another app's data.
+    /// The key contains the separator of prefix and key, so it could name another app's data.
     #[error("{key:?} must not contain {KEY_SEPARATOR:?}")]
     Separator {
         /// The key or prefix.
         key: String,
     },
-    /// Longer than this store can hold under its region's name.
+    /// The key is too long for this store; the limit depends on the length of the region's name.
     #[error("a key of {bytes} bytes is longer than the {max} this store can hold")]
     TooLong {
-        /// Its length.
+        /// Its length in bytes.
         bytes: usize,
-        /// The longest this store can hold.
+        /// The limit in bytes.
         max: usize,
     },
 }
@@ -29,16 +29,16 @@ pub enum IllegalKey {
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GetError {
-    /// A key no store accepts.
+    /// An invalid key.
     #[error(transparent)]
     Key(#[from] IllegalKey),
     /// Too many keys in one read.
     #[error("{count} keys in one read are more than {KEYS_PER_READ_MAX}")]
     TooManyKeys {
-        /// How many.
+        /// The number of keys.
         count: usize,
     },
-    /// The values together are larger than one answer may be.
+    /// The values together exceed the size limit of one response.
     #[error("the values of one read are larger than {ANSWER_BYTES_MAX} bytes together")]
     AnswerTooLarge,
     /// The store failed.
@@ -65,7 +65,7 @@ pub enum ApplyError {
     /// The changes are fenced by a lock or slot that has no owner any more, or another one.
     #[error("{what} is not held with the token {token} any more")]
     Fenced {
-        /// The lock or slot, in words.
+        /// A description of the lock or slot.
         what: String,
         /// The token or epoch given.
         token: u64,
@@ -73,24 +73,24 @@ pub enum ApplyError {
     /// The changes are fenced by a lock or slot in another store, so that no commit can cover both.
     #[error("{what} is kept in another store than this state")]
     FenceElsewhere {
-        /// The lock or slot, in words.
+        /// A description of the lock or slot.
         what: String,
     },
-    /// Not an etag this store ever gave out.
+    /// The etag does not have the form of this store's etags.
     #[error("the etag {etag:?} given for {key:?} is malformed: expected a decimal number")]
     EtagMalformed {
         /// The key.
         key: String,
-        /// What was given.
+        /// The malformed etag.
         etag: String,
     },
-    /// A key no store accepts.
+    /// An invalid key.
     #[error(transparent)]
     Key(#[from] IllegalKey),
     /// Too many changes in one request.
     #[error("{count} changes in one request are more than {OPERATIONS_MAX}")]
     TooManyOperations {
-        /// How many.
+        /// The number of changes.
         count: usize,
     },
     /// A value is too large.

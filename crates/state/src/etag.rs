@@ -1,11 +1,11 @@
-//! Etags are revisions in decimal: opaque to callers, comparable without a lookup for us.
+//! Etags are revisions in decimal: opaque to callers, and comparable without a lookup.
 
 /// The etag of a value written at `revision`.
 pub(crate) fn of(revision: u64) -> String {
     revision.to_string()
 }
 
-/// The revision an etag names; `None` for anything [`of`] never gives out (signs, spaces, leading zeros).
+/// The revision of an etag; `None` for any text that [`of`] never returns (signs, spaces, leading zeros).
 pub(crate) fn parse(etag: &str) -> Option<u64> {
     let canonical =
         etag.bytes().all(|b| b.is_ascii_digit()) && (etag == "0" || !etag.starts_with('0'));
@@ -18,7 +18,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn refuses_what_was_never_given_out() {
+    fn rejects_non_canonical_etags() {
         for bad in
             ["", "+1", "-1", " 1", "1 ", "01", "0x1", "1.0", "W/\"1\"", "18446744073709551616"]
         {
@@ -33,7 +33,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_parses_is_canonical(text in "[+0-9]{0,4}") {
+        fn every_parsed_etag_is_canonical(text in "[+0-9]{0,4}") {
             if let Some(revision) = parse(&text) {
                 prop_assert_eq!(of(revision), text);
             }

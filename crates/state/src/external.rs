@@ -5,8 +5,9 @@ use outrigger_kernel::{BoxFuture, Deadline};
 
 /// An external state store. Keys are physical: they include the [`KeyPrefix`](crate::KeyPrefix).
 ///
-/// Errors carry what the system said, without secrets: [`StoreFault::Unavailable`](outrigger_keyspace::StoreFault) when it
-/// certainly did nothing and trying again may help, `Unknown` when it may have done it.
+/// Errors carry the external system's message, without secrets:
+/// [`StoreFault::Unavailable`](outrigger_keyspace::StoreFault) if the operation certainly had no effect and a retry may
+/// help, `Unknown` if it may have taken effect.
 pub trait ExternalStore: Send + Sync + 'static {
     /// The values at `keys`, in their order.
     ///
@@ -17,15 +18,19 @@ pub trait ExternalStore: Send + Sync + 'static {
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Item>>, GetError>>;
 
-    /// Makes all changes, or none where the system has transactions ([`ExternalStore::capabilities`] says so); a single one
-    /// always happens whole or not at all.
+    /// Applies the changes, atomically if the system has transactions (see [`ExternalStore::capabilities`]). A single
+    /// change is always atomic.
     ///
     /// # Errors
     /// See [`ApplyError`].
-    fn apply(&self, changes: Vec<Change>, due: Deadline) -> BoxFuture<'_, Result<(), ApplyError>>;
+    fn apply(
+        &self,
+        changes: Vec<Change>,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<(), ApplyError>>;
 
-    /// Entries whose key begins with `prefix` and comes after `after`, about `limit` of them, in an order of the system's
-    /// own: what `next` of the answer says is passed as `after` to go on.
+    /// Lists about `limit` entries whose key begins with `prefix` and comes after `after`, in the system's own order.
+    /// For the next page, pass the result's `next` as `after`.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -36,6 +41,6 @@ pub trait ExternalStore: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'a, Result<Listing, GetError>>;
 
-    /// What it can do, in the reference's words, such as `ETAG` and `TRANSACTIONAL`.
+    /// Its capabilities, as the metadata API names them, such as `ETAG` and `TRANSACTIONAL`.
     fn capabilities(&self) -> &'static [&'static str];
 }

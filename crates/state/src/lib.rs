@@ -15,7 +15,7 @@
 //! - All conditions of a request are checked against the state *before* the request; then its changes apply in order,
 //!   so of two changes to one key the later wins.
 //! - An expired key is absent: for reads, for conditions, for lists.
-//! - Every bound ([`OPERATIONS_MAX`], key and value sizes) is an error that says the bound and changes nothing.
+//! - Exceeding a limit ([`OPERATIONS_MAX`], key and value sizes) is an error that names the limit and changes nothing.
 //!
 //! It is not a query engine, and it does not know what the bytes mean. Which key prefix belongs to which app is decided
 //! by [`KeyPrefix`]; the store below sees only physical keys.

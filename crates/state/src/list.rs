@@ -9,7 +9,7 @@ use outrigger_keyspace::{Committed, Direction, Level, Write, limits};
 pub struct Listing {
     /// The entries. A page can hold fewer than asked for, or none, and still have a successor.
     pub entries: Vec<Listed>,
-    /// What to pass as `after` to get the next page; `None` when there is none.
+    /// The value to pass as `after` for the next page; `None` on the last page.
     pub next: Option<String>,
 }
 
@@ -23,8 +23,8 @@ pub struct Listed {
 }
 
 impl Store {
-    /// Entries whose key begins with `prefix` (all of them for an empty one) and comes after `after`, in key order, at
-    /// most `limit` of them. Each page is of one moment; two pages are of two.
+    /// Entries whose key begins with `prefix` (all if it is empty) and comes after `after`, in key order, at most
+    /// `limit` of them. Each page is read from its own snapshot.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -36,7 +36,7 @@ impl Store {
     ) -> Result<Listing, GetError> {
         let mut range = self.region().range(prefix);
         if let Some(after) = after {
-            // Never back past the prefix, whatever the caller passes: there live other keys.
+            // Never start before the prefix, whatever the caller passes: other keys are stored there.
             let start = range.after(&self.region().key(after)).start;
             range.start = range.start.max(start);
         }
@@ -71,7 +71,7 @@ impl Store {
         if prefix.is_empty() {
             return Err(IllegalKey::Empty.into());
         }
-        self.in_time(deadline)?;
+        self.check_deadline(deadline)?;
         let range = self.region().range(prefix);
         self.commit_blind(vec![Write::DeleteRange { range }], deadline).await
     }

@@ -5,7 +5,7 @@
 
 use crate::IllegalKey;
 
-/// What stands between prefix and key.
+/// The separator of prefix and key.
 pub const KEY_SEPARATOR: &str = "||";
 
 /// Which prefix a store puts before users' keys.
@@ -31,13 +31,13 @@ pub enum KeyPrefix {
     None,
     /// Namespace and app id as `namespace.app`; just the app id where there is no namespace.
     Namespace,
-    /// Always this.
+    /// A fixed prefix.
     Literal(String),
 }
 
 impl KeyPrefix {
-    /// Reads a component's setting: `appid`, `name`, `none`, `namespace`, anything else as a literal; nothing or an
-    /// empty string is the default. Case does not matter, and literals are lower-cased, as the wire contract has it.
+    /// Parses a component's setting: `appid`, `name`, `none`, `namespace`, anything else as a literal; a missing or
+    /// empty setting is the default. Case does not matter, and literals are lower-cased, as the wire contract requires.
     ///
     /// # Errors
     /// When a literal contains [`KEY_SEPARATOR`].
@@ -55,7 +55,7 @@ impl KeyPrefix {
         })
     }
 
-    /// What all physical keys of this app in this component begin with; empty for none.
+    /// The prefix, with separator, of all physical keys of this app in this component; empty for none.
     #[must_use]
     pub fn start(&self, app_id: &str, namespace: &str, component: &str) -> String {
         let mut out = String::new();
@@ -80,8 +80,8 @@ impl KeyPrefix {
         if key.contains(KEY_SEPARATOR) {
             return Err(IllegalKey::Separator { key: key.to_owned() });
         }
-        let room = app_id.len() + namespace.len() + component.len() + key.len() + 3;
-        let mut out = String::with_capacity(room);
+        let capacity = app_id.len() + namespace.len() + component.len() + key.len() + 3;
+        let mut out = String::with_capacity(capacity);
         self.write_start(&mut out, app_id, namespace, component);
         out.push_str(key);
         Ok(out)
@@ -103,7 +103,7 @@ impl KeyPrefix {
     fn write_start(&self, out: &mut String, app_id: &str, namespace: &str, component: &str) {
         match self {
             Self::None => return,
-            // Without an app there is nothing to keep apart.
+            // Without an app id there is no prefix.
             Self::AppId | Self::Namespace if app_id.is_empty() => return,
             Self::AppId => out.push_str(app_id),
             Self::Name => out.push_str(component),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn illegal_prefixes_and_keys_are_rejected() {
         let separator = KeyPrefix::parse(Some("a||b"));
         assert!(matches!(separator, Err(IllegalKey::Separator { key }) if key == "a||b"));
         let empty = KeyPrefix::AppId.physical("shop", "", "store", "");
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn strip_refuses_what_is_not_ours() {
+    fn strip_rejects_keys_of_other_apps() {
         let strip = |physical| KeyPrefix::AppId.strip("shop", "", "store", physical);
         assert_eq!(strip("shop||k"), Some("k"));
         assert_eq!(strip("shop2||k"), None);

@@ -9,11 +9,11 @@ pub const KEYS_PER_READ_MAX: usize = 10_000;
 /// Most bytes the values of one [`Store::get_many`] may have together, unless there is only one.
 pub const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Values asked of the engine at once, so that an answer over its bound is noticed before all of it is in memory.
+/// Keys fetched from the engine at once, so that a result over the limit is noticed before all of it is in memory.
 const KEYS_PER_FETCH: usize = 16;
 
 impl Store {
-    /// The value at `key`, as of a moment after the call began.
+    /// The value at `key`, by a linearizable read.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -21,7 +21,7 @@ impl Store {
         self.get_at(key, Level::Linearizable).await
     }
 
-    /// The value at `key`, as fresh as `level` says.
+    /// The value at `key`, at the consistency `level`.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -34,7 +34,7 @@ impl Store {
         }
     }
 
-    /// The values at `keys`, in their order, all as of one moment after the call began.
+    /// The values at `keys`, in their order, from one linearizable snapshot.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -42,7 +42,7 @@ impl Store {
         self.get_many_at(keys, Level::Linearizable).await
     }
 
-    /// The values at `keys`, in their order, all as of one moment as fresh as `level` says.
+    /// The values at `keys`, in their order, from one snapshot at the consistency `level`.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -54,8 +54,8 @@ impl Store {
         Ok(self.read_at(keys, level).await?.0)
     }
 
-    /// The values at `keys`, and the revision that they are of. That is the local copy's if it has reached `oldest`; else, and
-    /// without `oldest`, the newest.
+    /// The values at `keys`, and the revision of the read. Reads the local copy if it has reached the revision
+    /// `oldest`; otherwise, and without `oldest`, the read is linearizable.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -86,8 +86,8 @@ impl Store {
         let snapshot = self.space().snapshot(level).await?;
         let mut items = Vec::with_capacity(keys.len());
         let mut bytes = 0;
-        for some in stored.chunks(KEYS_PER_FETCH) {
-            for value in snapshot.get_many(some).await? {
+        for chunk in stored.chunks(KEYS_PER_FETCH) {
+            for value in snapshot.get_many(chunk).await? {
                 bytes += value.as_ref().map_or(0, |value| value.bytes.len());
                 items.push(value.map(|value| self.item(value)).transpose()?.flatten());
             }

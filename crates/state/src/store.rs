@@ -21,14 +21,14 @@ pub struct Store {
     region: Region,
 }
 
-/// A value as a reader gets it.
+/// A value that was read, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     /// The bytes as written.
     pub data: Bytes,
     /// Their content type.
     pub content_type: Option<String>,
-    /// Names this very value; pass it back to make a change conditional.
+    /// Identifies this version of the value; pass it back to make a change conditional.
     pub etag: String,
     /// When the key becomes absent; `None` for never.
     pub expires_at: Option<Wall>,
@@ -44,13 +44,13 @@ impl Store {
         Self { space, region: Region::new(region.into()) }
     }
 
-    /// The space it lives in.
+    /// The key space of the store.
     #[must_use]
     pub fn space(&self) -> &Space {
         &self.space
     }
 
-    /// The longest key this store takes, in bytes: the bound of the key space less what the region's name takes.
+    /// The longest key of this store, in bytes: the limit of the key space less the encoded name of the region.
     #[must_use]
     pub fn key_bytes_max(&self) -> usize {
         self.region.key_bytes_max()
@@ -66,7 +66,7 @@ impl Store {
         &self.region
     }
 
-    /// The stored form of `key`, if it is one a store takes.
+    /// Validates `key`, and returns its stored form.
     pub(crate) fn stored_key(&self, key: &str) -> Result<Bytes, IllegalKey> {
         if key.is_empty() {
             return Err(IllegalKey::Empty);
@@ -78,20 +78,20 @@ impl Store {
         Ok(self.region.key(key))
     }
 
-    /// Whether `value` is still there. The engine hides what had expired at its last commit; an idle engine has a last
-    /// commit long past, so the clock is asked too, but only for values that expire at all.
+    /// Whether `value` has not expired. The engine hides values that had expired at its last commit, which may be long
+    /// ago, so the clock is checked too, but only for values that have an expiry.
     pub(crate) fn is_live(&self, value: &Value) -> bool {
         value.expires_at.is_none_or(|at| at > self.space.now())
     }
 
-    /// `value` as a reader gets it; `None` when it has expired.
+    /// Decodes `value`; `None` if it has expired.
     pub(crate) fn item(&self, value: Value) -> Result<Option<Item>, GetError> {
         if !self.is_live(&value) {
             return Ok(None);
         }
         let entry = ENTRIES.decode(value.bytes)?;
         let stamp = HybridStamp::from_bits(entry.stamp);
-        // Whatever the reader does next comes after it.
+        // Advance the hybrid clock: everything that the reader does next is stamped later.
         logical::hear(&**self.space.world(), stamp);
         Ok(Some(Item {
             data: entry.data,
@@ -103,7 +103,7 @@ impl Store {
     }
 
     /// Fails if the deadline has already passed.
-    pub(crate) fn in_time(&self, deadline: Deadline) -> Result<(), ApplyError> {
+    pub(crate) fn check_deadline(&self, deadline: Deadline) -> Result<(), ApplyError> {
         if deadline.expired(self.space.world().mono()) { Err(ApplyError::TooLate) } else { Ok(()) }
     }
 }
@@ -111,9 +111,9 @@ impl Store {
 /// An embedded or external state store. Cheap to clone; clones are the same store.
 #[derive(Clone)]
 pub enum AnyStore {
-    /// In our own key space.
+    /// In the key space.
     Embedded(Store),
-    /// In another system.
+    /// In an external system.
     External(Arc<dyn ExternalStore>),
 }
 
@@ -143,7 +143,7 @@ impl AnyStore {
         }
     }
 
-    /// As [`Store::read`]. Another system is read as ever, and its revision is 0.
+    /// As [`Store::read`]. An external store ignores `oldest`, and its revision is 0.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -158,7 +158,7 @@ impl AnyStore {
         }
     }
 
-    /// Makes all of `changes`, iff all of `fences` hold. Another system knows nothing of our locks, so it takes no fences.
+    /// Applies `changes` if all `fences` hold. An external store cannot check fences, and rejects them.
     ///
     /// # Errors
     /// See [`ApplyError`].
@@ -166,13 +166,13 @@ impl AnyStore {
         &self,
         changes: Vec<Change>,
         fences: Vec<Fence>,
-        due: Deadline,
+        deadline: Deadline,
     ) -> Result<(), ApplyError> {
-        self.apply_with(changes, fences, Vec::new(), due).await.map(drop)
+        self.apply_with(changes, fences, Vec::new(), deadline).await.map(drop)
     }
 
-    /// The same, with `also` in the same commit, which only our own store can; see [`Store::apply_with`]. Returns the
-    /// revision of the commit, or 0 for another system.
+    /// Like [`AnyStore::apply`], and writes `also` in the same commit, which only an embedded store can; see
+    /// [`Store::apply_with`]. Returns the revision of the commit, or 0 for an external store.
     ///
     /// # Errors
     /// See [`ApplyError`].
@@ -181,23 +181,23 @@ impl AnyStore {
         changes: Vec<Change>,
         fences: Vec<Fence>,
         also: Vec<Write>,
-        due: Deadline,
+        deadline: Deadline,
     ) -> Result<u64, ApplyError> {
         let elsewhere = |what: String| Err(ApplyError::FenceElsewhere { what });
         match (self, fences.first()) {
             (Self::Embedded(store), None) if also.is_empty() => {
-                Ok(store.apply(changes, due).await?.revision)
+                Ok(store.apply(changes, deadline).await?.revision)
             }
             (Self::Embedded(store), _) => {
-                Ok(Box::pin(store.apply_with(changes, fences, also, due)).await?.revision)
+                Ok(Box::pin(store.apply_with(changes, fences, also, deadline)).await?.revision)
             }
             (Self::External(_), Some(fence)) => elsewhere(fence.to_string()),
             (Self::External(_), None) if !also.is_empty() => elsewhere("the outbox".to_owned()),
-            (Self::External(store), None) => store.apply(changes, due).await.map(|()| 0),
+            (Self::External(store), None) => store.apply(changes, deadline).await.map(|()| 0),
         }
     }
 
-    /// Whether several changes happen together or not at all.
+    /// Whether several changes are applied atomically.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
         match self {

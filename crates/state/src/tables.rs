@@ -33,7 +33,7 @@ impl KeyPart for Tail {
     }
 }
 
-/// The stored keys of one region, with what they all begin with worked out once.
+/// Encodes the stored keys of one region; their common prefix is computed once.
 #[derive(Clone, Debug)]
 pub(crate) struct Region(Bytes);
 
@@ -123,7 +123,7 @@ mod tests {
     fn stored_form_is_stable() {
         let entry = Entry { data: Bytes::from("hi"), content_type: "t".to_owned(), stamp: 0 };
         assert_eq!(&entry.encode_record()[..], b"\x0a\x02hi\x12\x01t");
-        // What a stamp adds to every write.
+        // The bytes that a stamp adds to every write.
         let stamped = Entry { stamp: 1, ..entry };
         assert_eq!(&stamped.encode_record()[7..], b"\x19\x01\0\0\0\0\0\0\0");
         assert!(Entry::decode_record(Bytes::from_static(b"\x0a\x09hi")).is_err());

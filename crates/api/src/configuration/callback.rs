@@ -18,13 +18,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// How long the app may take for one call.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// Timeout of one callback.
+const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff between retries of a callback.
 const RETRY_BACKOFF: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(100), max: Duration::from_secs(10) };
-/// What may stand in a segment of a path as it is.
-const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The characters that are percent-encoded in a path segment.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 pub(super) struct AppCaller {
     pub(super) world: Arc<dyn World>,
@@ -43,30 +43,30 @@ impl AppCaller {
     }
 
     async fn notify_all(&self, follower: &mut AnyFollower, id: &str) {
-        let (mut untold, mut failures) = (BTreeMap::new(), 0_u32);
+        let (mut pending, mut failures) = (BTreeMap::new(), 0_u32);
         loop {
-            if untold.is_empty() {
+            if pending.is_empty() {
                 failures = 0;
-                untold = follower.changed().await;
+                pending = follower.changed().await;
             } else {
                 failures = failures.saturating_add(1);
                 let pause = self.world.sleep(RETRY_BACKOFF.delay(failures, self.world.random()));
                 tokio::select! {
                     () = pause => {}
-                    newer = follower.changed() => untold.extend(newer),
+                    newer = follower.changed() => pending.extend(newer),
                 }
             }
-            let mut left = BTreeMap::new();
-            for (key, version) in std::mem::take(&mut untold) {
+            let mut failed = BTreeMap::new();
+            for (key, version) in std::mem::take(&mut pending) {
                 if !self.notify(id, &key, &version).await {
-                    left.insert(key, version);
+                    failed.insert(key, version);
                 }
             }
-            untold = left;
+            pending = failed;
         }
     }
 
-    /// Notifies the app of one key. Returns false if that has to be retried.
+    /// Notifies the app of one key. Returns false if the callback has to be retried.
     async fn notify(&self, id: &str, key: &str, version: &Version) -> bool {
         let (answer, refused) = match self.call(id, key, version).await {
             Ok(status) if status.is_success() => return true,
@@ -85,14 +85,14 @@ impl AppCaller {
     async fn call(&self, id: &str, key: &str, version: &Version) -> Result<StatusCode, CallError> {
         let items = BTreeMap::from([(key, Item::from(version.clone()))]);
         let content = json!({ "id": id, "items": items }).to_string();
-        let segment = |text| utf8_percent_encode(text, PLAIN);
+        let segment = |text| utf8_percent_encode(text, ENCODED);
         let path = format!("/configuration/{}/{}", segment(&self.store), segment(key));
         let (started, sent) = (Started::now(&*self.world), content.len());
         let mut request = Request::new(body::full(content));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = path.parse().unwrap_or_default();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON));
-        let deadline = Deadline::after(&*self.world, ANSWER_MAX);
+        let deadline = Deadline::after(&*self.world, CALLBACK_TIMEOUT);
         let status = self.app.send(request, deadline).await?.status();
         self.metrics.app_called(&Served {
             method: &Method::POST,

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Most feeds of one app at once.
 const FEEDS_MAX: usize = 1_000;
-/// The open feeds of one app. All end with it.
+/// The open feeds of one app. Dropping this ends them all.
 #[derive(Debug, Default)]
 pub(crate) struct Feeds(Arc<Mutex<OpenFeeds>>);
 
@@ -27,21 +27,21 @@ struct OpenFeed {
     callback: Option<Callback>,
 }
 
-/// What an app is called back for.
+/// The store and keys of a callback subscription.
 #[derive(Clone, Debug)]
 pub(super) struct Callback {
-    /// The store's name, which may come to stand for another store when components are loaded anew.
+    /// The store's name; after a reload of components it may refer to another store.
     pub(super) name: Arc<str>,
     pub(super) store: AnyStore,
-    /// All keys where there is none.
+    /// Empty for all keys.
     pub(super) keys: BTreeSet<String>,
 }
 
 /// Why no feed was opened.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum NoFeed {
+pub(super) enum OpenFeedError {
     TooMany,
-    /// The app is called back for the same keys already, by this id.
+    /// A callback subscription to the same keys exists, with this id.
     Open(String),
 }
 
@@ -54,32 +54,32 @@ pub(super) struct Feed {
 }
 
 impl Feeds {
-    /// Opens a feed that ends with `until`, or by its id.
+    /// Opens a feed that ends when `until` is cancelled, or by [`Feeds::end`].
     pub(super) fn open(
         &self,
         world: &dyn World,
         until: CancellationToken,
         callback: Option<Callback>,
-    ) -> Result<Feed, NoFeed> {
+    ) -> Result<Feed, OpenFeedError> {
         let id = outrigger_events::envelope::fresh_id(world);
         let mut all = lock(&self.0);
-        let before = all.iter().find_map(|(id, feed)| {
+        let existing = all.iter().find_map(|(id, feed)| {
             let (old, new) = feed.callback.as_ref().zip(callback.as_ref())?;
             let same = old.name == new.name && old.keys == new.keys;
             same.then(|| (id.clone(), old.store.is_same(&new.store)))
         });
-        match before {
-            Some((id, true)) => return Err(NoFeed::Open(id)),
-            // Its name stands for another store by now, and nothing changes in the old one any more.
+        match existing {
+            Some((id, true)) => return Err(OpenFeedError::Open(id)),
+            // The name now refers to another store, and the old store no longer changes.
             Some((id, false)) => end(&mut all, &id),
-            None if all.len() >= FEEDS_MAX => return Err(NoFeed::TooMany),
+            None if all.len() >= FEEDS_MAX => return Err(OpenFeedError::TooMany),
             None => false,
         };
         all.insert(id.clone(), OpenFeed { ended: until.clone(), callback });
         Ok(Feed { id, ended: until, all: Arc::clone(&self.0) })
     }
 
-    /// Ends the feed with this id; whether there was one.
+    /// Ends the feed with this id. Returns whether it existed.
     pub(super) fn end(&self, id: &str) -> bool {
         end(&mut lock(&self.0), id)
     }
@@ -107,7 +107,7 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Callback, FEEDS_MAX, Feeds, NoFeed};
+    use super::{Callback, FEEDS_MAX, Feeds, OpenFeedError};
     use outrigger_configuration::{AnyStore, Store};
     use outrigger_kernel::World;
     use outrigger_keyspace::{Space, memory::Memory};
@@ -116,7 +116,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     #[test]
-    fn an_app_that_starts_again_is_not_called_back_twice() {
+    fn restarted_app_is_not_called_back_twice() {
         let world: Arc<dyn World> = SimWorld::new(1);
         let fresh = || {
             let memory = Memory::new(Arc::clone(&world));
@@ -132,18 +132,18 @@ mod tests {
         let first = open(callback(&store, &["a", "b"])).unwrap();
         for _ in 0..FEEDS_MAX {
             let again = open(callback(&store, &["b", "a"])).unwrap_err();
-            assert_eq!(again, NoFeed::Open(first.id.clone()));
+            assert_eq!(again, OpenFeedError::Open(first.id.clone()));
         }
         let _other = open(callback(&store, &["a"])).unwrap();
-        // The component names another store by now.
+        // The component now refers to another store.
         let next = open(callback(&fresh(), &["a", "b"])).unwrap();
         assert!(first.ended.is_cancelled() && !next.ended.is_cancelled());
         assert!(feeds.end(&next.id) && next.ended.is_cancelled());
         let again = open(callback(&store, &["a", "b"])).unwrap();
         assert!(!again.ended.is_cancelled());
-        // Streams end by themselves, and each is another one.
+        // Streams end by themselves, so they are not deduplicated.
         let streams: Vec<_> = std::iter::from_fn(|| open(None).ok()).collect();
         assert_eq!(streams.len(), FEEDS_MAX - 2);
-        assert_eq!(open(None).unwrap_err(), NoFeed::TooMany);
+        assert_eq!(open(None).unwrap_err(), OpenFeedError::TooMany);
     }
 }

@@ -11,8 +11,10 @@ use tonic::{Request, Response, Status};
 pub(crate) static RPCS: &[Rpc] = &[
     rpc("GetConfiguration", "configuration", |x, request| x.unary(request, get)),
     rpc("GetConfigurationAlpha1", "configuration", |x, request| x.unary(request, get)),
-    rpc("SubscribeConfiguration", "configuration", |x, request| x.streaming(request, follow)),
-    rpc("SubscribeConfigurationAlpha1", "configuration", |x, request| x.streaming(request, follow)),
+    rpc("SubscribeConfiguration", "configuration", |x, request| x.streaming(request, subscribe)),
+    rpc("SubscribeConfigurationAlpha1", "configuration", |x, request| {
+        x.streaming(request, subscribe)
+    }),
     rpc("UnsubscribeConfiguration", "configuration", |x, request| x.unary(request, end)),
     rpc("UnsubscribeConfigurationAlpha1", "configuration", |x, request| x.unary(request, end)),
 ];
@@ -21,8 +23,8 @@ async fn get(
     x: Call,
     request: Request<pb::GetConfigurationRequest>,
 ) -> Answer<pb::GetConfigurationResponse> {
-    let asked = request.into_inner();
-    let found = find(&x.host, &asked.store_name)?.get(&asked.keys).await?;
+    let request = request.into_inner();
+    let found = find(&x.host, &request.store_name)?.get(&request.keys).await?;
     Ok(Response::new(pb::GetConfigurationResponse { items: items(found) }))
 }
 
@@ -30,10 +32,13 @@ async fn get(
 type Changes =
     Pin<Box<dyn Stream<Item = Result<pb::SubscribeConfigurationResponse, Status>> + Send>>;
 
-async fn follow(x: Call, request: Request<pb::SubscribeConfigurationRequest>) -> Answer<Changes> {
-    let asked = request.into_inner();
-    let store = find(&x.host, &asked.store_name)?;
-    let (follower, feed) = store.follow(&asked.keys, x.stop.child_token()).await?;
+async fn subscribe(
+    x: Call,
+    request: Request<pb::SubscribeConfigurationRequest>,
+) -> Answer<Changes> {
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?;
+    let (follower, feed) = store.follow(&request.keys, x.stop.child_token()).await?;
     let (id, ended) = (feed.id.clone(), feed.ended.clone());
     let opened = pb::SubscribeConfigurationResponse { id, items: BTreeMap::new() };
     let changes = stream::unfold((follower, feed), |(mut follower, feed)| async move {
@@ -49,10 +54,10 @@ async fn end(
     x: Call,
     request: Request<pb::UnsubscribeConfigurationRequest>,
 ) -> Answer<pb::UnsubscribeConfigurationResponse> {
-    let asked = request.into_inner();
-    find(&x.host, &asked.store_name)?;
-    let ok = x.host.feeds.end(&asked.id);
-    let unknown = || format!("there is no subscription with the id {:?}", asked.id);
+    let request = request.into_inner();
+    find(&x.host, &request.store_name)?;
+    let ok = x.host.feeds.end(&request.id);
+    let unknown = || format!("there is no subscription with the id {:?}", request.id);
     let message = if ok { String::new() } else { unknown() };
     Ok(Response::new(pb::UnsubscribeConfigurationResponse { ok, message }))
 }

@@ -50,7 +50,7 @@ async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 async fn subscribe(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let store = find(x.host, &x.names()?[0])?;
-    let id = store.call_back(&keys(x)).await?;
+    let id = store.subscribe_with_callback(&keys(x)).await?;
     json(&json!({ "id": id }))
 }
 
@@ -71,11 +71,11 @@ async fn history(x: &Exchange<'_>) -> Result<Reply, Fault> {
         None => usize::try_from(HISTORY_MAX).unwrap_or(usize::MAX),
         Some(limit) => limit.parse().map_err(|_| malformed("limit is no number of versions"))?,
     };
-    let past = store.history(&key, limit).await?;
-    json(&past.into_iter().map(shown).collect::<Vec<_>>())
+    let versions = store.history(&key, limit).await?;
+    json(&versions.into_iter().map(version_json).collect::<Vec<_>>())
 }
 
-/// The keys asked for, which may be none: all.
+/// The requested keys; empty means all.
 fn keys(x: &Exchange<'_>) -> Vec<String> {
     let named = x.query.pairs().filter(|(name, _)| name == "key");
     named.map(|(_, key)| key.into_owned()).collect()
@@ -85,7 +85,7 @@ fn items(versions: BTreeMap<String, Version>) -> BTreeMap<String, Item> {
     versions.into_iter().map(|(key, version)| (key, version.into())).collect()
 }
 
-/// What is to be changed.
+/// The body of an update request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct UpdateBody {
@@ -101,7 +101,7 @@ struct UpdateBody {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct ChangeBody {
     key: String,
-    /// Text as it is; any other JSON as it is written.
+    /// A string is stored as it is, any other JSON value as its text.
     value: Option<Value>,
     #[serde(default)]
     metadata: BTreeMap<String, String>,
@@ -113,7 +113,7 @@ struct ChangeBody {
     forget: bool,
 }
 
-/// A version, as we write it or as a number.
+/// A version number, as a string (the form of responses) or as a JSON number.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum Number {
@@ -154,29 +154,29 @@ impl ChangeBody {
 
 async fn set(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = find(x.host, &x.names()?[0])?;
-    let asked: UpdateBody = object(x, body, "a list of changes").await?;
-    let changes = asked.changes.into_iter().map(ChangeBody::read);
+    let request: UpdateBody = object(x, body, "a list of changes").await?;
+    let changes = request.changes.into_iter().map(ChangeBody::read);
     let changes = changes.collect::<Result<Vec<Change>, Fault>>()?;
-    let signature = Signature { author: asked.author, note: asked.note };
-    let standing = store.apply(&changes, &signature, x.deadline).await?;
-    json(&items(standing))
+    let signature = Signature { author: request.author, note: request.note };
+    let current = store.apply(&changes, &signature, x.deadline).await?;
+    json(&items(current))
 }
 
-/// A version as the history shows it.
-pub(crate) fn shown(version: Version) -> Value {
+/// The JSON form of a version in the history.
+pub(crate) fn version_json(version: Version) -> Value {
     let (at, author, note) = (clock::rfc3339(version.at), &version.author, &version.note);
-    let mut shown = json!({ "version": version.number.to_string(), "at": at });
+    let mut json = json!({ "version": version.number.to_string(), "at": at });
     match &version.value {
-        Some(value) => shown["value"] = value.as_str().into(),
-        None => shown["deleted"] = true.into(),
+        Some(value) => json["value"] = value.as_str().into(),
+        None => json["deleted"] = true.into(),
     }
     for (name, text) in [("author", author), ("note", note)] {
         if !text.is_empty() {
-            shown[name] = text.as_str().into();
+            json[name] = text.as_str().into();
         }
     }
     if !version.metadata.is_empty() {
-        shown["metadata"] = json!(version.metadata);
+        json["metadata"] = json!(version.metadata);
     }
-    shown
+    json
 }

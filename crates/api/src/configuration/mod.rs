@@ -8,9 +8,9 @@ mod operation;
 
 pub(crate) use feeds::Feeds;
 pub(crate) use grpc::RPCS;
-pub(crate) use http::{ROUTES, shown};
+pub(crate) use http::{ROUTES, version_json};
 pub use operation::{CAPABILITIES as CONFIGURATION_CAPABILITIES, ConfigurationComponent};
-pub(crate) use operation::{unchanged, unread};
+pub(crate) use operation::{apply_fault, get_fault};
 
 use outrigger_configuration::Version;
 use serde::Serialize;
@@ -29,7 +29,7 @@ impl From<Version> for Item {
     fn from(version: Version) -> Self {
         let mut metadata = version.metadata;
         if version.value.is_none() {
-            // The messages have no field for it, and an empty value may be one that was set.
+            // The wire messages have no field for a deletion, and an empty value may have been set on purpose.
             metadata.insert("deleted".to_owned(), "true".to_owned());
         }
         let value = version.value.unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use super::{
     callback::AppCaller,
-    feeds::{Callback, Feed, NoFeed},
+    feeds::{Callback, Feed, OpenFeedError},
 };
 use crate::{
     components,
@@ -20,17 +20,17 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-/// What every configuration store here can do.
+/// The capabilities of an embedded configuration store.
 pub const CAPABILITIES: &[&str] = &["WRITE", "HISTORY", "TRANSACTIONAL"];
 
 /// A configuration store.
 #[derive(Debug)]
 pub struct ConfigurationComponent {
-    /// Its name.
+    /// The component's name.
     pub name: Arc<str>,
     /// The backing store.
     pub store: AnyStore,
-    /// Its feature flags: in the embedded store, also where another system keeps the values.
+    /// Its feature flags. They are kept in the embedded store, even if the values are external.
     pub flags: Arc<Flags>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct ConfigurationStore<'a> {
     component: Arc<ConfigurationComponent>,
 }
 
-/// The store called `name`.
+/// Finds the store called `name`.
 pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<ConfigurationStore<'a>, Fault> {
     let entries = [&catalogue::CONFIGURATION_NOT_CONFIGURED, &catalogue::CONFIGURATION_NOT_FOUND];
     let all = host.components.load();
@@ -50,19 +50,19 @@ pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<ConfigurationStore<
 }
 
 impl ConfigurationStore<'_> {
-    /// The values of `keys`; of all where none is named.
+    /// Reads the values of `keys`, or of all keys if `keys` is empty.
     pub(super) async fn get(&self, keys: &[String]) -> Result<BTreeMap<String, Version>, Fault> {
-        let answer = self.counted("get", self.component.store.get(keys)).await;
-        answer.map_err(|error| unread(&self.component, &error, &catalogue::CONFIGURATION_GET))
+        let result = self.counted("get", self.component.store.get(keys)).await;
+        result.map_err(|error| get_fault(&self.component, &error, &catalogue::CONFIGURATION_GET))
     }
 
     /// The versions of a key, newest first.
     pub(super) async fn history(&self, key: &str, limit: usize) -> Result<Vec<Version>, Fault> {
-        let answer = self.counted("history", self.component.store.history(key, limit)).await;
-        answer.map_err(|error| unread(&self.component, &error, &catalogue::CONFIGURATION_GET))
+        let result = self.counted("history", self.component.store.history(key, limit)).await;
+        result.map_err(|error| get_fault(&self.component, &error, &catalogue::CONFIGURATION_GET))
     }
 
-    /// Makes changes, all or none.
+    /// Applies the changes atomically.
     pub(super) async fn apply(
         &self,
         changes: &[Change],
@@ -70,11 +70,11 @@ impl ConfigurationStore<'_> {
         deadline: Deadline,
     ) -> Result<BTreeMap<String, Version>, Fault> {
         let applying = self.component.store.apply(changes, signature, deadline);
-        let answer = self.counted("set", Box::pin(applying)).await;
-        answer.map_err(|error| unchanged(&self.component, &error))
+        let result = self.counted("set", Box::pin(applying)).await;
+        result.map_err(|error| apply_fault(&self.component, &error))
     }
 
-    /// Follows `keys` (all where none is named) until `until`, or until the feed is ended by its id.
+    /// Subscribes to `keys` (all if empty) until `until` is cancelled or the feed is ended by its id.
     pub(super) async fn follow(
         &self,
         keys: &[String],
@@ -85,9 +85,9 @@ impl ConfigurationStore<'_> {
         Ok((follower, feed))
     }
 
-    /// Follows `keys` by calling the app back; answers the id that ends it. For an app that is called back for them already it
-    /// is the same id.
-    pub(super) async fn call_back(&self, keys: &[String]) -> Result<String, Fault> {
+    /// Subscribes to `keys` with callbacks to the app, and returns the subscription id. If the app has a subscription
+    /// to the same keys, returns the id of that one.
+    pub(super) async fn subscribe_with_callback(&self, keys: &[String]) -> Result<String, Fault> {
         let Self { host, component } = self;
         let refused = |message: &str| Fault::new(&catalogue::CONFIGURATION_SUBSCRIBE, message);
         let Some(app) = &host.app else {
@@ -104,8 +104,8 @@ impl ConfigurationStore<'_> {
         };
         let feed = match host.feeds.open(&*host.world, CancellationToken::new(), Some(callback)) {
             Ok(feed) => feed,
-            Err(NoFeed::Open(id)) => return Ok(id),
-            Err(NoFeed::TooMany) => return Err(too_many()),
+            Err(OpenFeedError::Open(id)) => return Ok(id),
+            Err(OpenFeedError::TooMany) => return Err(too_many()),
         };
         let id = feed.id.clone();
         let caller = AppCaller {
@@ -120,8 +120,9 @@ impl ConfigurationStore<'_> {
 
     async fn follower(&self, keys: &[String]) -> Result<AnyFollower, Fault> {
         let follower = self.counted("subscribe", self.component.store.follow(keys)).await;
-        follower
-            .map_err(|error| unread(&self.component, &error, &catalogue::CONFIGURATION_SUBSCRIBE))
+        follower.map_err(|error| {
+            get_fault(&self.component, &error, &catalogue::CONFIGURATION_SUBSCRIBE)
+        })
     }
 
     async fn counted<T, E>(
@@ -129,8 +130,8 @@ impl ConfigurationStore<'_> {
         operation: &'static str,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let place = (ComponentKind::Configuration, &self.component.name);
-        self.host.metrics.counted(&*self.host.world, place, operation, work).await
+        let component = (ComponentKind::Configuration, &self.component.name);
+        self.host.metrics.counted(&*self.host.world, component, operation, work).await
     }
 }
 
@@ -145,14 +146,14 @@ fn not_supported(store: &ConfigurationComponent, error: &dyn Display) -> Fault {
     Fault::new(&catalogue::CONFIGURATION_NOT_SUPPORTED, message)
 }
 
-pub(crate) fn unread(
+pub(crate) fn get_fault(
     store: &ConfigurationComponent,
     error: &GetError,
     entry: &'static Entry,
 ) -> Fault {
     match error {
         GetError::Key(_) | GetError::TooManyKeys { .. } => malformed(&error.to_string()),
-        GetError::Elsewhere => not_supported(store, error),
+        GetError::Unsupported => not_supported(store, error),
         GetError::Store(failure) if failure.lacks_majority() => {
             Fault::new(entry, "").of_store(failure)
         }
@@ -162,10 +163,10 @@ pub(crate) fn unread(
     }
 }
 
-pub(crate) fn unchanged(store: &ConfigurationComponent, error: &ApplyError) -> Fault {
+pub(crate) fn apply_fault(store: &ConfigurationComponent, error: &ApplyError) -> Fault {
     let failed = |entry| Fault::new(entry, format!("configuration store {}: {error}", store.name));
     match error {
-        ApplyError::Elsewhere => not_supported(store, error),
+        ApplyError::Unsupported => not_supported(store, error),
         ApplyError::Version { .. } => failed(&catalogue::CONFIGURATION_VERSION),
         ApplyError::NoSuchVersion { .. }
         | ApplyError::Key(_)

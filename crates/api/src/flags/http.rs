@@ -24,16 +24,16 @@ use outrigger_resources::spellings;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// What the paths of OpenFeature's protocol begin with, in place of a version.
+/// The first segment of OFREP paths, in place of an API version.
 const OFREP: &[&str] = &["ofrep"];
 
 pub(crate) static ROUTES: &[Route] = &[
     route(POST, OFREP, "v1/evaluate/flags/{flag}", "EvaluateFlag", |x, body| {
-        Box::pin(ofrep::one(x, body))
+        Box::pin(ofrep::evaluate_one(x, body))
     })
     .of("flags"),
     route(POST, OFREP, "v1/evaluate/flags", "EvaluateFlags", |x, body| {
-        Box::pin(ofrep::all(x, body))
+        Box::pin(ofrep::evaluate_all(x, body))
     })
     .of("flags"),
     route(GET, ALPHA1, "flags", "ListFlags", |x, _| Box::pin(list(x))),
@@ -55,35 +55,35 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let (store, name) = (find(x.host)?, &x.names()?[0]);
-    let refused = |error: FlagError| fault(&store, &error);
-    let (document, version) = store.flags.read(name).await.map_err(refused)?;
-    let mut answer = whole(&document, &version);
+    let to_fault = |error: FlagError| fault(&store, &error);
+    let (document, version) = store.flags.read(name).await.map_err(to_fault)?;
+    let mut response = flag_json(&document, &version);
     if let Some(rollout) = &document.rollout {
-        let sums = store.flags.outcomes(name, rollout).await.map_err(refused)?;
+        let sums = store.flags.outcomes(name, rollout).await.map_err(to_fault)?;
         let percent = rollout.percent(x.host.world.wall());
-        answer["rollout"] =
+        response["rollout"] =
             json!({ "percent": percent, "treated": sums.treated, "others": sums.others });
     }
-    json(&answer)
+    json(&response)
 }
 
 async fn put(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let (store, name) = (find(x.host)?, &x.names()?[0]);
-    let refused = |error: FlagError| fault(&store, &error);
-    let (expected, signature) = asked(x)?;
+    let to_fault = |error: FlagError| fault(&store, &error);
+    let (expected, signature) = update_parameters(x)?;
     let body = x.read(body).await?;
     let text = spellings::text(&body).map_err(|error| malformed(&error.to_string()))?;
-    let document = Document::parse(&text).map_err(|error| refused(error.into()))?;
+    let document = Document::parse(&text).map_err(|error| to_fault(error.into()))?;
     let putting = store.flags.put(name, document, expected, &signature, x.deadline);
-    let version = Box::pin(putting).await.map_err(refused)?;
+    let version = Box::pin(putting).await.map_err(to_fault)?;
     let text = version.value.as_deref().unwrap_or_default();
-    let document = Document::parse(text).map_err(|error| refused(error.into()))?;
-    json(&whole(&document, &version))
+    let document = Document::parse(text).map_err(|error| to_fault(error.into()))?;
+    json(&flag_json(&document, &version))
 }
 
 async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let (store, name) = (find(x.host)?, &x.names()?[0]);
-    let (expected, signature) = asked(x)?;
+    let (expected, signature) = update_parameters(x)?;
     let deleting = store.flags.delete(name, expected, &signature, x.deadline);
     deleting.await.map_err(|error| fault(&store, &error))?;
     Ok(empty())
@@ -91,9 +91,10 @@ async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 async fn history(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let (store, name) = (find(x.host)?, &x.names()?[0]);
-    let past = store.flags.history(name, usize::try_from(HISTORY_MAX).unwrap_or_default()).await;
-    let past = past.map_err(|error| fault(&store, &error))?;
-    json(&past.into_iter().map(configuration::shown).collect::<Value>())
+    let versions =
+        store.flags.history(name, usize::try_from(HISTORY_MAX).unwrap_or_default()).await;
+    let versions = versions.map_err(|error| fault(&store, &error))?;
+    json(&versions.into_iter().map(configuration::version_json).collect::<Value>())
 }
 
 async fn report(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
@@ -110,7 +111,7 @@ async fn report(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 }
 
 /// The query parameters of an update: the expected version, the author, and the reason.
-fn asked(x: &Exchange<'_>) -> Result<(Option<u64>, Signature), Fault> {
+fn update_parameters(x: &Exchange<'_>) -> Result<(Option<u64>, Signature), Fault> {
     let text = |name: &str| x.query.get(name).unwrap_or_default().into_owned();
     let expected = x.query.get("ifVersion").map(|version| version.parse());
     let expected =
@@ -118,7 +119,7 @@ fn asked(x: &Exchange<'_>) -> Result<(Option<u64>, Signature), Fault> {
     Ok((expected, Signature { author: text("author"), note: text("note") }))
 }
 
-fn whole(document: &Document, version: &Version) -> Value {
+fn flag_json(document: &Document, version: &Version) -> Value {
     json!({
         "flag": document,
         "version": version.number.to_string(),

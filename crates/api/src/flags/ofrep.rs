@@ -34,7 +34,8 @@ enum Evaluated<'a> {
 struct EvaluationSuccess<'a> {
     key: &'a str,
     reason: &'static str,
-    /// Always there: some clients ask for it. Empty for the default in the app's code, which has no value either.
+    /// Always present, as some clients require it. Empty if the app's own default applies; then there is no value
+    /// either.
     variant: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<&'a Value>,
@@ -59,9 +60,9 @@ struct EvaluationFailure<'a> {
     error_details: String,
 }
 
-pub(super) async fn one(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
+pub(super) async fn evaluate_one(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [key, _] = &x.names()?;
-    let answer = async {
+    let result = async {
         let context = context(x, body).await?;
         let target = Target::new(&context).map_err(EvaluationFailure::from)?;
         let flags = flags(x).await?;
@@ -69,19 +70,19 @@ pub(super) async fn one(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
             let details = format!("there is no flag {key:?}");
             EvaluationFailure::new(StatusCode::NOT_FOUND, "FLAG_NOT_FOUND", details)
         })?;
-        Ok(written(StatusCode::OK, &evaluate(key, flag, &target, x.host.world.wall())?))
+        Ok(json_reply(StatusCode::OK, &evaluate(key, flag, &target, x.host.world.wall())?))
     };
-    Ok(answer.await.unwrap_or_else(|bad: EvaluationFailure<'_>| {
-        EvaluationFailure { key: Some(key), ..bad }.reply()
+    Ok(result.await.unwrap_or_else(|failure: EvaluationFailure<'_>| {
+        EvaluationFailure { key: Some(key), ..failure }.reply()
     }))
 }
 
-pub(super) async fn all(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
+pub(super) async fn evaluate_all(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     #[derive(Serialize)]
     struct BulkEvaluation<'a> {
         flags: Vec<Evaluated<'a>>,
     }
-    let answer = async {
+    let result = async {
         let context = context(x, body).await?;
         let target = Target::new(&context).map_err(EvaluationFailure::from)?;
         let (flags, now) = (flags(x).await?, x.host.world.wall());
@@ -90,11 +91,11 @@ pub(super) async fn all(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         });
         Ok(serde_json::to_vec(&BulkEvaluation { flags: evaluated.collect() }).unwrap_or_default())
     };
-    let body: Bytes = match answer.await {
+    let body: Bytes = match result.await {
         Ok(body) => body.into(),
-        Err(bad) => return Ok(EvaluationFailure::reply(&bad)),
+        Err(failure) => return Ok(EvaluationFailure::reply(&failure)),
     };
-    // Of the answer itself: it may change with the time as well as with a flag.
+    // The ETag is a hash of the response, which may change with time as well as with a flag.
     let tag = format!("\"{:016x}\"", sticky_key(&body));
     let known = x.parts.headers.get_all(header::IF_NONE_MATCH);
     let known = known.iter().filter_map(|value| value.to_str().ok());
@@ -115,17 +116,18 @@ pub(super) async fn all(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 
 /// The evaluation context of the request; null if it has none.
 async fn context(x: &Exchange<'_>, body: Body) -> Result<Value, EvaluationFailure<'static>> {
-    let unread = |details| EvaluationFailure::new(StatusCode::BAD_REQUEST, "PARSE_ERROR", details);
+    let parse_error =
+        |details| EvaluationFailure::new(StatusCode::BAD_REQUEST, "PARSE_ERROR", details);
     let limit = x.host.settings.max_body_bytes.min(REQUEST_BYTES_MAX);
     let body = read(&*x.host.world, body, limit, x.deadline, &x.held).await;
-    let body = body.map_err(|fault| unread(fault.message().to_owned()))?;
+    let body = body.map_err(|fault| parse_error(fault.message().to_owned()))?;
     if body.is_empty() {
         return Ok(Value::Null);
     }
     match serde_json::from_slice(&body) {
         Ok(Value::Object(mut request)) => Ok(request.remove("context").unwrap_or_default()),
-        Ok(_) => Err(unread("the body is an object with a context".to_owned())),
-        Err(error) => Err(unread(format!("the body is no JSON: {error}"))),
+        Ok(_) => Err(parse_error("the body is an object with a context".to_owned())),
+        Err(error) => Err(parse_error(format!("the body is no JSON: {error}"))),
     }
 }
 
@@ -166,7 +168,7 @@ impl EvaluationFailure<'_> {
     }
 
     fn reply(&self) -> Reply {
-        let mut reply = written(self.status, self);
+        let mut reply = json_reply(self.status, self);
         reply.extensions_mut().insert(ErrorCode(self.error_code));
         reply
     }
@@ -178,8 +180,8 @@ impl From<BadTarget> for EvaluationFailure<'_> {
     }
 }
 
-fn written(status: StatusCode, answer: &impl Serialize) -> Reply {
-    // Texts, numbers and JSON can always be written.
-    let body = serde_json::to_vec(answer).unwrap_or_default();
+fn json_reply(status: StatusCode, result: &impl Serialize) -> Reply {
+    // Serialising strings, numbers and JSON values cannot fail.
+    let body = serde_json::to_vec(result).unwrap_or_default();
     reply(status, HeaderValue::from_static(names::JSON), body.into())
 }

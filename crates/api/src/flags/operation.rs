@@ -3,13 +3,13 @@
 
 use crate::{
     components::Components,
-    configuration::{ConfigurationComponent, unchanged, unread},
+    configuration::{ConfigurationComponent, apply_fault, get_fault},
     errors::{Fault, catalogue, malformed},
     host::Host,
     names,
 };
-use http::{HeaderName, HeaderValue, StatusCode, header};
-use outrigger_calls::ResponseHook;
+use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use outrigger_calls::{Body, ResponseHook};
 use outrigger_configuration::{
     ApplyError,
     flags::{FlagError, Flags, Target},
@@ -22,11 +22,11 @@ use std::{
 };
 use tonic::Code;
 
-static SERVED: HeaderName = HeaderName::from_static(names::FLAGS);
-/// When flags that could not be read are read again.
-const READ_AGAIN: Duration = Duration::from_secs(1);
+static FLAGS_HEADER: HeaderName = HeaderName::from_static(names::FLAGS);
+/// The pause before a failed read of the flags is retried.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The store that has the app's flags.
+/// Finds the store that has the app's flags.
 pub(crate) fn find(host: &Host) -> Result<Arc<ConfigurationComponent>, Fault> {
     let components = host.components.load();
     let first = components.configurations.values().next().cloned();
@@ -36,16 +36,13 @@ pub(crate) fn find(host: &Host) -> Result<Arc<ConfigurationComponent>, Fault> {
     })
 }
 
-/// Counts the outcomes of calls to the app of `host` for the flag variants that its responses name. The trailers of a gRPC
-/// app come too late for that.
+/// Counts the outcomes of calls to the app of `host` for the flag variants that its responses name. gRPC responses are
+/// not counted, as their status arrives later, in the trailers.
 pub(crate) fn response_hook(host: Weak<Host>) -> ResponseHook {
-    Box::new(move |answer| {
-        let named = answer.headers().get_all(&SERVED).iter().cloned();
+    let run = move |answer: &mut Response<Body>| {
+        let named = answer.headers().get_all(&FLAGS_HEADER).iter().cloned();
         let named: Vec<HeaderValue> = named.collect();
-        if named.is_empty() {
-            return;
-        }
-        answer.headers_mut().remove(&SERVED);
+        answer.headers_mut().remove(&FLAGS_HEADER);
         let content = answer.headers().get(header::CONTENT_TYPE);
         if content.is_some_and(|content| content.as_bytes().starts_with(b"application/grpc")) {
             return;
@@ -54,10 +51,11 @@ pub(crate) fn response_hook(host: Weak<Host>) -> ResponseHook {
         for served in named.iter().filter_map(|value| value.to_str().ok()) {
             store.flags.observe(served, !answer.status().is_server_error());
         }
-    })
+    };
+    ResponseHook { header: FLAGS_HEADER.clone(), run: Box::new(run) }
 }
 
-/// The error of an operation on a flag of `store`.
+/// Maps the error of a flag operation on `store` to an API error.
 pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault {
     match error {
         FlagError::NotFound(_) => Fault::new(&catalogue::FLAG_NOT_FOUND, error.to_string()),
@@ -72,8 +70,8 @@ pub(crate) fn fault(store: &ConfigurationComponent, error: &FlagError) -> Fault 
             Fault::new(&catalogue::FLAG_INVALID, error.to_string())
         }
         FlagError::NoVariant(_) => malformed(&error.to_string()),
-        FlagError::Get(error) => unread(store, error, &catalogue::CONFIGURATION_GET),
-        FlagError::Apply(error) => unchanged(store, error),
+        FlagError::Get(error) => get_fault(store, error, &catalogue::CONFIGURATION_GET),
+        FlagError::Apply(error) => apply_fault(store, error),
     }
 }
 
@@ -96,7 +94,7 @@ pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
                 return;
             }
             drop(flags);
-            clock.sleep(READ_AGAIN).await;
+            clock.sleep(RETRY_AFTER).await;
         }
     };
     drop(world.spawn("flags of fallbacks", Box::pin(read)));

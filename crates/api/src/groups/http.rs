@@ -1,9 +1,9 @@
 //! HTTP routes for groups: join (which a worker repeats as its heartbeat), release, leave, resize and status.
 //!
-//! A worker can send back what it receives unchanged: a slot of a response is a slot of the next request, and its `fence`
-//! is a header value.
+//! A worker can send back the slots of a response unchanged in its next request, and use a slot's `fence` as a header
+//! value.
 
-use super::operation::on;
+use super::operation::run;
 use crate::{
     clock,
     errors::{Fault, malformed},
@@ -37,7 +37,7 @@ pub(crate) static ROUTES: &[Route] = &[
     route(GET, ALPHA1, "groups/{store}/{group}", "GetGroup", |x, _| Box::pin(status(x))),
 ];
 
-/// The request body of all routes; each reads what it needs.
+/// The request body of all routes; each route reads only its own fields.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct GroupBody {
@@ -49,7 +49,7 @@ struct GroupBody {
     drain_in_seconds: Option<f64>,
     wait_in_seconds: Option<f64>,
     running: Vec<HeldSlot>,
-    /// Of a release.
+    /// The slot to release.
     slot: Option<u32>,
 }
 
@@ -73,16 +73,16 @@ impl GroupBody {
 
     fn joining(self, group: &str) -> Result<(Joining, Duration), Fault> {
         let member = self.member.ok_or_else(|| malformed("member is missing"))?;
-        let usual = Joining::new(group, &member);
+        let defaults = Joining::new(group, &member);
         let lifetime = seconds(self.lifetime_in_seconds, "lifetimeInSeconds")?;
-        let lifetime = lifetime.unwrap_or(usual.lifetime);
+        let lifetime = lifetime.unwrap_or(defaults.lifetime);
         let wait = seconds(self.wait_in_seconds, "waitInSeconds")?.unwrap_or(lifetime / 3);
         let draining = self.running.iter().filter(|slot| slot.draining).map(|slot| slot.slot);
         let joining = Joining {
             session: self.session.filter(|session| !session.is_empty()),
-            slots: self.slots.unwrap_or(usual.slots),
-            capacity: self.capacity.unwrap_or(usual.capacity),
-            drain: seconds(self.drain_in_seconds, "drainInSeconds")?.unwrap_or(usual.drain),
+            slots: self.slots.unwrap_or(defaults.slots),
+            capacity: self.capacity.unwrap_or(defaults.capacity),
+            drain: seconds(self.drain_in_seconds, "drainInSeconds")?.unwrap_or(defaults.drain),
             draining: draining.collect(),
             running: self
                 .running
@@ -90,7 +90,7 @@ impl GroupBody {
                 .map(|slot| Running { slot: slot.slot, epoch: slot.epoch })
                 .collect(),
             lifetime,
-            ..usual
+            ..defaults
         };
         Ok((joining, wait))
     }
@@ -121,12 +121,12 @@ struct Slot {
 }
 
 impl Slot {
-    fn of(place: (&str, &str), owned: &Owned) -> Self {
+    fn of(group: (&str, &str), owned: &Owned) -> Self {
         let Owned { slot, epoch, hashes, drains_until } = *owned;
         Self {
             slot,
             epoch,
-            fence: slot_fence(place, slot, epoch),
+            fence: slot_fence(group, slot, epoch),
             first_hash: hashes.0,
             last_hash: hashes.1,
             draining: drains_until.is_some(),
@@ -139,21 +139,21 @@ impl Slot {
 async fn join(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [store_name, name] = &x.names()?;
     let store = LockStore::find(x.host, store_name)?;
-    let asked = GroupBody::read(x, body).await?;
-    let deadline = x.deadline_after(seconds(asked.wait_in_seconds, "waitInSeconds")?);
-    let (joining, wait) = asked.joining(&store.physical(name)?)?;
+    let request = GroupBody::read(x, body).await?;
+    let deadline = x.deadline_after(seconds(request.wait_in_seconds, "waitInSeconds")?);
+    let (joining, wait) = request.joining(&store.physical(name)?)?;
     let groups = store.groups()?;
     let joined = groups.join(&joining, wait, deadline);
-    let orders = on(&store, "join_group", Box::pin(joined)).await?;
+    let assignment = run(&store, "join_group", Box::pin(joined)).await?;
     let slots = |slots: &[Owned]| -> Vec<Slot> {
         slots.iter().map(|slot| Slot::of((store_name, name), slot)).collect()
     };
-    let stop = orders.stop.iter().map(|slot| json!({ "slot": slot.slot, "epoch": slot.epoch }));
+    let stop = assignment.stop.iter().map(|slot| json!({ "slot": slot.slot, "epoch": slot.epoch }));
     json(&json!({
-        "session": orders.session,
-        "slots": orders.slots,
-        "start": slots(&orders.start),
-        "drain": slots(&orders.drain),
+        "session": assignment.session,
+        "slots": assignment.slots,
+        "start": slots(&assignment.start),
+        "drain": slots(&assignment.drain),
         "stop": stop.collect::<Value>(),
     }))
 }
@@ -161,23 +161,23 @@ async fn join(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 async fn release(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [store, name] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
-    let asked = GroupBody::read(x, body).await?;
-    let session = asked.session()?;
-    let slots = [asked.slot.ok_or_else(|| malformed("slot is missing"))?];
+    let request = GroupBody::read(x, body).await?;
+    let session = request.session()?;
+    let slots = [request.slot.ok_or_else(|| malformed("slot is missing"))?];
     let group = store.physical(name)?;
     let groups = store.groups()?;
     let released = groups.release(&group, session, &slots, x.deadline);
-    json(&json!({ "released": on(&store, "release_slots", Box::pin(released)).await? > 0 }))
+    json(&json!({ "released": run(&store, "release_slots", Box::pin(released)).await? > 0 }))
 }
 
 async fn leave(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [store, name] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
-    let asked = GroupBody::read(x, body).await?;
-    let (session, group) = (asked.session()?, store.physical(name)?);
+    let request = GroupBody::read(x, body).await?;
+    let (session, group) = (request.session()?, store.physical(name)?);
     let groups = store.groups()?;
     let left = groups.leave(&group, session, x.deadline);
-    json(&json!({ "left": on(&store, "leave_group", Box::pin(left)).await? }))
+    json(&json!({ "left": run(&store, "leave_group", Box::pin(left)).await? }))
 }
 
 async fn resize(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
@@ -188,12 +188,12 @@ async fn resize(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let group = store.physical(name)?;
     let groups = store.groups()?;
     let resized = groups.resize(&group, slots, x.deadline);
-    on(&store, "resize_group", Box::pin(resized)).await?;
+    run(&store, "resize_group", Box::pin(resized)).await?;
     json(&json!({ "slots": slots }))
 }
 
-/// Members and the slots they own; with `key` only the slot of that key, with `after` and `waitInSeconds` as soon as an owner
-/// has changed.
+/// The members and the slots they own. With `key`, only the slot of that key; with `after` and `waitInSeconds`, a long
+/// poll until an owner changes.
 async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store_name, name] = &x.names()?;
     let store = LockStore::find(x.host, store_name)?;
@@ -207,7 +207,7 @@ async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
             Some(seen) => groups.observe(&group, seen, until).await,
         }
     };
-    let mut status = on(&store, "group_status", Box::pin(reading)).await?;
+    let mut status = run(&store, "group_status", Box::pin(reading)).await?;
     if let Some(key) = x.query.get("key") {
         let slot = status.slot_of(&key).cloned();
         status.slots = slot.into_iter().collect();

@@ -9,7 +9,7 @@ use outrigger_coordination::GroupError;
 use tonic::Code;
 
 /// Runs a group operation, records its metrics and maps its error.
-pub(super) async fn on<T>(
+pub(super) async fn run<T>(
     store: &LockStore<'_>,
     operation: &'static str,
     work: impl Future<Output = Result<T, GroupError>>,
@@ -25,8 +25,8 @@ pub(super) async fn on<T>(
             | GroupError::Drain(_)
             | GroupError::Running(_) => malformed(&error.to_string()),
             GroupError::Replaced(_) => fault(&catalogue::GROUP_REPLACED),
-            GroupError::Over => fault(&catalogue::GROUP_SESSION),
-            GroupError::Unfounded(_) => fault(&catalogue::GROUP_NOT_FOUND),
+            GroupError::SessionGone => fault(&catalogue::GROUP_SESSION),
+            GroupError::NotFound(_) => fault(&catalogue::GROUP_NOT_FOUND),
             GroupError::TooManySlots => fault(&catalogue::GROUP_SLOTS),
             GroupError::Full | GroupError::Merging => fault(&catalogue::GROUP)
                 .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted),

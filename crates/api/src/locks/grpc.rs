@@ -14,19 +14,20 @@ use std::time::Duration;
 use tonic::{Request, Response, metadata::MetadataValue};
 
 pub(crate) static RPCS: &[Rpc] = &[
-    rpc("TryLockAlpha1", "lock", |x, request| x.unary(request, take)),
+    rpc("TryLockAlpha1", "lock", |x, request| x.unary(request, acquire)),
     rpc("UnlockAlpha1", "unlock", |x, request| x.unary(request, release)),
 ];
 
-async fn take(x: Call, request: Request<pb::TryLockRequest>) -> Answer<pb::TryLockResponse> {
-    let asked = request.into_inner();
-    let store = LockStore::find(&x.host, &asked.store_name)?;
-    given(&asked.resource_id, &asked.lock_owner)?;
-    let seconds = u64::try_from(asked.expiry_in_seconds).ok().filter(|seconds| *seconds > 0);
+async fn acquire(x: Call, request: Request<pb::TryLockRequest>) -> Answer<pb::TryLockResponse> {
+    let request = request.into_inner();
+    let store = LockStore::find(&x.host, &request.store_name)?;
+    check_required(&request.resource_id, &request.lock_owner)?;
+    let seconds = u64::try_from(request.expiry_in_seconds).ok().filter(|seconds| *seconds > 0);
     let ttl = seconds.ok_or_else(|| malformed("expiry_in_seconds is not above 0"))?;
-    let resource = store.physical(&asked.resource_id)?;
-    let ask = LockRequest::exclusive(&resource, &asked.lock_owner, Duration::from_secs(ttl));
-    let held = operation::take(&store, ask, None, x.deadline).await?;
+    let resource = store.physical(&request.resource_id)?;
+    let lock_request =
+        LockRequest::exclusive(&resource, &request.lock_owner, Duration::from_secs(ttl));
+    let held = operation::acquire(&store, lock_request, None, x.deadline).await?;
     let mut response = Response::new(pb::TryLockResponse { success: held.is_some() });
     if let Some(held) = held.filter(|held| held.token != 0) {
         response.metadata_mut().insert(names::FENCING_TOKEN, MetadataValue::from(held.token));
@@ -35,10 +36,10 @@ async fn take(x: Call, request: Request<pb::TryLockRequest>) -> Answer<pb::TryLo
 }
 
 async fn release(x: Call, request: Request<pb::UnlockRequest>) -> Answer<pb::UnlockResponse> {
-    let asked = request.into_inner();
-    let store = LockStore::find(&x.host, &asked.store_name)?;
-    given(&asked.resource_id, &asked.lock_owner)?;
-    let lock = (&*asked.resource_id, &*asked.lock_owner);
+    let request = request.into_inner();
+    let store = LockStore::find(&x.host, &request.store_name)?;
+    check_required(&request.resource_id, &request.lock_owner)?;
+    let lock = (&*request.resource_id, &*request.lock_owner);
     let status = match operation::release(&store, lock, None, x.deadline).await? {
         Released::Free | Released::Still { .. } => Unlocked::Success,
         Released::NotHeld => Unlocked::LockDoesNotExist,
@@ -47,7 +48,7 @@ async fn release(x: Call, request: Request<pb::UnlockRequest>) -> Answer<pb::Unl
     Ok(Response::new(pb::UnlockResponse { status: status.into() }))
 }
 
-fn given(resource: &str, owner: &str) -> Result<(), Fault> {
+fn check_required(resource: &str, owner: &str) -> Result<(), Fault> {
     match (resource, owner) {
         ("", _) => Err(malformed("resource_id is missing or empty")),
         (_, "") => Err(malformed("lock_owner is missing or empty")),

@@ -4,7 +4,7 @@
 //! session. Further routes: renew, status, forced release, and barriers.
 
 use super::{
-    operation::{self, in_time, on},
+    operation::{self, none_on_timeout, run},
     sessions,
 };
 use crate::{
@@ -28,7 +28,7 @@ use std::time::Duration;
 const WAITING_SHOWN_MAX: usize = 1_000;
 
 pub(crate) static ROUTES: &[Route] = &[
-    route(POST, ALPHA1, "lock/{store}", "TryLockAlpha1", |x, body| Box::pin(take(x, body))),
+    route(POST, ALPHA1, "lock/{store}", "TryLockAlpha1", |x, body| Box::pin(acquire(x, body))),
     route(POST, ALPHA1, "unlock/{store}", "UnlockAlpha1", |x, body| Box::pin(release(x, body))),
     route(POST, ALPHA1, "lock/{store}/renew", "RenewLock", |x, body| Box::pin(renew(x, body))),
     route(GET, ALPHA1, "lock/{store}/{resource}", "GetLock", |x, _| Box::pin(status(x))),
@@ -54,26 +54,26 @@ pub(crate) static ROUTES: &[Route] = &[
         .of("lock"),
 ];
 
-/// The request body of all routes; each reads what it needs.
+/// The request body of all routes; each route reads only its own fields.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct LockBody {
     resource_id: Option<String>,
     lock_owner: Option<String>,
     expiry_in_seconds: Option<f64>,
-    /// Ours: the session that the lock is held under, in place of a lifetime.
+    /// Extension: the session that the lock is held under, in place of a TTL.
     session: Option<String>,
-    /// Ours: how long to wait in the queue.
+    /// Extension: how long to wait in the queue.
     wait_in_seconds: Option<f64>,
-    /// Ours: `exclusive` or `shared`.
+    /// Extension: `exclusive` or `shared`.
     mode: Option<String>,
-    /// Ours: how many may hold it together.
+    /// Extension: the number of permits of a semaphore.
     permits: Option<u32>,
-    /// Ours: whether the owner may take again what it has.
+    /// Extension: whether the owner may acquire a lock that it already holds.
     reentrant: Option<bool>,
-    /// Ours: which of the owner's locks.
+    /// Extension: selects one of the owner's grants by its token.
     fencing_token: Option<u64>,
-    /// Of barriers: which one, the party that arrives, and the number of parties.
+    /// For barriers: the barrier, the arriving party, and the number of parties.
     barrier_id: Option<String>,
     party: Option<String>,
     parties: Option<u32>,
@@ -85,15 +85,15 @@ impl LockBody {
     }
 
     fn names(&self) -> Result<(&str, &str), Fault> {
-        Ok((given(&self.resource_id, "resourceId")?, given(&self.lock_owner, "lockOwner")?))
+        Ok((required(&self.resource_id, "resourceId")?, required(&self.lock_owner, "lockOwner")?))
     }
 
-    /// A lifetime, or a session in place of it.
+    /// The TTL of the lock, or the session that replaces it.
     fn lease(&self) -> Result<(Duration, Option<String>), Fault> {
         match (&self.session, self.expiry_in_seconds) {
             (None, _) => Ok((self.ttl()?, None)),
             (Some(_), None) => {
-                Ok((Duration::ZERO, Some(given(&self.session, "session")?.to_owned())))
+                Ok((Duration::ZERO, Some(required(&self.session, "session")?.to_owned())))
             }
             (Some(_), Some(_)) => {
                 Err(malformed("a lock has expiryInSeconds or a session, not both"))
@@ -135,7 +135,7 @@ impl LockBody {
     }
 }
 
-fn given<'a>(text: &'a Option<String>, field: &str) -> Result<&'a str, Fault> {
+fn required<'a>(text: &'a Option<String>, field: &str) -> Result<&'a str, Fault> {
     let text = text.as_deref().filter(|text| !text.is_empty());
     text.ok_or_else(|| malformed(&format!("{field} is missing or empty")))
 }
@@ -163,33 +163,33 @@ impl LockResponse {
     }
 }
 
-async fn take(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
+async fn acquire(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked = LockBody::read(x, body).await?;
-    let (resource, owner) = asked.names()?;
-    let (ttl, session) = asked.lease()?;
-    let (wait, mode) = (asked.wait()?, asked.mode()?);
-    let ask = LockRequest {
+    let request = LockBody::read(x, body).await?;
+    let (resource, owner) = request.names()?;
+    let (ttl, session) = request.lease()?;
+    let (wait, mode) = (request.wait()?, request.mode()?);
+    let lock_request = LockRequest {
         resource: store.physical(resource)?,
         owner: owner.to_owned(),
         ttl,
         session,
         mode,
-        reentrant: asked.reentrant.unwrap_or_default(),
+        reentrant: request.reentrant.unwrap_or_default(),
     };
     let until = wait.map(|wait| Deadline::after(&*x.host.world, wait));
-    let held = operation::take(&store, ask, until, x.deadline_after(wait)).await?;
+    let held = operation::acquire(&store, lock_request, until, x.deadline_after(wait)).await?;
     json(&LockResponse::of(held.as_ref()))
 }
 
 async fn renew(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked = LockBody::read(x, body).await?;
-    let (resource, owner) = asked.names()?;
-    let (resource, ttl) = (store.physical(resource)?, asked.ttl()?);
+    let request = LockBody::read(x, body).await?;
+    let (resource, owner) = request.names()?;
+    let (resource, ttl) = (store.physical(resource)?, request.ttl()?);
     let locks = &store.component.locks;
-    let renewing = locks.renew((&resource, owner), asked.fencing_token, ttl, x.deadline);
-    let held = on(&store, "renew", &catalogue::LOCK_TAKE, Box::pin(renewing)).await?;
+    let renewing = locks.renew((&resource, owner), request.fencing_token, ttl, x.deadline);
+    let held = run(&store, "renew", &catalogue::LOCK_TAKE, Box::pin(renewing)).await?;
     json(&LockResponse::of(held.as_ref()))
 }
 
@@ -201,8 +201,8 @@ async fn release(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         depth: Option<u32>,
     }
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked = LockBody::read(x, body).await?;
-    let (lock, token) = (asked.names()?, asked.fencing_token);
+    let request = LockBody::read(x, body).await?;
+    let (lock, token) = (request.names()?, request.fencing_token);
     let (status, depth) = match operation::release(&store, lock, token, x.deadline).await? {
         Released::Free => (0, None),
         Released::Still { depth } => (0, Some(depth)),
@@ -226,13 +226,13 @@ async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
             Some(seen) => locks.observe(&physical, seen, WAITING_SHOWN_MAX, until).await,
         }
     };
-    let status = on(&store, "status", &catalogue::LOCK_TAKE, Box::pin(reading)).await?;
-    let holders: Vec<Value> = status.holders.into_iter().map(shown).collect();
+    let status = run(&store, "status", &catalogue::LOCK_TAKE, Box::pin(reading)).await?;
+    let holders: Vec<Value> = status.holders.into_iter().map(holder_json).collect();
     json(&json!({ "resourceId": resource, "holders": holders, "waiting": status.waiting }))
 }
 
-fn shown(holder: Holder) -> Value {
-    let mut shown = json!({
+fn holder_json(holder: Holder) -> Value {
+    let mut json = json!({
         "lockOwner": holder.owner,
         "mode": "permit",
         "fencingToken": holder.token,
@@ -241,36 +241,37 @@ fn shown(holder: Holder) -> Value {
         "expiresAt": clock::rfc3339(holder.expires_at),
     });
     match holder.mode {
-        Mode::Exclusive => shown["mode"] = "exclusive".into(),
-        Mode::Shared => shown["mode"] = "shared".into(),
-        Mode::Permit { of } => shown["permits"] = of.into(),
+        Mode::Exclusive => json["mode"] = "exclusive".into(),
+        Mode::Shared => json["mode"] = "shared".into(),
+        Mode::Permit { of } => json["permits"] = of.into(),
     }
-    shown
+    json
 }
 
-/// Takes a lock from all its holders.
+/// Forcibly releases a lock from all its holders.
 async fn force(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store, resource] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
     let resource = store.physical(resource)?;
     let locks = store.embedded("way to take a lock from its holder")?;
     let forcing = locks.force(&resource, x.deadline);
-    let released = on(&store, "force_unlock", &catalogue::LOCK_RELEASE, Box::pin(forcing)).await?;
+    let released = run(&store, "force_unlock", &catalogue::LOCK_RELEASE, Box::pin(forcing)).await?;
     json(&json!({ "released": released }))
 }
 
 /// Waits until all parties have arrived at a barrier.
 async fn arrive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked = LockBody::read(x, body).await?;
-    let (barrier, party) = (given(&asked.barrier_id, "barrierId")?, given(&asked.party, "party")?);
-    let parties = asked.parties.ok_or_else(|| malformed("parties is missing"))?;
-    let (wait, barrier) = (asked.wait()?, store.physical(barrier)?);
+    let request = LockBody::read(x, body).await?;
+    let (barrier, party) =
+        (required(&request.barrier_id, "barrierId")?, required(&request.party, "party")?);
+    let parties = request.parties.ok_or_else(|| malformed("parties is missing"))?;
+    let (wait, barrier) = (request.wait()?, store.physical(barrier)?);
     let until = Deadline::after(&*x.host.world, wait.unwrap_or(Duration::MAX));
     let until = x.deadline_after(wait).earliest(until);
     let locks = store.embedded("barriers")?;
-    let arriving = async { in_time(locks.arrive(&barrier, party, parties, until).await) };
-    json(&match on(&store, "arrive", &catalogue::BARRIER, Box::pin(arriving)).await? {
+    let arriving = async { none_on_timeout(locks.arrive(&barrier, party, parties, until).await) };
+    json(&match run(&store, "arrive", &catalogue::BARRIER, Box::pin(arriving)).await? {
         None => json!({ "success": false }),
         Some(passed) => {
             json!({ "success": true, "generation": passed.generation, "place": passed.place })
@@ -283,7 +284,7 @@ async fn barrier(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let store = LockStore::find(x.host, store)?;
     let physical = store.physical(barrier)?;
     let reading = store.embedded("barriers")?.barrier(&physical);
-    let status = on(&store, "barrier", &catalogue::BARRIER, Box::pin(reading)).await?;
+    let status = run(&store, "barrier", &catalogue::BARRIER, Box::pin(reading)).await?;
     let (parties, arrived) = (status.parties, status.arrived);
     json(&json!({ "barrierId": barrier, "parties": parties, "arrived": arrived }))
 }

@@ -14,16 +14,16 @@ use outrigger_state::KeyPrefix;
 use std::{fmt::Display, sync::Arc, time::Duration};
 use tonic::Code;
 
-/// What every lock store here can do.
+/// The capabilities of an embedded lock store.
 pub const LOCK_CAPABILITIES: &[&str] =
     &["FENCING", "RENEW", "WAIT", "SHARED", "REENTRANT", "SESSIONS", "BARRIERS", "GROUPS"];
 
 /// A lock store.
 #[derive(Debug)]
 pub struct LockComponent {
-    /// Its name.
+    /// The component's name.
     pub name: Arc<str>,
-    /// Its locks.
+    /// The backing store.
     pub locks: AnyLocks,
     /// The key prefix of resource and group names.
     pub prefix: KeyPrefix,
@@ -36,7 +36,7 @@ pub(crate) struct LockStore<'a> {
 }
 
 impl<'a> LockStore<'a> {
-    /// The store called `name`.
+    /// Finds the store called `name`.
     pub(crate) fn find(host: &'a Host, name: &str) -> Result<Self, Fault> {
         let entries = [&catalogue::LOCK_NOT_CONFIGURED, &catalogue::LOCK_NOT_FOUND];
         let components = host.components.load();
@@ -54,13 +54,13 @@ impl<'a> LockStore<'a> {
         })
     }
 
-    /// The embedded locks, for a feature (`what`) that external lock stores lack.
-    pub(crate) fn embedded(&self, what: &'static str) -> Result<&Locks, Fault> {
-        let locks = self.component.locks.embedded(what);
+    /// The embedded locks, for a `feature` that external lock stores lack.
+    pub(crate) fn embedded(&self, feature: &'static str) -> Result<&Locks, Fault> {
+        let locks = self.component.locks.embedded(feature);
         locks.map_err(|error| self.fault(&catalogue::LOCK_NOT_SUPPORTED, &error))
     }
 
-    /// Its groups.
+    /// The groups of this store.
     pub(crate) fn groups(&self) -> Result<Groups, Fault> {
         self.embedded("groups").map(Locks::groups)
     }
@@ -71,31 +71,31 @@ impl<'a> LockStore<'a> {
         operation: &'static str,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let place = (ComponentKind::Locks, &self.component.name);
-        self.host.metrics.counted(&*self.host.world, place, operation, work).await
+        let component = (ComponentKind::Locks, &self.component.name);
+        self.host.metrics.counted(&*self.host.world, component, operation, work).await
     }
 
-    /// The error of an operation on the store.
+    /// Builds the API error of a failed operation on the store.
     pub(crate) fn fault(&self, entry: &'static Entry, error: &dyn Display) -> Fault {
         Fault::new(entry, format!("lock store {}: {error}", self.component.name))
     }
 }
 
 /// Acquires a lock, waiting in its queue until `until` if that is given; `None` if it was not acquired.
-pub(super) async fn take(
+pub(super) async fn acquire(
     store: &LockStore<'_>,
-    ask: LockRequest,
+    request: LockRequest,
     until: Option<Deadline>,
     deadline: Deadline,
 ) -> Result<Option<Held>, Fault> {
     let locks = &store.component.locks;
-    let taking = async {
+    let acquiring = async {
         match until {
-            None => locks.try_acquire(&ask, deadline).await,
-            Some(until) => in_time(locks.acquire(&ask, until.earliest(deadline)).await),
+            None => locks.try_acquire(&request, deadline).await,
+            Some(until) => none_on_timeout(locks.acquire(&request, until.earliest(deadline)).await),
         }
     };
-    on(store, "try_lock", &catalogue::LOCK_TAKE, Box::pin(taking)).await
+    run(store, "try_lock", &catalogue::LOCK_TAKE, Box::pin(acquiring)).await
 }
 
 /// Releases a lock.
@@ -107,19 +107,19 @@ pub(super) async fn release(
 ) -> Result<Released, Fault> {
     let resource = store.physical(resource)?;
     let releasing = store.component.locks.release((&resource, owner), token, deadline);
-    on(store, "unlock", &catalogue::LOCK_RELEASE, Box::pin(releasing)).await
+    run(store, "unlock", &catalogue::LOCK_RELEASE, Box::pin(releasing)).await
 }
 
 /// Maps a timeout to `None`.
-pub(super) fn in_time<T>(answer: Result<T, LockError>) -> Result<Option<T>, LockError> {
-    match answer {
+pub(super) fn none_on_timeout<T>(result: Result<T, LockError>) -> Result<Option<T>, LockError> {
+    match result {
         Err(LockError::TimedOut) => Ok(None),
-        answer => answer.map(Some),
+        result => result.map(Some),
     }
 }
 
 /// Runs a lock or barrier operation, records its metrics and maps its error.
-pub(super) async fn on<T>(
+pub(super) async fn run<T>(
     store: &LockStore<'_>,
     operation: &'static str,
     entry: &'static Entry,
@@ -133,7 +133,7 @@ pub(super) async fn on<T>(
             | LockError::Ttl(_)
             | LockError::Permits(_)
             | LockError::Parties(_) => malformed(&error.to_string()),
-            LockError::Elsewhere(_) => fault(&catalogue::LOCK_NOT_SUPPORTED),
+            LockError::Unsupported(_) => fault(&catalogue::LOCK_NOT_SUPPORTED),
             LockError::SessionGone => fault(&catalogue::SESSION_GONE),
             LockError::Deadlock(_) => fault(&catalogue::LOCK_DEADLOCK),
             LockError::TooManyWaiting | LockError::TooManySharing => fault(entry)

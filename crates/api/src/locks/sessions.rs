@@ -45,22 +45,22 @@ pub(super) async fn open(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         expiry_in_seconds: f64,
     }
     let store = LockStore::find(x.host, &x.names()?[0])?;
-    let asked: SessionBody = object(x, body, "what a session needs").await?;
-    let ttl = Duration::try_from_secs_f64(asked.expiry_in_seconds)
+    let request: SessionBody = object(x, body, "what a session needs").await?;
+    let ttl = Duration::try_from_secs_f64(request.expiry_in_seconds)
         .map_err(|_| malformed("expiryInSeconds is not a number above 0"))?;
-    let name = asked.name.unwrap_or_else(|| x.host.app_id.to_string());
+    let name = request.name.unwrap_or_else(|| x.host.app_id.to_string());
     let opening = store.embedded("sessions")?.open_session(&name, ttl, x.deadline);
-    let session = on(&store, "open_session", Box::pin(opening)).await?;
+    let session = run(&store, "open_session", Box::pin(opening)).await?;
     let alive = Alive { token: session.token, expires_at: session.expires_at };
     json(&SessionResponse::of(&session.id, &alive))
 }
 
-/// A heartbeat.
+/// Renews a session (a heartbeat).
 pub(super) async fn renew(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store, id] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
     let renewing = store.embedded("sessions")?.sessions().renew(id, x.deadline);
-    json(&SessionResponse::of(id, &on(&store, "renew_session", Box::pin(renewing)).await?))
+    json(&SessionResponse::of(id, &run(&store, "renew_session", Box::pin(renewing)).await?))
 }
 
 pub(super) async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -68,7 +68,7 @@ pub(super) async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let store = LockStore::find(x.host, store)?;
     let sessions = store.embedded("sessions")?.sessions();
     let reading = async { sessions.status(id, x.deadline).await?.ok_or(SessionError::Gone) };
-    let status = on(&store, "session", Box::pin(reading)).await?;
+    let status = run(&store, "session", Box::pin(reading)).await?;
     json(&SessionResponse {
         name: Some(status.name),
         since: Some(clock::rfc3339(status.since)),
@@ -76,7 +76,7 @@ pub(super) async fn status(x: &Exchange<'_>) -> Result<Reply, Fault> {
     })
 }
 
-/// Ends a session and all that is held under it.
+/// Closes a session and releases the locks held under it.
 pub(super) async fn close(x: &Exchange<'_>) -> Result<Reply, Fault> {
     #[derive(Serialize)]
     struct CloseResponse {
@@ -85,11 +85,11 @@ pub(super) async fn close(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store, id] = &x.names()?;
     let store = LockStore::find(x.host, store)?;
     let closing = store.embedded("sessions")?.close_session(id, x.deadline);
-    json(&CloseResponse { closed: on(&store, "close_session", Box::pin(closing)).await? })
+    json(&CloseResponse { closed: run(&store, "close_session", Box::pin(closing)).await? })
 }
 
 /// Runs a session operation, records its metrics and maps its error.
-async fn on<T>(
+async fn run<T>(
     store: &LockStore<'_>,
     operation: &'static str,
     work: impl Future<Output = Result<T, SessionError>>,

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// How long a request waits for a change by default.
-const WAIT: Duration = Duration::from_secs(30);
+const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
 pub(crate) static ROUTES: &[Route] =
     &[route(GET, ALPHA1, "registry/{app?}", "GetRegistry", |x, _| Box::pin(get(x)))];
@@ -25,17 +25,19 @@ pub(crate) static ROUTES: &[Route] =
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let app = &*x.names()?[0];
     let (after, wait) = x.seen()?;
-    let until = x.deadline.earliest(Deadline::after(&*x.host.world, wait.unwrap_or(WAIT)));
+    let until = x.deadline.earliest(Deadline::after(&*x.host.world, wait.unwrap_or(DEFAULT_WAIT)));
     let after = after.map(|after| (after, until));
     let (revision, nodes) = read(x.host, after).await?;
     let (id, namespace) = app.split_once('.').map_or((app, None), |(id, ns)| (id, Some(ns)));
-    let meant = |one: &App| {
-        app.is_empty() || (one.id == id && namespace.is_none_or(|ns| named(&one.namespace) == ns))
+    let matches = |one: &App| {
+        app.is_empty()
+            || (one.id == id && namespace.is_none_or(|ns| or_default(&one.namespace) == ns))
     };
     let mut instances = Vec::new();
     for node in &nodes {
-        instances
-            .extend(node.apps.iter().filter(|app| meant(app)).map(|app| instance_json(node, app)));
+        instances.extend(
+            node.apps.iter().filter(|app| matches(app)).map(|app| instance_json(node, app)),
+        );
     }
     let mut body = json!({ "revision": revision, "instances": instances });
     if app.is_empty() {
@@ -58,7 +60,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn named(namespace: &str) -> &str {
+fn or_default(namespace: &str) -> &str {
     if namespace.is_empty() { "default" } else { namespace }
 }
 
@@ -72,9 +74,9 @@ fn instance_json(node: &RegisteredNode, app: &App) -> Value {
         _ if !profile.unready.is_empty() => "partly-ready",
         _ => "ready",
     };
-    let mut all = json!({
+    let mut json = json!({
         "appId": app.id,
-        "namespace": named(&app.namespace),
+        "namespace": or_default(&app.namespace),
         "health": health,
         "weight": profile.weight,
         "metadata": profile.metadata,
@@ -86,20 +88,20 @@ fn instance_json(node: &RegisteredNode, app: &App) -> Value {
         "own": node.own,
     });
     if let Some(protocol) = &app.protocol {
-        all["protocol"] = json!(protocol);
+        json["protocol"] = json!(protocol);
     }
     if !profile.unready.is_empty() {
-        all["unready"] = json!(profile.unready);
+        json["unready"] = json!(profile.unready);
     }
     for (name, word) in [("zone", &profile.zone), ("version", &profile.version)] {
         if !word.is_empty() {
-            all[name] = json!(word);
+            json[name] = json!(word);
         }
     }
     if let Some(status) = &node.status {
-        all["silentMs"] = json!(millis(status.silence));
-        all["suspicions"] = json!(status.suspicions);
-        all["clockSkewMs"] = json!(status.skew.map(|skew| skew.ahead_ms));
+        json["silentMs"] = json!(millis(status.silence));
+        json["suspicions"] = json!(status.suspicions);
+        json["clockSkewMs"] = json!(status.skew.map(|skew| skew.ahead_ms));
     }
-    all
+    json
 }

@@ -34,15 +34,15 @@ pub struct HostStatus {
     pub address: String,
     /// The time since its last response.
     pub silent_for: Duration,
-    /// How far its clock is from ours, once that is known.
+    /// The offset of its clock from this host's, once measured.
     pub skew: Option<Skew>,
 }
 
 /// Read access to the registry, which the binary maintains.
 pub struct RegistryView {
-    /// All processes, as of now.
+    /// Returns all current processes.
     pub read: Box<dyn Fn() -> Vec<RegisteredNode> + Send + Sync>,
-    /// The other hosts.
+    /// Returns the other hosts.
     pub hosts: Box<dyn Fn() -> Vec<HostStatus> + Send + Sync>,
     /// Changes whenever a process or app joins, leaves, changes, is suspected or recovers.
     pub changes: watch::Receiver<u64>,
@@ -54,8 +54,8 @@ impl fmt::Debug for RegistryView {
     }
 }
 
-/// The number of the last change, and all processes after it. With `after`, as soon as the number is another one, or at the end of
-/// the time given.
+/// Returns the registry's revision and all processes. With `after`, first waits until the revision differs from the
+/// given one, or until the given deadline.
 pub(super) async fn read(
     host: &Host,
     after: Option<(u64, Deadline)>,
@@ -65,11 +65,12 @@ pub(super) async fn read(
     })?;
     let mut changes = view.changes.clone();
     if let Some((seen, until)) = after {
-        // Out of time, or the registry has ended: what is known is answered.
-        let other = async { drop(changes.wait_for(|number| *number != seen).await.map(drop)) };
-        let _ = within(&*host.world, until, other).await;
+        // On a timeout, or if the registry has stopped, the current state is returned.
+        let changed =
+            async { drop(changes.wait_for(|revision| *revision != seen).await.map(drop)) };
+        let _ = within(&*host.world, until, changed).await;
     }
-    // The number first: a change in between is then reported twice, not missed.
-    let number = *changes.borrow_and_update();
-    Ok((number, (view.read)()))
+    // Read the revision first: a change in between is then reported twice, not missed.
+    let revision = *changes.borrow_and_update();
+    Ok((revision, (view.read)()))
 }

@@ -2,7 +2,7 @@
 
 use super::{
     operation::{
-        self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, fences, find,
+        self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, fences, find, response_metadata,
     },
     outbox::Transaction,
 };
@@ -37,18 +37,19 @@ pub(crate) static RPCS: &[Rpc] = &[
 ];
 
 async fn get(x: Call, request: Request<pb::GetStateRequest>) -> Answer<pb::GetStateResponse> {
-    let (headers, _, asked) = request.into_parts();
-    let consistency = match asked.consistency() {
-        StateConsistency::ConsistencyUnspecified => consistency_in(&asked.metadata),
+    let (headers, _, request) = request.into_parts();
+    let consistency = match request.consistency() {
+        StateConsistency::ConsistencyUnspecified => consistency_in(&request.metadata),
         StateConsistency::ConsistencyEventual => Some("eventual"),
         StateConsistency::ConsistencyStrong => Some("strong"),
     };
-    let store = find(&x.host, &asked.store_name)?.reading(consistency, headers.as_ref())?;
-    let item = store.get(&asked.key, x.deadline).await?;
+    let store =
+        find(&x.host, &request.store_name)?.with_consistency(consistency, headers.as_ref())?;
+    let item = store.get(&request.key, x.deadline).await?;
     Ok(respond(
         &store,
         item.map_or_else(Default::default, |item| {
-            let metadata = answer_metadata(&item);
+            let metadata = response_metadata(&item);
             pb::GetStateResponse { data: item.data, etag: item.etag, metadata }
         }),
     ))
@@ -58,14 +59,15 @@ async fn get_many(
     x: Call,
     request: Request<pb::GetBulkStateRequest>,
 ) -> Answer<pb::GetBulkStateResponse> {
-    let (headers, _, asked) = request.into_parts();
-    let consistency = consistency_in(&asked.metadata);
-    let store = find(&x.host, &asked.store_name)?.reading(consistency, headers.as_ref())?;
-    let found = store.get_many(&asked.keys, x.deadline).await?;
-    let items = asked.keys.into_iter().zip(found).map(|(key, item)| match item {
+    let (headers, _, request) = request.into_parts();
+    let consistency = consistency_in(&request.metadata);
+    let store =
+        find(&x.host, &request.store_name)?.with_consistency(consistency, headers.as_ref())?;
+    let found = store.get_many(&request.keys, x.deadline).await?;
+    let items = request.keys.into_iter().zip(found).map(|(key, item)| match item {
         None => pb::BulkStateItem { key, ..Default::default() },
         Some(item) => {
-            let metadata = answer_metadata(&item);
+            let metadata = response_metadata(&item);
             let error = String::new();
             pb::BulkStateItem { key, data: item.data, etag: item.etag, error, metadata }
         }
@@ -75,15 +77,15 @@ async fn get_many(
 
 async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
-    let asked = request.into_inner();
-    let store = find(&x.host, &asked.store_name)?;
-    let changes = asked.states.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?;
+    let changes = request.states.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
     store.apply(SAVE, changes, fences, x.deadline).await?;
     Ok(respond(&store, ()))
 }
 
-/// Saves what an app's answer has.
+/// Saves the state items of an app's response.
 pub(crate) async fn save_items(
     host: &Host,
     store: &str,
@@ -97,19 +99,20 @@ pub(crate) async fn save_items(
 
 async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
-    let asked = request.into_inner();
-    let store = find(&x.host, &asked.store_name)?;
-    let write_options = write_options(asked.etag, asked.options, asked.metadata, &BTreeMap::new());
-    let change = store.delete(&asked.key, write_options)?;
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?;
+    let write_options =
+        write_options(request.etag, request.options, request.metadata, &BTreeMap::new());
+    let change = store.delete(&request.key, write_options)?;
     store.apply(DELETE, vec![change], fences, x.deadline).await?;
     Ok(respond(&store, ()))
 }
 
 async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
-    let asked = request.into_inner();
-    let store = find(&x.host, &asked.store_name)?;
-    let changes = asked.states.into_iter().map(|item| remove(&store, item, &BTreeMap::new()));
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?;
+    let changes = request.states.into_iter().map(|item| remove(&store, item, &BTreeMap::new()));
     let changes = changes.collect::<Result<_, _>>()?;
     store.apply(BULK_DELETE, changes, fences, x.deadline).await?;
     Ok(respond(&store, ()))
@@ -117,22 +120,22 @@ async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> A
 
 async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>) -> Answer<()> {
     let fences = fences(&x.host, request.metadata().as_ref())?;
-    let asked = request.into_inner();
-    let store = find(&x.host, &asked.store_name)?;
+    let request = request.into_inner();
+    let store = find(&x.host, &request.store_name)?;
     let mut changes = Transaction::new(&store);
-    for step in asked.operations {
+    for step in request.operations {
         let item = step.request.ok_or_else(|| malformed("an operation has no request"))?;
-        let change = if operation::sets(&step.operation_type)? { set } else { remove };
+        let change = if operation::is_upsert(&step.operation_type)? { set } else { remove };
         let own = store.outbox().map(|_| item.metadata.clone()).unwrap_or_default();
-        let metadata = || operation::merged(own, &asked.metadata);
-        changes.add(change(&store, item, &asked.metadata)?, metadata)?;
+        let metadata = || operation::merged(own, &request.metadata);
+        changes.add(change(&store, item, &request.metadata)?, metadata)?;
     }
-    let committing = changes.commit_once(&asked.metadata, fences, &x.trace, x.deadline);
-    let done_before = committing.await?;
+    let committing = changes.commit_once(&request.metadata, fences, &x.trace, x.deadline);
+    let is_duplicate = committing.await?;
     let mut response = respond(&store, ());
-    if done_before {
-        let answer = response.metadata_mut();
-        answer.insert(names::ALREADY_DONE, MetadataValue::from_static("true"));
+    if is_duplicate {
+        let metadata = response.metadata_mut();
+        metadata.insert(names::ALREADY_DONE, MetadataValue::from_static("true"));
     }
     Ok(response)
 }
@@ -141,7 +144,7 @@ async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::Q
     Err(find(&x.host, &request.into_inner().store_name)?.no_queries().into())
 }
 
-/// An answer with the revision that was read or written.
+/// A response with the revision that was read or written.
 fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
     let mut response = Response::new(message);
     if let Some(revision) = store.revision() {
@@ -150,7 +153,7 @@ fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
     response
 }
 
-/// For bulk reads, and for SDKs whose reads have no such argument.
+/// The consistency named in request metadata: for bulk reads, and for SDKs whose reads have no such argument.
 fn consistency_in(metadata: &Metadata) -> Option<&str> {
     metadata
         .get("consistency")
@@ -160,10 +163,10 @@ fn consistency_in(metadata: &Metadata) -> Option<&str> {
 
 type Metadata = BTreeMap<String, String>;
 
-/// `metadata` holds for every item that does not say otherwise.
+/// Builds the change that sets `item`. The request's `metadata` applies unless the item overrides it.
 fn set(store: &StateStore<'_>, item: StateItem, metadata: &Metadata) -> Result<Change, Fault> {
     let content_type = content_type(&item.metadata);
-    // Bytes said to be JSON have to be: an HTTP client will be handed them as such.
+    // A value declared as JSON must be valid: HTTP clients will receive it as JSON.
     if content_type.as_deref().is_some_and(|given| is_content_type(given, names::JSON))
         && let Err(error) = serde_json::from_slice::<IgnoredAny>(without_mark(&item.value))
     {

@@ -2,10 +2,10 @@
 
 use super::{
     operation::{
-        self, DELETE, SAVE, StateStore, WriteOptions, answer_metadata, check_consistency, fences,
-        find,
+        self, DELETE, SAVE, StateStore, WriteOptions, check_consistency, fences, find,
+        response_metadata,
     },
-    outbox::Transaction as Changes,
+    outbox::Transaction,
 };
 use crate::{
     errors::{Fault, malformed},
@@ -62,7 +62,7 @@ any_case! {
     /// `POST state/{store}/bulk`.
     BulkGet<'a> besides [] {
         keys: Vec<String> = "keys",
-        /// Read in one snapshot whatever is asked for; only checked for its type.
+        /// Only type-checked: the keys are always read from one snapshot.
         _parallelism: i64 = "parallelism",
         _metadata: Metadata = "metadata",
     }
@@ -86,12 +86,12 @@ any_case! {
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store =
-        find(x.host, &store)?.reading(x.query.get("consistency").as_deref(), &x.parts.headers)?;
+    let store = find(x.host, &store)?
+        .with_consistency(x.query.get("consistency").as_deref(), &x.parts.headers)?;
     let Some(item) = store.get(&key, x.deadline).await? else {
         return Ok(with_revision(empty(), &store));
     };
-    let metadata = answer_metadata(&item);
+    let metadata = response_metadata(&item);
     let mut reply = data(item.data, item.content_type.as_deref());
     set_header(&mut reply, header::ETAG, &item.etag);
     for (name, value) in &metadata {
@@ -112,7 +112,7 @@ async fn delete(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let mut tags = x.parts.headers.get_all(header::IF_MATCH).iter();
     let etag = tags.next().map(|value| {
         let text = value.to_str().map_err(|_| malformed("If-Match is not text"))?;
-        // With quotes as HTTP has them, or as it was given out.
+        // Accepts the etag quoted, as in HTTP, or bare, as it was returned.
         Ok::<_, Fault>(text.trim().trim_matches('"').to_owned())
     });
     if tags.next().is_some() {
@@ -136,7 +136,7 @@ async fn save(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     Ok(with_revision(empty(), &store))
 }
 
-/// Saves a list of items, as `POST state/{store}` has it.
+/// Saves a JSON list of items, in the format of `POST state/{store}`.
 pub(crate) async fn save_json(
     host: &Host,
     store: &str,
@@ -163,19 +163,19 @@ async fn transact(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let transaction: TransactionBody<'_> = parse(&body)?;
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
     metadata.extend(x.metadata());
-    let mut changes = Changes::new(&store);
+    let mut changes = Transaction::new(&store);
     for step in transaction.operations.unwrap_or_default() {
-        let sets = operation::sets(step.operation.as_deref().unwrap_or_default())?;
-        let (item, body) = (step.request.unwrap_or_default(), sets.then_some(&body));
+        let is_upsert = operation::is_upsert(step.operation.as_deref().unwrap_or_default())?;
+        let (item, body) = (step.request.unwrap_or_default(), is_upsert.then_some(&body));
         let own = store.outbox().and(item.metadata.as_ref()).map(|own| own.0.clone());
         changes.add(change(&store, item, body, &metadata)?, || {
             operation::merged(own.unwrap_or_default(), &metadata)
         })?;
     }
     let fences = fences(x.host, &x.parts.headers)?;
-    let done_before = changes.commit_once(&metadata, fences, x.trace, x.deadline).await?;
+    let is_duplicate = changes.commit_once(&metadata, fences, x.trace, x.deadline).await?;
     let mut reply = empty();
-    if done_before {
+    if is_duplicate {
         set_header(&mut reply, HeaderName::from_static(names::ALREADY_DONE), "true");
     }
     Ok(with_revision(reply, &store))
@@ -183,10 +183,10 @@ async fn transact(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 
 async fn get_many(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let store = find(x.host, &x.names()?[0])?;
-    let store = store.reading(x.query.get("consistency").as_deref(), &x.parts.headers)?;
+    let store = store.with_consistency(x.query.get("consistency").as_deref(), &x.parts.headers)?;
     let body = x.read(body).await?;
-    let asked: BulkGet<'_> = parse(&body)?;
-    let keys = asked.keys.unwrap_or_default();
+    let request: BulkGet<'_> = parse(&body)?;
+    let keys = request.keys.unwrap_or_default();
     let items = store.get_many(&keys, x.deadline).await?;
     let rows = keys.iter().zip(&items).map(|(key, item)| BulkItem::new(key, item.as_ref()));
     Ok(with_revision(json(&rows.collect::<Vec<_>>())?, &store))
@@ -196,7 +196,7 @@ async fn query(x: &Exchange<'_>) -> Result<Reply, Fault> {
     Err(find(x.host, &x.names()?[0])?.no_queries())
 }
 
-/// An element of the answer to `POST state/{store}/bulk`.
+/// An element of the response to `POST state/{store}/bulk`.
 #[derive(Serialize)]
 struct BulkItem<'a> {
     key: &'a str,
@@ -208,7 +208,7 @@ struct BulkItem<'a> {
     metadata: BTreeMap<String, String>,
 }
 
-/// A stored value inside a JSON answer: as it is when it is JSON, else as a string.
+/// A stored value inside a JSON response: unchanged if it is JSON, else as a string.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum EmbeddedValue<'a> {
@@ -218,7 +218,7 @@ enum EmbeddedValue<'a> {
 
 impl<'a> BulkItem<'a> {
     fn new(key: &'a str, item: Option<&'a Item>) -> Self {
-        let metadata = item.map(answer_metadata).unwrap_or_default();
+        let metadata = item.map(response_metadata).unwrap_or_default();
         let data = item.map(|item| EmbeddedValue::new(&item.data));
         Self { key, data, etag: item.map(|item| item.etag.as_str()), metadata }
     }
@@ -235,7 +235,7 @@ impl<'a> EmbeddedValue<'a> {
     }
 }
 
-/// The change that an `item` asks for: to set the key to a value that stands in `body`, or without one to remove it.
+/// Builds the change for `item`: with `body` (which contains the value) a set, without it a delete.
 fn change(
     store: &StateStore<'_>,
     item: StateItem<'_>,
@@ -281,7 +281,7 @@ mod tests {
     use super::{BulkGet, StateItem};
 
     #[test]
-    fn names_in_any_case_and_types_as_they_are() {
+    fn field_names_ignore_case_and_types_are_strict() {
         let read: StateItem<'_> = serde_json::from_str(
             r#"{"KEY":"a","value":{"n": 1.0},"ETag":null,"Options":{"Concurrency":"first-write"},"contentType":[{}],"metadata":{"ttlInSeconds":1,"x":null}}"#,
         )
@@ -302,9 +302,9 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_means_nothing_is_told() {
+    fn unknown_field_error_suggests_a_name() {
         let refused = |json| serde_json::from_str::<StateItem<'_>>(json).unwrap_err().to_string();
-        for (json, said) in [
+        for (json, expected) in [
             (r#"{"key":"a","vlue":1}"#, "unknown field \"vlue\": did you mean \"value\"?"),
             (r#"{"key":"a","option":{}}"#, "did you mean \"options\"?"),
             (r#"{"key":"a","ttlInSeconds":1}"#, "\"ttlInSeconds\" goes into \"metadata\""),
@@ -312,12 +312,12 @@ mod tests {
             (r#"{"zebra":1}"#, "there are key, value, etag, metadata, options"),
         ] {
             let refused = refused(json);
-            assert!(refused.contains(said), "{json}: {refused}");
+            assert!(refused.contains(expected), "{json}: {refused}");
         }
     }
 
     #[test]
-    fn escaped_names_are_names() {
+    fn field_names_may_have_escapes() {
         let read: StateItem<'_> = serde_json::from_str(r#"{"\u006bey":"a"}"#).unwrap();
         assert_eq!(read.key.as_deref(), Some("a"));
     }

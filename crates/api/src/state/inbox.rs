@@ -11,11 +11,12 @@ use outrigger_kernel::Deadline;
 use outrigger_state::Concurrency;
 use std::collections::BTreeMap;
 
-/// For how many seconds an id is remembered: a week, as long as a topic without groups keeps its events.
-const REMEMBERED: &str = "604800";
+/// How long an id is kept by default, in seconds: a week, as long as a topic without groups keeps its events.
+const DEFAULT_TTL: &str = "604800";
 
 impl Transaction<'_> {
-    /// Makes all changes, or does nothing where `metadata` has an id that was committed before. Returns whether it was.
+    /// Commits the transaction, unless `metadata` has an id that was committed before. Returns true for such a
+    /// duplicate.
     pub(super) async fn commit_once(
         mut self,
         metadata: &BTreeMap<String, String>,
@@ -32,11 +33,11 @@ impl Transaction<'_> {
             return Ok(false);
         };
         let (store, key) = (self.store, format!("inbox:{id}"));
-        let lasts = entry(names::INBOX_TTL).unwrap_or(REMEMBERED).to_owned();
+        let ttl = entry(names::INBOX_TTL).unwrap_or(DEFAULT_TTL).to_owned();
         let write_options = WriteOptions {
             etag: None,
             concurrency: Some(Concurrency::FirstWrite),
-            metadata: BTreeMap::from([(names::TTL_IN_SECONDS.to_owned(), lasts)]),
+            metadata: BTreeMap::from([(names::TTL_IN_SECONDS.to_owned(), ttl)]),
         };
         let json = Some(names::JSON.to_owned());
         self.changes.push(store.set(&key, Bytes::from_static(b"true"), json, write_options)?);

@@ -32,7 +32,7 @@ use std::{
 };
 use tonic::Code;
 
-/// What every state store here can do.
+/// The capabilities of an embedded state store.
 pub const CAPABILITIES: &[&str] = &["ETAG", "TRANSACTIONAL", "TTL", "DELETE_WITH_PREFIX"];
 /// Most fences of one request.
 const FENCES_MAX: usize = 8;
@@ -45,9 +45,9 @@ pub struct StateComponent {
     pub store: AnyStore,
     /// The key prefix.
     pub prefix: KeyPrefix,
-    /// Lifetime of values whose writer names none.
+    /// The TTL of values that are written without one.
     pub ttl_default_seconds: Option<i64>,
-    /// Where transactions publish what they set.
+    /// The outbox that publishes the values that transactions set.
     pub outbox: Option<Outbox>,
     /// `components.<name>.outbound` of the resiliency resources.
     pub outbound: ComponentPolicy,
@@ -63,7 +63,7 @@ impl fmt::Debug for StateComponent {
 pub(super) struct StateStore<'a> {
     host: &'a Host,
     component: Arc<StateComponent>,
-    /// The oldest revision that will do for a read; `None` for the newest.
+    /// The oldest revision that a read accepts; `None` for the newest.
     oldest: Option<u64>,
     /// The revision that was read or written; 0 for none.
     revision: AtomicU64,
@@ -73,7 +73,7 @@ pub(super) struct StateStore<'a> {
 #[derive(Debug, Default)]
 pub(super) struct WriteOptions {
     pub(super) etag: Option<String>,
-    /// `None` where the client says nothing: then an etag counts, as with the first write.
+    /// `None` if the client gave none: then an etag is checked, as with first-write concurrency.
     pub(super) concurrency: Option<Concurrency>,
     pub(super) metadata: BTreeMap<String, String>,
 }
@@ -90,7 +90,7 @@ pub(super) const BULK_DELETE: WriteKind =
 pub(super) const TRANSACT: WriteKind =
     WriteKind("transaction", &catalogue::STATE_TRANSACTION, "execute the transaction on");
 
-/// The store called `name`.
+/// Finds the store called `name`.
 pub(super) fn find<'a>(host: &'a Host, name: &str) -> Result<StateStore<'a>, Fault> {
     let entries = [&catalogue::STATE_STORE_NOT_CONFIGURED, &catalogue::STATE_STORE_NOT_FOUND];
     let component =
@@ -112,17 +112,17 @@ pub(super) fn fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fau
     let given = headers.get_all(names::IF_FENCE).iter();
     let fences = given.map(|value| parse_fence(host, value.to_str().ok()?));
     let fences: Option<Vec<Result<Fence, Fault>>> = fences.collect();
-    let few = fences.filter(|fences| fences.len() <= FENCES_MAX).ok_or_else(|| {
+    let fences = fences.filter(|fences| fences.len() <= FENCES_MAX).ok_or_else(|| {
         malformed(&format!(
             "{} is STORE/RESOURCE; token=N for a lock or STORE/GROUP/SLOT; epoch=N for a slot, {FENCES_MAX} times at most",
             names::IF_FENCE
         ))
     })?;
-    few.into_iter().collect()
+    fences.into_iter().collect()
 }
 
-/// Whether a step of a transaction sets its key, or removes it.
-pub(super) fn sets(operation: &str) -> Result<bool, Fault> {
+/// Whether an operation of a transaction is an upsert (true) or a delete (false).
+pub(super) fn is_upsert(operation: &str) -> Result<bool, Fault> {
     match operation {
         "upsert" => Ok(true),
         "delete" => Ok(false),
@@ -138,8 +138,8 @@ impl StateStore<'_> {
         self.host
     }
 
-    /// The same, with reads as fresh as a request asks for: the newest state, unless it says `eventual` or names a revision.
-    pub(super) fn reading(
+    /// Sets the consistency of reads: the newest state, unless the request says `eventual` or names a revision.
+    pub(super) fn with_consistency(
         self,
         consistency: Option<&str>,
         headers: &HeaderMap,
@@ -159,17 +159,17 @@ impl StateStore<'_> {
         Ok(Self { oldest, ..self })
     }
 
-    /// The revision that was read or written, where the store has revisions.
+    /// The revision that was read or written, if the store has revisions.
     pub(super) fn revision(&self) -> Option<u64> {
         Some(self.revision.load(Ordering::Relaxed)).filter(|revision| *revision > 0)
     }
 
-    /// Where transactions publish what they set.
+    /// The store's outbox, if it has one.
     pub(super) fn outbox(&self) -> Option<&Outbox> {
         self.component.outbox.as_ref()
     }
 
-    /// Where the state is; `None` where another system keeps it.
+    /// The key space of the store; `None` for an external store.
     pub(super) fn space(&self) -> Option<&Space> {
         match &self.component.store {
             AnyStore::Embedded(store) => Some(store.space()),
@@ -188,8 +188,8 @@ impl StateStore<'_> {
     pub(super) async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
         let physical = [self.physical(key)?];
         let reading = |_| self.component.store.read(&physical, self.oldest);
-        let answer = self.run("get", deadline, read_class, reading).await;
-        Ok(self.read(answer, &catalogue::STATE_GET, &format!("get {key} from"))?.pop().flatten())
+        let result = self.run("get", deadline, read_class, reading).await;
+        Ok(self.read(result, &catalogue::STATE_GET, &format!("get {key} from"))?.pop().flatten())
     }
 
     /// Reads several keys in one snapshot, in the order asked for.
@@ -200,8 +200,8 @@ impl StateStore<'_> {
     ) -> Result<Vec<Option<Item>>, Fault> {
         let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
         let reading = |_| self.component.store.read(&physical, self.oldest);
-        let answer = self.run("bulk_get", deadline, read_class, reading).await;
-        self.read(answer, &catalogue::STATE_BULK_GET, "get keys from")
+        let result = self.run("bulk_get", deadline, read_class, reading).await;
+        self.read(result, &catalogue::STATE_BULK_GET, "get keys from")
     }
 
     /// The change that sets a key to a value.
@@ -230,7 +230,7 @@ impl StateStore<'_> {
         Ok(Change::Delete(Delete { key, etag, concurrency }))
     }
 
-    /// Makes all changes, or none; none unless all of `fences` hold.
+    /// Applies the changes atomically, and only if all `fences` hold.
     pub(super) async fn apply(
         &self,
         kind: WriteKind,
@@ -241,7 +241,7 @@ impl StateStore<'_> {
         self.apply_with(kind, changes, fences, Vec::new(), deadline).await
     }
 
-    /// The same, with `also` in the same commit.
+    /// Like `apply`, and writes `also` in the same commit.
     pub(super) async fn apply_with(
         &self,
         kind: WriteKind,
@@ -261,20 +261,20 @@ impl StateStore<'_> {
             return Err(fault.about("state", name, false));
         }
         let once = self.component.outbound.is_idle();
-        let applying = |due| {
+        let applying = |deadline| {
             let (changes, also) = if once {
                 (std::mem::take(&mut changes), std::mem::take(&mut also))
             } else {
                 (changes.clone(), also.clone())
             };
-            store.apply_with(changes, fences.clone(), also, due)
+            store.apply_with(changes, fences.clone(), also, deadline)
         };
         let WriteKind(operation, entry, what) = kind;
         let what = format!("could not {what} {}", self.component.name);
-        let answer = self.run(operation, deadline, apply_class, applying).await;
+        let result = self.run(operation, deadline, apply_class, applying).await;
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{what}: {gave_up}"));
-        let answer = answer.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
-        let revision = answer.map_err(|error| self.not_applied(error, entry, &what))?;
+        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
+        let revision = result.map_err(|error| self.apply_fault(error, entry, &what))?;
         self.revision.store(revision, Ordering::Relaxed);
         Ok(())
     }
@@ -293,8 +293,8 @@ impl StateStore<'_> {
         let Self { host, component, .. } = self;
         let target = ("Statestore", &*component.name);
         let started = host.world.mono();
-        let answer = component.outbound.run(host, target, deadline, class, attempt).await;
-        let ok = matches!(answer, Ok(Ok(_)));
+        let result = component.outbound.run(host, target, deadline, class, attempt).await;
+        let ok = matches!(result, Ok(Ok(_)));
         let took = host.world.mono().since(started);
         host.metrics.component_operation(
             (ComponentKind::State, &component.name),
@@ -302,7 +302,7 @@ impl StateStore<'_> {
             ok,
             took,
         );
-        answer
+        result
     }
 
     fn physical(&self, key: &str) -> Result<String, Fault> {
@@ -313,8 +313,8 @@ impl StateStore<'_> {
             .map_err(|error| self.illegal_key(key, &error))
     }
 
-    /// The key as the app knows it.
-    pub(super) fn own_key<'a>(&self, physical: &'a str) -> &'a str {
+    /// The key without its prefix, as the app knows it.
+    pub(super) fn logical_key<'a>(&self, physical: &'a str) -> &'a str {
         let Self { host, component, .. } = self;
         let (prefix, name) = (&component.prefix, &component.name);
         prefix.strip(&host.app_id, &host.namespace, name, physical).unwrap_or(physical)
@@ -333,14 +333,14 @@ impl StateStore<'_> {
 
     fn read<T>(
         &self,
-        answer: Result<Result<(T, u64), GetError>, GaveUp>,
+        result: Result<Result<(T, u64), GetError>, GaveUp>,
         entry: &'static Entry,
         what: &str,
     ) -> Result<T, Fault> {
         let what = format!("could not {what} state store {}", self.component.name);
         let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
-        let answer = answer.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
-        let (found, revision) = answer.map_err(|error| {
+        let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
+        let (found, revision) = result.map_err(|error| {
             let fault = fault(&error);
             match error {
                 GetError::Key(key) => self.illegal_key("", &key),
@@ -358,8 +358,8 @@ impl StateStore<'_> {
         Ok(found)
     }
 
-    fn not_applied(&self, error: ApplyError, entry: &'static Entry, what: &str) -> Fault {
-        let clash = |reason: String, http, grpc| {
+    fn apply_fault(&self, error: ApplyError, entry: &'static Entry, what: &str) -> Fault {
+        let fault_with_status = |reason: String, http, grpc| {
             Fault::new(entry, format!("{what}: {reason}")).status(http, grpc)
         };
         let fault = |reason: &dyn Display| Fault::new(entry, format!("{what}: {reason}"));
@@ -367,13 +367,14 @@ impl StateStore<'_> {
             ApplyError::EtagMismatch { key } => {
                 let reason = format!(
                     "possible etag mismatch for key {}: it was changed since it was read, or is not there",
-                    self.own_key(&key)
+                    self.logical_key(&key)
                 );
-                clash(reason, StatusCode::CONFLICT, Code::Aborted)
+                fault_with_status(reason, StatusCode::CONFLICT, Code::Aborted)
             }
             ApplyError::EtagMalformed { key, etag } => {
-                let reason = format!("invalid etag value {etag:?} for key {}", self.own_key(&key));
-                clash(reason, StatusCode::BAD_REQUEST, Code::InvalidArgument)
+                let reason =
+                    format!("invalid etag value {etag:?} for key {}", self.logical_key(&key));
+                fault_with_status(reason, StatusCode::BAD_REQUEST, Code::InvalidArgument)
             }
             ApplyError::Fenced { .. } => {
                 Fault::new(&catalogue::STATE_FENCED, format!("{what}: {error}"))
@@ -411,7 +412,7 @@ impl WriteOptions {
     }
 }
 
-/// The metadata of an item, with that of its request where the item says nothing.
+/// The metadata of an item, with the metadata of its request as defaults.
 pub(super) fn merged(
     mut own: BTreeMap<String, String>,
     request: &BTreeMap<String, String>,
@@ -422,7 +423,7 @@ pub(super) fn merged(
     own
 }
 
-/// A switch in the metadata; off where it is not there.
+/// Parses a boolean in the metadata; false if it is absent.
 pub(super) fn flag(metadata: &BTreeMap<String, String>, name: &str) -> Result<bool, Fault> {
     let found = metadata.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
     let Some((_, text)) = found else { return Ok(false) };
@@ -431,13 +432,13 @@ pub(super) fn flag(metadata: &BTreeMap<String, String>, name: &str) -> Result<bo
 }
 
 /// The response metadata of a value.
-pub(super) fn answer_metadata(item: &Item) -> BTreeMap<String, String> {
+pub(super) fn response_metadata(item: &Item) -> BTreeMap<String, String> {
     let expiry = item.expires_at.map(crate::clock::rfc3339);
     expiry.map(|time| (names::TTL_EXPIRE_TIME.to_owned(), time)).into_iter().collect()
 }
 
-fn read_class<T>(answer: &Result<T, GetError>) -> Class {
-    match answer {
+fn read_class<T>(result: &Result<T, GetError>) -> Class {
+    match result {
         Ok(_) => Class::Success,
         Err(GetError::Store(StoreFault::Unavailable(_))) => Class::Failure,
         Err(GetError::Store(_)) => Class::Permanent,
@@ -445,13 +446,13 @@ fn read_class<T>(answer: &Result<T, GetError>) -> Class {
     }
 }
 
-fn apply_class<T>(answer: &Result<T, ApplyError>) -> Class {
-    match answer {
+fn apply_class<T>(result: &Result<T, ApplyError>) -> Class {
+    match result {
         Ok(_) => Class::Success,
         Err(ApplyError::Store(StoreFault::Unavailable(_) | StoreFault::Contended)) => {
             Class::Failure
         }
-        // Whether these were applied is not known, or will not change by trying again.
+        // The outcome is unknown, or a retry would not change it.
         Err(ApplyError::Store(_)) => Class::Permanent,
         Err(_) => Class::Ignored,
     }

@@ -17,7 +17,7 @@ use outrigger_kernel::Deadline;
 use outrigger_state::{Change, Set};
 use std::collections::BTreeMap;
 
-/// Where the transactions of a state store publish what they set.
+/// The topic to which a state store publishes the values that its transactions set.
 #[derive(Debug)]
 pub struct Outbox {
     /// The broker.
@@ -30,19 +30,19 @@ pub struct Outbox {
     pub publisher: Option<OutboxPublisher>,
 }
 
-/// Attributes and the like, by name.
+/// Metadata and event attributes, by name.
 type Metadata = BTreeMap<String, String>;
 
-/// A transaction that is put together.
+/// A transaction under construction.
 pub(super) struct Transaction<'a> {
     pub(super) store: &'a StateStore<'a>,
     pub(super) changes: Vec<Change>,
     events: Vec<OutboxEvent>,
-    /// What is published instead of the value that a key is set to.
+    /// The events to publish in place of the values that are set, by key.
     projections: BTreeMap<String, OutboxEvent>,
 }
 
-/// What is published of one operation.
+/// The event of one operation.
 struct OutboxEvent {
     key: String,
     data: Bytes,
@@ -55,7 +55,7 @@ impl<'a> Transaction<'a> {
         Self { store, changes: Vec::new(), events: Vec::new(), projections: BTreeMap::new() }
     }
 
-    /// Adds an operation. `metadata` is what came with it, and is asked for only where there is an outbox.
+    /// Adds an operation. `metadata` returns the operation's metadata, and is called only if the store has an outbox.
     pub(super) fn add(
         &mut self,
         change: Change,
@@ -75,7 +75,7 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    /// Makes all changes and publishes their events, or does neither.
+    /// Applies the changes and publishes their events, atomically.
     pub(super) async fn commit(
         self,
         fences: Vec<Fence>,
@@ -85,7 +85,7 @@ impl<'a> Transaction<'a> {
         let Self { store, mut changes, events, projections } = self;
         let is_set = |key: &String| events.iter().any(|event| event.key == *key);
         if let Some(key) = projections.keys().find(|key| !is_set(key)) {
-            let key = store.own_key(key);
+            let key = store.logical_key(key);
             return Err(malformed(&format!(
                 "the projection of key {key} stands for no other operation that sets the key"
             )));
@@ -99,9 +99,9 @@ impl<'a> Transaction<'a> {
         let (mut also, mut record) = (Vec::new(), None);
         match (store.space(), &outbox.publisher) {
             (None, Some(publisher)) => {
-                let beside = changes.first().map_or("", Change::key);
+                let sibling_key = changes.first().map_or("", Change::key);
                 let messages = topic.messages(events, trace).await?;
-                let (change, packed) = publisher.pack(messages, beside);
+                let (change, packed) = publisher.pack(messages, sibling_key);
                 changes.push(change);
                 record = Some((publisher, packed));
             }
@@ -110,12 +110,12 @@ impl<'a> Transaction<'a> {
             }
         }
         let started = store.host().world.mono();
-        let answer = store.apply_with(TRANSACT, changes, fences, also, deadline).await;
-        topic.planned(count, answer.is_ok(), started);
-        if let (Ok(()), Some((publisher, record))) = (&answer, record) {
+        let result = store.apply_with(TRANSACT, changes, fences, also, deadline).await;
+        topic.planned(count, result.is_ok(), started);
+        if let (Ok(()), Some((publisher, record))) = (&result, record) {
             publisher.enqueue(record);
         }
-        answer
+        result
     }
 }
 
@@ -125,13 +125,13 @@ impl OutboxEvent {
         Self { key: key.clone(), data: data.clone(), content_type: content_type.clone(), metadata }
     }
 
-    /// The event, with the payload of the projection where there is one.
+    /// Builds the message, with the payload of the key's projection if there is one.
     fn message(self, projections: &BTreeMap<String, Self>) -> NewMessage {
         let Self { key, data, content_type, mut metadata } = self;
         let (data, content_type) = match projections.get(&key) {
-            Some(instead) => {
-                metadata.extend(instead.metadata.clone());
-                (instead.data.clone(), instead.content_type.clone())
+            Some(projection) => {
+                metadata.extend(projection.metadata.clone());
+                (projection.data.clone(), projection.content_type.clone())
             }
             None => (data, content_type),
         };
@@ -144,9 +144,9 @@ impl OutboxEvent {
                 if content_type.is_empty() {
                     content_type = value;
                 }
-            } else if OF_THE_PUBLISH.iter().any(|known| name.eq_ignore_ascii_case(known)) {
+            } else if PUBLISH_METADATA.iter().any(|known| name.eq_ignore_ascii_case(known)) {
                 attributes.insert(name, value);
-            } else if !OF_THE_STATE.iter().any(|ours| lower.eq_ignore_ascii_case(ours)) {
+            } else if !STATE_METADATA.iter().any(|ours| lower.eq_ignore_ascii_case(ours)) {
                 attributes.insert(format!("{}{lower}", names::CLOUD_EVENT_METADATA), value);
             }
         }
@@ -154,8 +154,8 @@ impl OutboxEvent {
     }
 }
 
-/// Metadata of an operation that says nothing of its event.
-const OF_THE_STATE: [&str; 6] = [
+/// Metadata of an operation that is not passed on to its event.
+const STATE_METADATA: [&str; 6] = [
     names::TTL_IN_SECONDS,
     names::CONTENT_TYPE,
     names::OUTBOX_PROJECTION,
@@ -164,7 +164,7 @@ const OF_THE_STATE: [&str; 6] = [
     names::INBOX_TTL,
 ];
 /// Metadata that means the same as in a publish.
-const OF_THE_PUBLISH: [&str; 6] = [
+const PUBLISH_METADATA: [&str; 6] = [
     names::RAW_PAYLOAD,
     names::PARTITION_KEYS[0],
     names::PARTITION_KEYS[1],
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_of_the_state_is_none_of_the_event() {
+    fn state_metadata_is_not_passed_to_the_event() {
         let given = [
             ("ttlInSeconds", "5"),
             ("cloudevent.Type", "t"),

@@ -28,11 +28,11 @@ use tokio::sync::mpsc;
 
 /// Most records queued in memory; others are found by the next scan.
 const WAITING_MAX: usize = 1_000;
-/// Transactions whose events are published at once.
+/// Most transactions whose events are published in one batch.
 const BATCH: usize = 100;
-/// How long a publish, or work on the store, may take.
-const DONE_WITHIN: Duration = Duration::from_secs(30);
-/// For how long events are left to the runtime that wrote them.
+/// Timeout of a publish or a store operation.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a scan leaves a record to the runtime that wrote it.
 const GRACE: Duration = Duration::from_secs(15);
 /// The pause before a scan: after a failure, and otherwise.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
@@ -43,7 +43,7 @@ pub struct OutboxPublisher {
     world: Arc<dyn World>,
     waiting: mpsc::Sender<OutboxRecord>,
     /// Whether the queue has overflowed.
-    missed: Arc<AtomicBool>,
+    overflowed: Arc<AtomicBool>,
     task: Option<TaskHandle>,
 }
 
@@ -68,7 +68,8 @@ struct StoredEvent {
 }
 
 impl OutboxPublisher {
-    /// Publishes to `topic` of `broker` what transactions of `app` on `store` write from now on, and what waits there.
+    /// Starts publishing to `topic` of `broker` the events of the transactions of `app` on `store`, including events
+    /// that are already stored.
     #[must_use]
     pub fn start(
         store: Arc<dyn ExternalStore>,
@@ -76,27 +77,31 @@ impl OutboxPublisher {
         app: &str,
         world: Arc<dyn World>,
     ) -> Self {
-        // Keys of apps have one such separator at most.
+        // Keys of apps have at most one such separator, so they cannot collide with these.
         let prefix = format!("outbox||{app}||");
         let (waiting, records) = mpsc::channel(WAITING_MAX);
-        let missed = Arc::<AtomicBool>::default();
+        let overflowed = Arc::<AtomicBool>::default();
         let state = PublisherTask {
             store,
             broker,
             topic,
             prefix: prefix.clone(),
-            missed: Arc::clone(&missed),
+            overflowed: Arc::clone(&overflowed),
             world,
         };
         let world = Arc::clone(&state.world);
         let task = Some(world.spawn("outbox publisher", Box::pin(state.run(records))));
-        Self { prefix, world, waiting, missed, task }
+        Self { prefix, world, waiting, overflowed, task }
     }
 
     /// Returns the change that stores `events`, to be committed with the rest of a transaction, and the record to
-    /// [`OutboxPublisher::enqueue`] after the commit. `beside` is a key of that transaction: clusters keep keys together
-    /// that have the same hash tag in braces.
-    pub(super) fn pack(&self, events: Vec<NewMessage>, beside: &str) -> (Change, OutboxRecord) {
+    /// [`OutboxPublisher::enqueue`] after the commit. `sibling_key` is a key of that transaction: clusters keep keys
+    /// together that have the same hash tag in braces.
+    pub(super) fn pack(
+        &self,
+        events: Vec<NewMessage>,
+        sibling_key: &str,
+    ) -> (Change, OutboxRecord) {
         let written = events.iter().map(|event| StoredEvent {
             data: STANDARD.encode(&event.data),
             content_type: event.content_type.clone(),
@@ -105,8 +110,8 @@ impl OutboxPublisher {
             not_before: event.not_before.map(|time| time.0),
         });
         let value = serde_json::to_vec(&written.collect::<Vec<_>>()).unwrap_or_default();
-        let braced = beside.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
-        let word = braced.map(|(word, _)| word).filter(|word| !word.is_empty()).unwrap_or(beside);
+        let braced = sibling_key.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
+        let tag = braced.map(|(tag, _)| tag).filter(|tag| !tag.is_empty()).unwrap_or(sibling_key);
         let (time, random) = (self.world.wall().0, self.world.random());
         let key = format!("{}{time:016x}{random:016x}{{{word}}}", self.prefix);
         let set =
@@ -117,7 +122,7 @@ impl OutboxPublisher {
     /// Queues the events of a committed transaction for publishing.
     pub(super) fn enqueue(&self, record: OutboxRecord) {
         if self.waiting.try_send(record).is_err() {
-            self.missed.store(true, Ordering::Relaxed);
+            self.overflowed.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -140,18 +145,18 @@ struct PublisherTask {
     broker: AnyBroker,
     topic: String,
     prefix: String,
-    missed: Arc<AtomicBool>,
+    overflowed: Arc<AtomicBool>,
     world: Arc<dyn World>,
 }
 
 impl PublisherTask {
     async fn run(self, mut records: mpsc::Receiver<OutboxRecord>) {
         let (soon, later) = PAUSES;
-        // What a runtime before this one left is looked for at once.
+        // Scan at once for records left by an earlier runtime.
         let mut scan = self.world.sleep(Duration::ZERO);
         let mut is_unavailable = false;
         loop {
-            if self.missed.swap(false, Ordering::Relaxed) {
+            if self.overflowed.swap(false, Ordering::Relaxed) {
                 scan = self.world.sleep(GRACE);
             }
             let mut batch = Vec::new();
@@ -166,7 +171,7 @@ impl PublisherTask {
                     if count == 0 {
                         return;
                     }
-                    // While the broker is away, what waits is left where it is.
+                    // While the broker is unavailable, records stay in the store for the next scan.
                     if is_unavailable { continue }
                     let done = self.deliver(batch).await;
                     if done.is_err() {
@@ -187,10 +192,10 @@ impl PublisherTask {
         }
     }
 
-    /// Publishes what waits in the store. Returns whether some of it was left to others.
+    /// Publishes the records in the store. Returns whether any was skipped as still within its grace period.
     async fn scan(&self) -> Result<bool, String> {
         let now = self.world.wall();
-        let (mut after, mut left) = (None, false);
+        let (mut after, mut skipped) = (None, false);
         loop {
             let page = self.store.list(&self.prefix, after.as_deref(), BATCH).await;
             let page = page.map_err(|error| error.to_string())?;
@@ -200,7 +205,7 @@ impl PublisherTask {
                 let time = time.and_then(|time| u64::from_str_radix(time, 16).ok());
                 let Some(time) = time else { continue };
                 if now.since(Wall(time)) < GRACE {
-                    left = true;
+                    skipped = true;
                 } else if let Some(events) = unpack(&entry.item.data) {
                     batch.push(OutboxRecord { key: entry.key, events });
                 }
@@ -210,21 +215,24 @@ impl PublisherTask {
             }
             after = page.next;
             if after.is_none() {
-                return Ok(left);
+                return Ok(skipped);
             }
         }
     }
 
     async fn deliver(&self, batch: Vec<OutboxRecord>) -> Result<(), String> {
-        let due = || Deadline::after(&*self.world, DONE_WITHIN);
+        let deadline = || Deadline::after(&*self.world, TIMEOUT);
         let (keys, events): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|record| (record.key, record.events)).unzip();
         let events = events.into_iter().flatten().collect();
-        self.broker.publish(&self.topic, events, due()).await.map_err(|error| error.to_string())?;
+        self.broker
+            .publish(&self.topic, events, deadline())
+            .await
+            .map_err(|error| error.to_string())?;
         let deleted = keys
             .into_iter()
-            .map(|key| self.store.apply(vec![Change::Delete(Delete::new(key))], due()));
-        // One that stays is published again.
+            .map(|key| self.store.apply(vec![Change::Delete(Delete::new(key))], deadline()));
+        // A record that is not deleted is published again.
         let deleted = futures_util::future::join_all(deleted).await;
         deleted.into_iter().collect::<Result<(), _>>().map_err(|error| error.to_string())
     }

@@ -19,20 +19,20 @@ use tokio::sync::OnceCell;
 /// Most flags of a store.
 pub const FLAGS_MAX: usize = 10_000;
 
-/// Most bytes that the documents and names of a store's flags have together. Every process that is asked for a flag has all of
-/// them in memory, and may be asked for all of them at once.
+/// Most bytes of the documents and names of a store's flags together. Every process that evaluates a flag keeps all of
+/// them in memory, and one request may evaluate all of them.
 pub const FLAGS_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Kept for small changes of flags that are there, so that a full store can still switch one off.
+/// Reserved for small changes of existing flags, so that a flag can be switched off even in a full store.
 const RESERVE_BYTES: usize = 1024 * 1024;
-/// What a small change may add.
+/// Most bytes that a small change may add.
 const SMALL_BYTES: usize = 4 * 1024;
 
-/// Flags by name, as of one moment.
+/// A snapshot of all flags, by name.
 #[derive(Clone, Debug, Default)]
-pub struct FlagSet(BTreeMap<String, Arc<Known>>);
+pub struct FlagSet(BTreeMap<String, Arc<CachedFlag>>);
 
 #[derive(Debug)]
-struct Known {
+struct CachedFlag {
     flag: Flag,
     /// The size of its document and name.
     bytes: usize,
@@ -41,7 +41,7 @@ struct Known {
 /// The flags of a configuration store.
 pub struct Flags {
     pub(super) store: Store,
-    /// Made when a flag is asked for first: most apps have none.
+    /// Started on first use: most apps have no flags.
     pub(super) running: OnceCell<Running>,
     pub(super) observed: Mutex<Observed>,
 }
@@ -51,36 +51,36 @@ pub(super) struct Running {
     watcher: Option<TaskHandle>,
 }
 
-/// Why something could not be done with a flag.
+/// Why a flag operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlagError {
     /// There is no such flag.
     #[error("there is no flag {0:?}")]
     NotFound(String),
-    /// The document is no flag.
+    /// The document is invalid.
     #[error(transparent)]
     Document(#[from] BadDocument),
     /// Too many flags.
     #[error("a store has at most {FLAGS_MAX} flags; delete those that have expired")]
     TooMany,
-    /// Too large together.
+    /// The flags are too large together.
     #[error(
         "the flags of a store have at most {FLAGS_BYTES_MAX} bytes together; delete those that have expired, or make this one smaller"
     )]
     TooLarge,
-    /// Outcomes of a variant that is not there.
+    /// Outcomes were reported for an unknown variant.
     #[error("the flag has no variant {0:?}; report outcomes by the names of its variants")]
     NoVariant(String),
-    /// It could not be read.
+    /// The read failed.
     #[error(transparent)]
     Get(#[from] GetError),
-    /// It could not be written.
+    /// The write failed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
 }
 
 impl FlagError {
-    /// Whether the same may succeed in a moment.
+    /// Whether the error is transient, so that a retry may succeed.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         let no_thread = |error: &BadDocument| {
@@ -102,7 +102,7 @@ impl FlagSet {
         self.0.iter().map(|(name, known)| (name.as_str(), &known.flag))
     }
 
-    /// Whether a flag called `name` whose document has `bytes` can be there besides the others.
+    /// Checks that a flag `name` with a document of `bytes` fits within the store's limits.
     fn check_room(&self, name: &str, bytes: usize) -> Result<(), FlagError> {
         let before = self.0.get(name).map(|known| known.bytes);
         if before.is_none() && self.0.len() >= FLAGS_MAX {
@@ -115,7 +115,7 @@ impl FlagSet {
         if sum > room { Err(FlagError::TooLarge) } else { Ok(()) }
     }
 
-    /// The same flags with what has changed.
+    /// A copy of the set with the `changed` flags applied.
     fn with(&self, changed: BTreeMap<String, Version>) -> Self {
         let mut flags = self.0.clone();
         for (name, version) in changed {
@@ -125,7 +125,7 @@ impl FlagSet {
             };
             let (flag, bytes) = (Document::parse(&text), name.len() + text.len());
             match flag.and_then(|document| Flag::compile(&name, version.number, document)) {
-                Ok(flag) => drop(flags.insert(name, Arc::new(Known { flag, bytes }))),
+                Ok(flag) => drop(flags.insert(name, Arc::new(CachedFlag { flag, bytes }))),
                 Err(error) => {
                     tracing::error!(flag = name, %error, "a flag cannot be read; it stays as it was");
                 }
@@ -136,7 +136,7 @@ impl FlagSet {
 }
 
 impl Flags {
-    /// The flags of `store`. They have their own names: no flag is a key of the store, and no key a flag.
+    /// The flags of `store`. Flag names and configuration keys are separate namespaces.
     #[must_use]
     pub fn of(store: &Store) -> Self {
         Self { store: store.flags(), running: OnceCell::new(), observed: Mutex::default() }
@@ -148,8 +148,8 @@ impl Flags {
         self.store.is_same(&other.store)
     }
 
-    /// The flags as they are known here, a few milliseconds behind the store at most while that is there. Only the first
-    /// call reads the store, and only that one can fail.
+    /// The cached flags, at most a few milliseconds behind the store while that is available. Only the first call reads
+    /// the store, and only that call can fail.
     ///
     /// # Errors
     /// See [`GetError`].
@@ -158,7 +158,7 @@ impl Flags {
         Ok(running.set.load_full())
     }
 
-    /// The same without waiting: `None` until [`Flags::current`] has read them once.
+    /// The cached flags, without waiting: `None` until [`Flags::current`] has loaded them.
     #[must_use]
     pub fn known(&self) -> Option<Arc<FlagSet>> {
         self.running.get().map(|running| running.set.load_full())
@@ -167,8 +167,8 @@ impl Flags {
     async fn start(&self) -> Result<Running, GetError> {
         let mut follower = self.store.follow_from_nothing(&[]);
         let mut first = FlagSet::default();
-        while follower.is_due() {
-            first = first.with(follower.look().await?);
+        while follower.has_unread() {
+            first = first.with(follower.read_changes().await?);
         }
         let set = Arc::new(ArcSwap::from_pointee(first));
         let world = self.store.space().world();
@@ -192,12 +192,12 @@ impl Flags {
     /// # Errors
     /// See [`FlagError`].
     pub async fn history(&self, name: &str, limit: usize) -> Result<Vec<Version>, FlagError> {
-        let past = self.store.history(name, limit).await?;
-        if past.is_empty() { Err(FlagError::NotFound(name.to_owned())) } else { Ok(past) }
+        let versions = self.store.history(name, limit).await?;
+        if versions.is_empty() { Err(FlagError::NotFound(name.to_owned())) } else { Ok(versions) }
     }
 
-    /// Gives a flag a document, iff it has the version `expected` (0: there is none); `None` for whatever it has. Answers the
-    /// new version.
+    /// Sets the document of a flag, if the flag has the version `expected` (0: it does not exist; `None`: no
+    /// condition). Returns the new version.
     ///
     /// # Errors
     /// See [`FlagError`].
@@ -209,25 +209,25 @@ impl Flags {
         signature: &Signature,
         deadline: Deadline,
     ) -> Result<Version, FlagError> {
-        let mut begun = None;
+        let mut started = None;
         if let Some(rollout) = document.rollout.as_mut().filter(|rollout| rollout.started.is_none())
         {
             rollout.started = Some(self.store.space().now().0);
-            begun = rollout.started;
+            started = rollout.started;
         }
         document.check_rollout()?;
         Flag::compile(name, 0, document.clone())?;
         let text = document.to_text();
         self.current().await?.check_room(name, text.len())?;
         let change = Change { expected, ..Change::set(name, text) };
-        let mut standing = self.store.apply(&[change], signature, deadline).await?;
-        if let Some(begun) = begun {
-            self.forget_before(name, begun).await;
+        let mut current = self.store.apply(&[change], signature, deadline).await?;
+        if let Some(started) = started {
+            self.remove_outcomes_before(name, started).await;
         }
-        standing.remove(name).ok_or_else(|| FlagError::NotFound(name.to_owned()))
+        current.remove(name).ok_or_else(|| FlagError::NotFound(name.to_owned()))
     }
 
-    /// Removes a flag, as [`Flags::put`] sets one. Its history stays. Whether there was one.
+    /// Deletes a flag, with `expected` as in [`Flags::put`]. Its history stays.
     ///
     /// # Errors
     /// See [`FlagError`].
@@ -239,15 +239,15 @@ impl Flags {
         deadline: Deadline,
     ) -> Result<(), FlagError> {
         let change = Change { expected, ..Change::new(name, Action::Delete) };
-        let standing = self.store.apply(&[change], signature, deadline).await?;
-        if standing.is_empty() { Err(FlagError::NotFound(name.to_owned())) } else { Ok(()) }
+        let current = self.store.apply(&[change], signature, deadline).await?;
+        if current.is_empty() { Err(FlagError::NotFound(name.to_owned())) } else { Ok(()) }
     }
 }
 
 async fn watch(mut follower: Follower, set: Arc<ArcSwap<FlagSet>>) {
     loop {
         let changed = follower.changed().await;
-        // This task alone writes it.
+        // Only this task writes the set.
         let next = set.load().with(changed);
         set.store(Arc::new(next));
     }

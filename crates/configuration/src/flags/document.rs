@@ -11,36 +11,36 @@ pub(super) const VARIANTS_MAX: usize = 64;
 /// Most rules of a flag.
 pub(super) const RULES_MAX: usize = 64;
 
-/// The definition of a flag. The least there is, `{}`, is a switch that is off.
+/// The definition of a flag. The minimal document, `{}`, is a boolean flag that is off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Document {
     /// The kill switch: a flag that is not enabled always serves `off`, whatever the rules say.
     #[serde(default = "yes")]
     pub enabled: bool,
-    /// The values by name. Unless said otherwise `on` is true and `off` is false.
+    /// The values by name. By default `on` is true and `off` is false.
     #[serde(default = "on_and_off")]
     pub variants: BTreeMap<String, Value>,
-    /// Looked at in order; the first whose condition holds decides.
+    /// Evaluated in order; the first rule whose condition holds decides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
-    /// Where no rule holds: a variant that is given to a growing share of keys.
+    /// If no rule matches: a variant that is given to a growing share of keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
-    /// For all others. Unless said otherwise the variant `off`.
+    /// Served to all other targets; by default the variant `off`.
     #[serde(default = "off")]
     pub default: Serve,
-    /// The variant of a flag that is not enabled. Unless said otherwise `off`; where there is no such variant, the default
-    /// in the app's code.
+    /// The variant that a disabled flag serves. By default `off`; if there is no such variant, the default in the app's
+    /// code applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub off: Option<String>,
-    /// What it is for.
+    /// The purpose of the flag.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// The person or team that answers for it.
+    /// The person or team responsible for it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// The day by which it should be gone, such as `2027-06-30`. Information: nothing happens on that day.
+    /// The day by which it should be removed, such as `2027-06-30`. Informational: nothing happens on that day.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub expires: String,
 }
@@ -49,14 +49,14 @@ pub struct Document {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// A condition in CEL over `context`, what the app says of the target: `context.country == "NL"`.
+    /// A CEL condition over `context`, the attributes of the target: `context.country == "NL"`.
     #[serde(rename = "if")]
     pub condition: String,
-    /// What is served then.
+    /// Served if the condition holds.
     pub serve: Serve,
 }
 
-/// What a target gets.
+/// A variant, or a split between variants.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Serve {
@@ -94,10 +94,10 @@ impl Default for Document {
     }
 }
 
-/// Why a document is no flag.
+/// Why a flag document is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadDocument {
-    /// Not what a flag looks like.
+    /// The JSON does not have the structure of a flag.
     #[error("that is not what a flag looks like: {0}")]
     Shape(String),
     /// It serves a variant that it does not have.
@@ -109,13 +109,13 @@ pub enum BadDocument {
     /// Too many rules.
     #[error("a flag has at most {RULES_MAX} rules")]
     Rules,
-    /// Shares that cannot be shared out by.
+    /// A share is negative or not finite, or all shares are zero.
     #[error("shares are numbers from 0, one of them above it")]
     Shares,
-    /// A condition that cannot be used.
+    /// An invalid condition.
     #[error(transparent)]
     Condition(#[from] ConditionError),
-    /// Steps of a roll-out that make none.
+    /// The steps of the roll-out are invalid.
     #[error(
         "a roll-out has 1 to {STEPS_MAX} steps with rising percentages up to 100; all but the last say for how many seconds"
     )]
@@ -128,36 +128,36 @@ pub enum BadDocument {
 }
 
 impl Document {
-    /// Reads a document.
+    /// Parses a document.
     ///
     /// # Errors
-    /// [`BadDocument::Shape`]; whether it makes sense is known when it is compiled ([`super::Flag::compile`]).
+    /// [`BadDocument::Shape`]; all other checks happen when it is compiled ([`super::Flag::compile`]).
     pub fn parse(text: &str) -> Result<Self, BadDocument> {
-        // By way of an object: read directly, an empty array would be a flag whose fields are all left out.
+        // Parse an object first: parsed directly, an empty array would be a flag with all defaults.
         let fields = serde_json::from_str::<Map<String, Value>>(text);
         let document = fields.and_then(|fields| serde_json::from_value(Value::Object(fields)));
         document.map_err(|error| {
-            // That way the positions in the text were lost.
-            let placed = serde_json::from_str::<Self>(text).err();
-            BadDocument::Shape(placed.unwrap_or(error).to_string())
+            // Parse again, as the detour lost the positions in the text.
+            let with_position = serde_json::from_str::<Self>(text).err();
+            BadDocument::Shape(with_position.unwrap_or(error).to_string())
         })
     }
 
-    /// Its text.
+    /// The document as JSON.
     #[must_use]
     pub fn to_text(&self) -> String {
-        // Texts, numbers and JSON can always be written.
+        // Serialising strings, numbers and JSON values cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// The variant of a flag that is not enabled.
+    /// The variant that a disabled flag serves.
     pub(super) fn off_variant(&self) -> Option<&str> {
         let off = || self.variants.contains_key("off").then_some("off");
         self.off.as_deref().or_else(off)
     }
 
-    /// Refuses a roll-out of the default variant: it would change nothing, and could not be stopped. One that is over may stay,
-    /// so that every flag can be switched off.
+    /// Rejects a roll-out of the default variant: it would change nothing, and could not be stopped. It is accepted if
+    /// it was stopped or the flag is disabled, so that every flag can be switched off.
     pub(super) fn check_rollout(&self) -> Result<(), BadDocument> {
         let under_way = |rollout: &&Rollout| self.enabled && rollout.stopped.is_none();
         let Some(Rollout { variant, .. }) = self.rollout.as_ref().filter(under_way) else {
@@ -179,7 +179,8 @@ impl Document {
         if self.rules.len() > RULES_MAX {
             return Err(BadDocument::Rules);
         }
-        let steps = self.rollout.as_ref().is_none_or(|rollout| rollout::are_steps(&rollout.steps));
+        let steps =
+            self.rollout.as_ref().is_none_or(|rollout| rollout::are_valid_steps(&rollout.steps));
         if steps { Ok(()) } else { Err(BadDocument::Steps) }
     }
 }

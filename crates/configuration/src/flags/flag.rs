@@ -12,10 +12,10 @@ use serde_json::Value;
 /// The name by which conditions refer to the attributes of the target.
 const VARIABLE: &str = "context";
 
-/// A flag that can be evaluated.
+/// A compiled flag.
 #[derive(Debug)]
 pub struct Flag {
-    /// The document it is made of.
+    /// The source document.
     pub document: Document,
     /// The version of that document.
     pub version: u64,
@@ -30,19 +30,19 @@ pub struct Flag {
 struct Variant {
     name: String,
     value: Value,
-    /// What keys are drawn against.
+    /// The variant's hash, against which targeting keys are scored.
     hash: u64,
 }
 
 #[derive(Debug)]
 struct Staged {
     variant: usize,
-    /// What the keys without it are drawn against.
+    /// The hash that stands for all other variants when keys are scored.
     others: u64,
     plan: Rollout,
 }
 
-/// What a target gets: indices into `variants`.
+/// A compiled `Serve`, with indices into `variants`.
 #[derive(Debug)]
 enum Choice {
     One(usize),
@@ -52,23 +52,23 @@ enum Choice {
 /// The user or thing that a flag is evaluated for.
 #[derive(Debug)]
 pub struct Target<'a> {
-    /// Its targeting key, hashed: shares are stuck to it.
+    /// The hash of its targeting key, which makes splits sticky.
     key: Option<u64>,
     subject: Subject<'a>,
 }
 
-/// The context that an app gives is not what it should be.
+/// The evaluation context is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadTarget {
-    /// Not an object.
+    /// The context is not an object.
     #[error("the context is an object of attributes")]
     NotAnObject,
-    /// The key is something else than text.
+    /// The targeting key is not a string.
     #[error("the targetingKey is text")]
     Key,
 }
 
-/// A flag gives its variants by shares, and the target has no key that they could be stuck to.
+/// The flag splits by targeting key, and the target has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the flag is given to a share of keys, and the context has no targetingKey")]
 pub struct TargetingKeyMissing;
@@ -80,27 +80,27 @@ pub struct Answer<'a> {
     pub variant: Option<&'a str>,
     /// Its value.
     pub value: Option<&'a Value>,
-    /// How it came to that.
+    /// Why this variant was chosen.
     pub reason: Reason,
 }
 
-/// How a flag came to its answer.
+/// Why an evaluation chose its variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// All targets get the same.
+    /// All targets get the same variant.
     Static,
-    /// No rule holds.
+    /// No rule matched.
     Default,
-    /// A rule holds.
+    /// A rule matched.
     TargetingMatch,
-    /// By share.
+    /// A split or a roll-out decided.
     Split,
     /// The flag is not enabled.
     Disabled,
 }
 
 impl<'a> Target<'a> {
-    /// The target that `context` describes; null where nothing is known.
+    /// The target that `context` describes; `context` may be null.
     ///
     /// # Errors
     /// See [`BadTarget`].
@@ -120,7 +120,7 @@ impl<'a> Target<'a> {
 }
 
 impl Flag {
-    /// Makes a flag called `name` of its document.
+    /// Compiles the document of the flag `name`.
     ///
     /// # Errors
     /// See [`BadDocument`].
@@ -140,8 +140,8 @@ impl Flag {
         let choice = |serve: &Serve| match serve {
             Serve::Variant(variant) => Ok(Choice::One(index_of(variant)?)),
             Serve::Split(shares) => {
-                let fair = shares.values().all(|share| share.is_finite() && *share >= 0.0);
-                if !fair || !shares.values().any(|share| *share > 0.0) {
+                let valid = shares.values().all(|share| share.is_finite() && *share >= 0.0);
+                if !valid || !shares.values().any(|share| *share > 0.0) {
                     return Err(BadDocument::Shares);
                 }
                 let shares = shares.iter().map(|(variant, share)| Ok((index_of(variant)?, *share)));
@@ -154,7 +154,7 @@ impl Flag {
         });
         let rules = rules.collect::<Result<_, BadDocument>>()?;
         let staged = |plan: &Rollout| {
-            // No variant has this name: it would have to be longer than the flag's own.
+            // The leading NUL keeps this name apart from those of variants.
             let others = hash("\0others");
             Ok::<_, BadDocument>(Staged {
                 variant: index_of(&plan.variant)?,
@@ -168,10 +168,10 @@ impl Flag {
         Ok(Self { rules, rollout, default, off, version, variants, document })
     }
 
-    /// What `target` gets at `now`.
+    /// Evaluates the flag for `target` at `now`.
     ///
     /// # Errors
-    /// [`TargetingKeyMissing`] when it depends on a key that the target does not have.
+    /// [`TargetingKeyMissing`] if the result depends on the targeting key and the target has none.
     pub fn evaluate(
         &self,
         target: &Target<'_>,
@@ -216,8 +216,8 @@ impl Flag {
             Choice::Split(shares) => shares,
         };
         let key = target.key.ok_or(TargetingKeyMissing)?;
-        let some = shares.iter().filter(|(_, share)| *share > 0.0);
-        let scored = some.map(|(variant, share)| {
+        let positive = shares.iter().filter(|(_, share)| *share > 0.0);
+        let scored = positive.map(|(variant, share)| {
             let hash = self.variants.get(*variant).map_or(0, |variant| variant.hash);
             (sticky_score(key, hash, *share), *variant)
         });

@@ -1,4 +1,4 @@
-//! Feature flags: documents in a configuration store, compiled where they are asked for.
+//! Feature flags: documents in a configuration store, compiled in each process that evaluates them.
 //!
 //! ```text
 //!   Flags::put --> document, checked --> store (versions, history, compare-and-set)
@@ -13,9 +13,9 @@
 //!
 //! - The same key gets the same variant of a flag, in every process and after every restart, as long as the document is the
 //!   same. A share that grows keeps the variant for the keys that had it.
-//! - A flag that was known once goes on being evaluated while the store is away.
-//! - What cannot be used is refused when it is written; what a later release has written and this one cannot read leaves the
-//!   flag as it was.
+//! - A flag that was loaded once is still evaluated while the store is unavailable.
+//! - An invalid document is rejected when it is written. If a later release wrote a document that this one cannot read,
+//!   the cached flag stays as it was.
 
 mod cache;
 mod document;

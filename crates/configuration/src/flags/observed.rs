@@ -16,23 +16,23 @@ use std::{
 };
 
 /// How often observed outcomes are reported.
-const EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one report may take.
-const REPORTED_WITHIN: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What was observed and not yet reported.
+/// Outcomes that were observed and not yet reported.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     /// By flag and variant.
     pub(super) tallies: BTreeMap<String, BTreeMap<String, Tally>>,
-    /// Whether a task runs that reports them.
+    /// Whether the reporting task is running.
     pub(super) reporting: bool,
 }
 
 impl Flags {
-    /// Counts a call that went well or not, and was answered with the variants in `served`: `flag=variant, flag=variant`. Reads
-    /// memory only: an app that was served a flag has asked for it here, so the flags are known.
-    pub fn observe(self: &Arc<Self>, served: &str, well: bool) {
+    /// Counts a successful or failed call whose response named the variants in `served`: `flag=variant, flag=variant`.
+    /// Reads memory only: an app that was served a flag has evaluated it here, so the flags are cached.
+    pub fn observe(self: &Arc<Self>, served: &str, succeeded: bool) {
         let Some(running) = self.running.get() else { return };
         let (flags, now) = (running.set.load(), self.store.space().now());
         let mut observed = self.observed();
@@ -44,7 +44,7 @@ impl Flags {
             }
             let of_flag = observed.tallies.entry(name.to_owned()).or_default();
             let tally = of_flag.entry(variant.to_owned()).or_default();
-            *(if well { &mut tally.succeeded } else { &mut tally.failed }) += 1;
+            *(if succeeded { &mut tally.succeeded } else { &mut tally.failed }) += 1;
         }
         if !observed.tallies.is_empty() && !std::mem::replace(&mut observed.reporting, true) {
             let reporting = report_observed(Arc::downgrade(self));
@@ -52,7 +52,7 @@ impl Flags {
         }
     }
 
-    /// What is to be reported. The reporting task ends when there is nothing.
+    /// Takes the outcomes to report. The reporting task ends when there are none.
     fn take_observed(&self) -> BTreeMap<String, BTreeMap<String, Tally>> {
         let mut observed = self.observed();
         let tallies = std::mem::take(&mut observed.tallies);
@@ -72,16 +72,16 @@ async fn report_observed(flags: Weak<Flags>) {
         else {
             return;
         };
-        world.sleep(EVERY).await;
+        world.sleep(REPORT_INTERVAL).await;
         let Some(flags) = flags.upgrade() else { return };
         let tallies = flags.take_observed();
         if tallies.is_empty() {
             return;
         }
         for (name, reported) in tallies {
-            let deadline = Deadline::after(&*world, REPORTED_WITHIN);
+            let deadline = Deadline::after(&*world, REPORT_TIMEOUT);
             if let Err(error) = flags.report(&name, &reported, deadline).await {
-                // Evidence that is lost stops nothing; more of it comes with the next calls.
+                // Lost outcomes are harmless; the next calls bring more.
                 tracing::debug!(flag = name, %error, "outcomes could not be reported");
             }
         }

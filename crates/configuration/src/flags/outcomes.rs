@@ -1,7 +1,8 @@
 //! Successes and failures with and without the variant of a roll-out, summed over all processes since its step began.
 //!
-//! Counters of the key space never conflict, so any number of processes report at once. After a report the process looks at
-//! the sums, and stops the roll-out if they say so; where several do that at once, the first commit counts.
+//! Counters of the key space never conflict, so any number of processes report at once. After a report the process
+//! checks the sums, and stops the roll-out if its variant fails too often; if several do that at once, the first commit
+//! wins.
 
 use super::{
     FlagError, Flags,
@@ -15,20 +16,20 @@ use std::collections::BTreeMap;
 /// Most outcomes of one report, for each variant.
 pub const OUTCOMES_MAX: u64 = 1_000_000;
 
-/// How a roll-out fares in its present step.
+/// The outcomes of a roll-out in its current step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes {
-    /// With the variant that is rolled out.
+    /// Of calls with the variant that is rolled out.
     pub treated: Tally,
-    /// Of all others.
+    /// Of all other calls.
     pub others: Tally,
-    /// Whether the roll-out stands stopped.
+    /// Whether the roll-out is stopped.
     pub stopped: bool,
 }
 
 impl Flags {
-    /// Adds what became of some, by the variant they had, to the outcomes of the flag's roll-out; and stops that if its
-    /// variant fails significantly more than the others ([`judge`]). Nothing is kept or stopped without a roll-out under way.
+    /// Adds outcomes, by variant, to the counters of the flag's roll-out, and stops the roll-out if its variant fails
+    /// significantly more than the others ([`judge`]). Does nothing unless a roll-out is under way.
     ///
     /// # Errors
     /// See [`FlagError`].
@@ -52,7 +53,8 @@ impl Flags {
         if !under_way || !judge(sums.treated, sums.others) {
             return Ok(sums);
         }
-        let share = |tally: Tally| format!("{:.1} % of {}", tally.failing() * 100.0, tally.count());
+        let share =
+            |tally: Tally| format!("{:.1} % of {}", tally.failure_rate() * 100.0, tally.count());
         let (treated, others) = (share(sums.treated), share(sums.others));
         let why = format!("{:?} failed for {treated}, the others for {others}", rollout.variant);
         tracing::warn!(flag = name, why, "a roll-out is stopped");
@@ -61,20 +63,20 @@ impl Flags {
         document.rollout = Some(Rollout { stopped, ..rollout.clone() });
         let signature = Signature { author: "roll-out".to_owned(), note: why };
         match self.put(name, document, Some(version.number), &signature, deadline).await {
-            // The flag was changed meanwhile: the next report judges what it is now.
+            // On a version conflict the flag was changed meanwhile: the next report judges the new version.
             Ok(_) | Err(FlagError::Apply(ApplyError::Version { .. })) => sums.stopped = true,
             Err(error) => return Err(error),
         }
         Ok(sums)
     }
 
-    /// How a roll-out of the flag `name` fares in its present step, or did in the one in which it was stopped.
+    /// The outcomes of a roll-out of the flag `name` in its current step, or in the step in which it was stopped.
     ///
     /// # Errors
     /// See [`FlagError`].
     pub async fn outcomes(&self, name: &str, rollout: &Rollout) -> Result<Outcomes, FlagError> {
         let keys = [(1, 1), (1, 0), (0, 1), (0, 0)];
-        let keys = keys.map(|(treated, well)| self.counter(name, rollout, treated, well));
+        let keys = keys.map(|(treated, success)| self.counter(name, rollout, treated, success));
         let snapshot = self.store.space().snapshot(Level::Linearizable).await;
         let snapshot = snapshot.map_err(crate::GetError::from)?;
         let counters = snapshot.get_many(&keys).await.map_err(crate::GetError::from)?;
@@ -101,11 +103,11 @@ impl Flags {
         let mut writes = Vec::new();
         for (variant, tally) in reported {
             let treated = u8::from(*variant == rollout.variant);
-            for (well, count) in [(1, tally.succeeded), (0, tally.failed)] {
+            for (success, count) in [(1, tally.succeeded), (0, tally.failed)] {
                 let delta = i64::try_from(count.min(OUTCOMES_MAX)).unwrap_or_default();
                 if delta > 0 {
                     writes.push(Write::Add {
-                        key: self.counter(name, rollout, treated, well),
+                        key: self.counter(name, rollout, treated, success),
                         delta,
                     });
                 }
@@ -114,26 +116,26 @@ impl Flags {
         if writes.is_empty() {
             return Ok(());
         }
-        // A power cut may cost the last moments of evidence; that is no reason to make apps wait for a disk.
+        // A power cut may lose the latest outcomes; that is no reason to make apps wait for the disk.
         let space = self.store.space().clone().with_durability(Durability::Relaxed);
         space.write(writes).await.map_err(ApplyError::from)?;
         Ok(())
     }
 
-    /// Removes what is left of the flag's roll-outs that began before `started`.
-    pub(super) async fn forget_before(&self, name: &str, started: u64) {
+    /// Removes the counters of the flag's roll-outs that began before `started`.
+    pub(super) async fn remove_outcomes_before(&self, name: &str, started: u64) {
         let flag = (self.store.name().to_owned(), name.to_owned());
         let start = OUTCOMES.start_with(&flag);
         let end = OUTCOMES.start_with(&(flag.0, flag.1, started));
         let range = KeyRange::new(start, end);
         if let Err(error) = self.store.space().write(vec![Write::DeleteRange { range }]).await {
-            // They are not read any more; they only take room.
+            // They are no longer read; they only take space.
             tracing::debug!(flag = name, %error, "old outcomes stay for now");
         }
     }
 
-    fn counter(&self, name: &str, rollout: &Rollout, treated: u8, well: u8) -> bytes::Bytes {
+    fn counter(&self, name: &str, rollout: &Rollout, treated: u8, success: u8) -> bytes::Bytes {
         let since = rollout.since(self.store.space().now());
-        OUTCOMES.key(&(self.store.name().to_owned(), name.to_owned(), since, treated, well))
+        OUTCOMES.key(&(self.store.name().to_owned(), name.to_owned(), since, treated, success))
     }
 }

@@ -1,63 +1,63 @@
 //! Staged roll-outs: more and more keys get a variant, unless it fails more than the others.
 //!
-//! Two pure machines. [`Rollout::percent`] says how far a roll-out is at a time; it depends on time alone, so no process
-//! has to be alive for the next step. [`judge`] compares the failures with the variant and without it, and says
-//! whether to stop. Both live through the same minutes, in the same proportion: each step is judged by itself, and nothing is
-//! once all keys have the variant. Else an hour in which everything failed would count against whichever side was the larger one
-//! then.
+//! Two pure functions. [`Rollout::percent`] gives the progress of a roll-out; it depends on time alone, so no process
+//! has to be alive for the next step. [`judge`] compares the failures with and without the variant, and decides whether
+//! to stop. Each step is judged by itself, so that both sides cover the same period in a fixed proportion, and nothing
+//! is judged once all keys have the variant. Otherwise an hour in which everything failed would count against the side
+//! that was larger then.
 //!
-//! The judge compares two shares of failures by the pooled two-proportion z-test, one-sided. It looks after every report, so
-//! its threshold is far above that of a single look ([`DEVIATIONS`]): among roll-outs that are as good as what was there, less
-//! than one in a hundred is stopped, however often it looks.
+//! The failure rates are compared by the pooled two-proportion z-test, one-sided. The test runs after every report, so
+//! its threshold is far above that of a single test ([`DEVIATIONS`]): fewer than one in a hundred roll-outs that are no
+//! worse than the other variants are stopped, however often it runs.
 
 use outrigger_kernel::Wall;
 use serde::{Deserialize, Serialize};
 
-/// Most steps.
+/// Most steps of a roll-out.
 pub const STEPS_MAX: usize = 20;
-/// How many standard deviations above the others the variant's share of failures must be.
+/// By how many standard deviations the variant's failure rate must exceed that of the others to stop a roll-out.
 pub const DEVIATIONS: f64 = 4.5;
-/// How many times that of the others it must be, too: with enough outcomes the slightest difference is significant.
-pub const TIMES: f64 = 1.25;
-/// How many outcomes each side must have.
+/// By what factor it must exceed it as well: with enough outcomes the slightest difference is significant.
+pub const RATIO_MIN: f64 = 1.25;
+/// Fewest outcomes on each side before a roll-out is stopped.
 pub const OUTCOMES_MIN: u64 = 30;
-/// How many failures of the variant there must be.
+/// Fewest failures of the variant before a roll-out is stopped.
 pub const FAILURES_MIN: u64 = 5;
 
-/// A variant that more and more keys get.
+/// A staged roll-out of a variant.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Rollout {
     /// The variant.
     pub variant: String,
-    /// How it gets there.
+    /// The steps, in order.
     pub steps: Vec<Step>,
-    /// When the first step began, in milliseconds since 1970; filled in where it is left out.
+    /// When the first step began, in milliseconds since 1970; set on write if it is omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<u64>,
-    /// Set when it was stopped; no key gets the variant by it then.
+    /// Set once the roll-out is stopped; it then gives no key the variant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<Stopped>,
 }
 
-/// A step.
+/// A step of a roll-out.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
-    /// How many of a hundred keys get the variant.
+    /// The percentage of keys that get the variant.
     pub percent: f64,
-    /// For how long; the last step needs none, and lasts.
+    /// The duration of the step. The last step needs none, and never ends.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub seconds: u64,
 }
 
-/// The end of a roll-out before its time.
+/// When and why a roll-out was stopped early.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stopped {
     /// When, in milliseconds since 1970.
     pub at: u64,
-    /// Why.
+    /// The reason.
     pub why: String,
 }
 
@@ -66,8 +66,8 @@ fn is_zero(seconds: &u64) -> bool {
     *seconds == 0
 }
 
-/// Whether `steps` lead somewhere: their percentages rise, and all but the last have an end.
-pub(super) fn are_steps(steps: &[Step]) -> bool {
+/// Whether `steps` are valid: their percentages rise, and all but the last have a duration.
+pub(super) fn are_valid_steps(steps: &[Step]) -> bool {
     let rising =
         steps.windows(2).all(|pair| pair[0].percent < pair[1].percent && pair[0].seconds > 0);
     let within = steps.iter().all(|step| (0.0..=100.0).contains(&step.percent));
@@ -75,21 +75,22 @@ pub(super) fn are_steps(steps: &[Step]) -> bool {
 }
 
 impl Rollout {
-    /// How many of a hundred keys have the variant at `now`.
+    /// The percentage of keys that have the variant at `now`.
     #[must_use]
     pub fn percent(&self, now: Wall) -> f64 {
         let step = self.step(now).filter(|_| self.stopped.is_none());
         step.map_or(0.0, |(step, _)| step.percent)
     }
 
-    /// Whether some have the variant at `now` and some have not, so that they can be compared.
+    /// Whether some keys have the variant at `now` and others do not, so that they can be compared.
     #[must_use]
     pub fn is_under_way(&self, now: Wall) -> bool {
         let percent = self.percent(now);
         percent > 0.0 && percent < 100.0
     }
 
-    /// When the step of `now` began, in milliseconds since 1970; the step in which it was stopped, if it was.
+    /// When the current step began, in milliseconds since 1970; for a stopped roll-out, the step in which it was
+    /// stopped.
     pub(super) fn since(&self, now: Wall) -> u64 {
         let at = self.stopped.as_ref().map_or(now, |stopped| Wall(stopped.at));
         self.step(at).map_or(self.started.unwrap_or_default(), |(_, since)| since)
@@ -98,7 +99,7 @@ impl Rollout {
     /// The step that `now` is in, and when it began.
     fn step(&self, now: Wall) -> Option<(&Step, u64)> {
         let mut since = self.started?;
-        // Not yet begun: clocks differ a little.
+        // Not started yet: clocks differ a little.
         now.0.checked_sub(since)?;
         let (last, before) = self.steps.split_last()?;
         for step in before {
@@ -116,25 +117,25 @@ impl Rollout {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tally {
-    /// How often it went well.
+    /// The number of successes.
     #[serde(default)]
     pub succeeded: u64,
-    /// How often it did not.
+    /// The number of failures.
     #[serde(default)]
     pub failed: u64,
 }
 
 impl Tally {
-    /// All of them.
+    /// The total.
     #[must_use]
     pub fn count(self) -> u64 {
         self.succeeded.saturating_add(self.failed)
     }
 
-    /// The share of failures, 0 to 1.
+    /// The failure rate, 0 to 1.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a share of 16 digits is precise enough")]
-    pub fn failing(self) -> f64 {
+    pub fn failure_rate(self) -> f64 {
         self.failed as f64 / self.count().max(1) as f64
     }
 }
@@ -150,16 +151,17 @@ pub fn judge(treated: Tally, others: Tally) -> bool {
         return false;
     }
     let (n, m) = (treated.count() as f64, others.count() as f64);
-    let together = (treated.failed as f64 + others.failed as f64) / (n + m);
-    let deviation = (together * (1.0 - together) * (1.0 / n + 1.0 / m)).sqrt();
-    let difference = treated.failing() - others.failing();
-    // Where everything fails there is no deviation, and no difference either.
-    difference > DEVIATIONS * deviation && treated.failing() >= TIMES * others.failing()
+    let pooled = (treated.failed as f64 + others.failed as f64) / (n + m);
+    let deviation = (pooled * (1.0 - pooled) * (1.0 / n + 1.0 / m)).sqrt();
+    let difference = treated.failure_rate() - others.failure_rate();
+    // If everything fails, both the deviation and the difference are zero.
+    difference > DEVIATIONS * deviation
+        && treated.failure_rate() >= RATIO_MIN * others.failure_rate()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Rollout, Step, Stopped, Tally, are_steps, judge};
+    use super::{Rollout, Step, Stopped, Tally, are_valid_steps, judge};
     use outrigger_kernel::Wall;
     use outrigger_kernel::World;
     use outrigger_sim::SimWorld;
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_follow_each_other_by_themselves() {
+    fn steps_advance_with_time() {
         let mut plan = plan();
         let at = |plan: &Rollout, seconds: u64| plan.percent(Wall(1_000_000 + seconds * 1_000));
         assert!(plan.percent(Wall(999_000)).abs() < 1e-9);
@@ -191,11 +193,11 @@ mod tests {
     }
 
     #[test]
-    fn what_steps_are() {
+    fn steps_are_validated() {
         let are = |steps: &[(f64, u64)]| {
             let step =
                 |(percent, seconds): &(f64, u64)| Step { percent: *percent, seconds: *seconds };
-            are_steps(&steps.iter().map(step).collect::<Vec<_>>())
+            are_valid_steps(&steps.iter().map(step).collect::<Vec<_>>())
         };
         assert!(are(&[(1.0, 5), (2.0, 5)]) && are(&[(100.0, 0)]));
         for wrong in
@@ -205,7 +207,8 @@ mod tests {
         }
     }
 
-    /// Outcomes as they come, one in `every` of the treated; after how many of them the judge stops it, if it does.
+    /// Simulates `count` calls, one in `every` with the variant. Returns after how many of those the roll-out is
+    /// stopped, if it is.
     fn run(seed: u64, every: u64, treated_fails: f64, others_fail: f64, count: u64) -> Option<u64> {
         let world = SimWorld::new(seed);
         let (mut treated, mut others) = (Tally::default(), Tally::default());
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_good_is_hardly_ever_stopped_and_what_is_worse_soon() {
+    fn equal_variant_is_rarely_stopped_and_worse_variant_soon() {
         for (every, share) in [(20, 0.01), (2, 0.01), (20, 0.2), (4, 0.5), (20, 0.001)] {
             let stopped = (0..200).filter(|seed| run(*seed, every, share, share, 5_000).is_some());
             assert!(stopped.count() <= 1, "one in {every}, {share} fail on both sides");

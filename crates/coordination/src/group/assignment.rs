@@ -1,47 +1,48 @@
 //! Slot assignment: which member of a group should own which slot, computed by every member for itself.
 //!
 //! ```text
-//!   members, who owns what now --> plan --> who should own what
+//!   members and current owners --> plan --> planned owners
 //!                                            | differs: the owner drains and releases
-//!                                            | free: the one planned takes it
+//!                                            | free: the planned owner takes it
 //! ```
 //!
-//! Three rules, in this order. *Shares*: each member has its share by capacity, to less than one slot. *Rest*: an owner within
-//! its share keeps what it has, so nothing moves but what must. *Fit*: where there is a choice, the best draw decides
-//! ([`super::score`]), so a member that comes back finds what it had.
+//! Three rules, in this order. *Balance*: each member gets its share by capacity, to within less than one slot.
+//! *Stickiness*: an owner within its share keeps its slots, so as few as possible move. *Affinity*: if there is a
+//! choice, the best rendezvous score decides ([`super::score`]), so a member that returns gets back the slots it had.
 //!
-//! Members do not exchange their plans, and a plan is carried out by many commits. So **a plan that is carried out in part must
-//! lead to the same plan**: a member that looks in between finds the rest of it, not another one. A property test holds that.
+//! Members do not exchange their plans, and a plan is carried out by many commits. So **a plan that is carried out in
+//! part must lead to the same plan**: a member that plans in between computes the rest of it, not another one. A
+//! property test checks that.
 
-use super::score::Draws;
+use super::score::Scorer;
 use std::cmp::Reverse;
 
 /// A member that slots can be given to.
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
-    pub(super) draws: Draws,
+    pub(super) scorer: Scorer,
     /// Its weight.
     pub(super) capacity: u32,
 }
 
 impl Candidate {
     pub(super) fn new(group: &str, member: &str, capacity: u32) -> Self {
-        Self { draws: Draws::new(group, member, capacity), capacity: capacity.max(1) }
+        Self { scorer: Scorer::new(group, member, capacity), capacity: capacity.max(1) }
     }
 }
 
-/// What is given as a whole: a slot, or several that are being merged.
+/// The unit of assignment: a slot, or several that are being merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Piece {
-    /// The slot's number; the first one's of several.
+    /// The slot's number; for several slots, that of the first.
     pub(super) slot: u32,
-    /// Who has it, as an index of the candidates.
+    /// The current owner, as an index into the candidates.
     pub(super) owner: Option<usize>,
 }
 
-/// Who should own each of `pieces`, as indices of `candidates`. Empty where there are none.
+/// The planned owner of each of `pieces`, as indices into `candidates`. Empty if there are no candidates.
 ///
-/// The order of the candidates decides nothing, but must be the same for all; that of the pieces must be by number.
+/// The candidates may be in any order, but all members must use the same; the pieces must be ordered by number.
 pub(super) fn plan(candidates: &[Candidate], pieces: &[Piece]) -> Vec<usize> {
     if candidates.is_empty() {
         return Vec::new();
@@ -61,8 +62,8 @@ pub(super) fn plan(candidates: &[Candidate], pieces: &[Piece]) -> Vec<usize> {
         shares.iter().zip(&owned).map(|(share, owned)| share.saturating_sub(*owned)).collect();
     let mut choose = |slot: u32| {
         let open = (0..candidates.len()).filter(|&member| room[member] > 0);
-        let best = open.min_by_key(|&member| (candidates[member].draws.of(slot), member));
-        // Shares add up to the pieces, so there is always one with room.
+        let best = open.min_by_key(|&member| (candidates[member].scorer.of(slot), member));
+        // The shares add up to the number of pieces, so some candidate always has room.
         let best = best.unwrap_or_default();
         room[best] = room[best].saturating_sub(1);
         best
@@ -71,39 +72,44 @@ pub(super) fn plan(candidates: &[Candidate], pieces: &[Piece]) -> Vec<usize> {
     chosen.map(|(owner, piece)| owner.unwrap_or_else(|| choose(piece.slot))).collect()
 }
 
-/// How many pieces each candidate should have: its share by capacity, rounded so that they add up. Who is to have the odd
-/// one has it already, if possible.
+/// How many pieces each candidate should have: its share by capacity, rounded so that the shares add up. If possible,
+/// the remainder goes to candidates that own an extra piece already.
 fn shares(candidates: &[Candidate], owned: &[usize], pieces: usize) -> Vec<usize> {
-    let whole: u64 = candidates.iter().map(|candidate| u64::from(candidate.capacity)).sum();
+    let total: u64 = candidates.iter().map(|candidate| u64::from(candidate.capacity)).sum();
     let part = |candidate: &Candidate| pieces as u64 * u64::from(candidate.capacity);
     let mut shares: Vec<usize> =
-        candidates.iter().map(|candidate| (part(candidate) / whole) as usize).collect();
+        candidates.iter().map(|candidate| (part(candidate) / total) as usize).collect();
     let mut order: Vec<usize> = (0..candidates.len()).collect();
     order.sort_by_key(|&member| {
         let candidate = &candidates[member];
-        let fraction = part(candidate) % whole;
-        Reverse((fraction > 0, owned[member] > shares[member], fraction, candidate.draws.lot()))
+        let fraction = part(candidate) % total;
+        Reverse((
+            fraction > 0,
+            owned[member] > shares[member],
+            fraction,
+            candidate.scorer.tie_breaker(),
+        ))
     });
-    let odd = pieces - shares.iter().sum::<usize>();
-    order.into_iter().take(odd).for_each(|member| shares[member] += 1);
+    let remainder = pieces - shares.iter().sum::<usize>();
+    order.into_iter().take(remainder).for_each(|member| shares[member] += 1);
     shares
 }
 
-/// The `surplus` pieces that suit `member` least: first those that suit another member best, since that one may have come back
-/// for them.
+/// The `surplus` pieces that `member` should give up: first those for which another member has the best score, since
+/// that member may have owned them before; then those with the worst score.
 fn give_up(
     candidates: &[Candidate],
     pieces: &[Piece],
     member: usize,
     surplus: usize,
 ) -> impl Iterator<Item = usize> {
-    let suits = |piece: &Piece| {
-        let own = candidates[member].draws.of(piece.slot);
-        let best = candidates.iter().all(|other| other.draws.of(piece.slot) >= own);
+    let affinity = |piece: &Piece| {
+        let own = candidates[member].scorer.of(piece.slot);
+        let best = candidates.iter().all(|other| other.scorer.of(piece.slot) >= own);
         (best, Reverse(own))
     };
     let own = pieces.iter().enumerate().filter(|(_, piece)| piece.owner == Some(member));
-    let mut own: Vec<_> = own.map(|(at, piece)| (suits(piece), at)).collect();
+    let mut own: Vec<_> = own.map(|(at, piece)| (affinity(piece), at)).collect();
     own.sort_unstable();
     own.into_iter().take(surplus).map(|(_, at)| at)
 }
@@ -128,7 +134,7 @@ mod tests {
         both.map(|(piece, owner)| Piece { owner: Some(*owner), ..*piece }).collect()
     }
 
-    /// Those of `gone` lose theirs, and those after them move up.
+    /// Removes the candidate `gone`: its pieces become free, and later indices move down.
     fn without(pieces: &[Piece], gone: usize) -> Vec<Piece> {
         let owner = |owner: usize| (owner != gone).then(|| owner - usize::from(owner > gone));
         pieces.iter().map(|piece| Piece { owner: piece.owner.and_then(owner), ..*piece }).collect()
@@ -139,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_eleventh_takes_its_share_and_nothing_else_moves() {
+    fn new_member_takes_its_share_and_nothing_else_moves() {
         for slots in [64, 256, 1_000] {
             let ten = carried_out(&free(slots), &plan(&candidates(&[1; 10]), &free(slots)));
             let after = plan(&candidates(&[1; 11]), &ten);
@@ -154,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_comes_back_gets_most_of_what_it_had() {
+    fn returning_member_gets_most_of_its_slots_back() {
         let all = candidates(&[1; 5]);
         let before = carried_out(&free(500), &plan(&all, &free(500)));
         let meanwhile = without(&before, 4);
@@ -166,9 +172,9 @@ mod tests {
     }
 
     proptest! {
-        /// From any distribution, however it came about.
+        /// From any initial assignment.
         #[test]
-        fn shares_follow_capacities_and_only_what_must_move_moves(
+        fn shares_follow_capacities_with_minimal_moves(
             capacities in proptest::collection::vec(1_u32..20, 1..12),
             owners in proptest::collection::vec(proptest::option::of(any::<u16>()), 1..200),
         ) {
@@ -178,10 +184,10 @@ mod tests {
                 .map(|(of, slot)| Piece { slot, owner: owner(of) })
                 .collect();
             let planned = plan(&all, &pieces);
-            let whole: u32 = capacities.iter().sum();
+            let total: u32 = capacities.iter().sum();
             let mut must_move = 0;
             for (member, capacity) in capacities.iter().enumerate() {
-                let exact = pieces.len() as f64 * f64::from(*capacity) / f64::from(whole);
+                let exact = pieces.len() as f64 * f64::from(*capacity) / f64::from(total);
                 let count = planned.iter().filter(|owner| **owner == member).count();
                 prop_assert!((count as f64 - exact).abs() < 1.0, "{} for {}", count, exact);
                 let had = pieces.iter().filter(|piece| piece.owner == Some(member)).count();
@@ -191,7 +197,7 @@ mod tests {
             prop_assert_eq!(moved(&pieces, &planned), must_move);
         }
 
-        /// Members carry out their parts in any order, and look again at any time.
+        /// Members carry out their parts in any order, and replan at any time.
         #[test]
         fn a_plan_carried_out_in_part_is_still_the_plan(
             capacities in proptest::collection::vec(1_u32..20, 1..9),

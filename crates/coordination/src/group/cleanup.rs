@@ -1,7 +1,7 @@
-//! Creation and garbage collection of groups: the first member creates one, and one without members is removed.
+//! Creation and garbage collection of groups: the first member creates a group, and a group without members is removed.
 //!
-//! The rows of a group whose last member died are still there. So creating a group cleans up a few others,
-//! in turn, and there are never many more than were created within a day. All groups of a store have a bounded number of slots
+//! The rows of a group whose last member died stay behind. So creating a group cleans up a few others, round-robin, and
+//! there are never many more than were created within a day. All groups of a store have a bounded number of slots
 //! together; when none is left, more groups are cleaned up, and sooner.
 
 use super::{
@@ -12,33 +12,33 @@ use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, TransactError, Tx, Write};
 use std::{sync::PoisonError, time::Duration};
 
-/// How long after a new member slots are not moved: those who start together are waited for.
+/// How long slots are not moved after a member joins, to wait for members that start together.
 const SETTLE: Duration = Duration::from_millis(300);
-/// The longest that a stream of new members can put that off.
+/// The longest that a stream of new members can postpone the moves.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
-/// How long a group without members is kept: how many slots it has, that is.
-pub(super) const REMEMBERED_FOR: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long cleaning up others may take.
-const CLEANED_WITHIN: Duration = Duration::from_secs(1);
+/// How long a group without members, and so its number of slots, is kept.
+pub(super) const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+/// Timeout of a cleanup.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How others are cleaned up.
+/// The parameters of a cleanup.
 pub(super) struct Cleanup {
-    /// How many of them.
+    /// How many groups are checked.
     groups: usize,
-    /// How long one without members is kept.
-    remembered_for: Duration,
+    /// How long a group without members is kept.
+    retention: Duration,
 }
 
-/// When a group is created.
-pub(super) const ROUTINE: Cleanup = Cleanup { groups: 4, remembered_for: REMEMBERED_FOR };
-/// When one could not be, since there are too many slots.
-pub(super) const WHEN_FULL: Cleanup =
-    Cleanup { groups: 64, remembered_for: Duration::from_secs(60) };
+/// The cleanup after a group was created.
+pub(super) const ROUTINE: Cleanup = Cleanup { groups: 4, retention: RETENTION };
+/// The cleanup after a group could not be created because the store has too many slots.
+pub(super) const WHEN_FULL: Cleanup = Cleanup { groups: 64, retention: Duration::from_secs(60) };
 
 type Refused = TransactError<GroupError>;
 
 impl Groups {
-    /// Delays moves for a moment if there will be some; creates the group if there is none, and answers whether it did.
+    /// Creates the group if it does not exist, and postpones rebalancing if the join `moves` slots. Returns whether it
+    /// created the group.
     pub(super) async fn delay_moves(
         &self,
         tx: &Tx,
@@ -47,10 +47,10 @@ impl Groups {
         now: Wall,
     ) -> Result<bool, Refused> {
         let key = (self.store(), joining.group.clone());
-        // Members that join at once all write this row, and none of them may wait for another. So the commit rests on it only
-        // where the group may be created or removed meanwhile; one that has members is not removed for a minute.
-        let standing = tx.peek(&GROUPS, &key).await?.filter(|row| row.abandoned_ms == 0);
-        let known = match standing {
+        // Members that join concurrently all write this row, and must not conflict. So the commit depends on the row
+        // only if the group may be created or removed meanwhile; a group that has members is not removed for a minute.
+        let active = tx.peek(&GROUPS, &key).await?.filter(|row| row.abandoned_ms == 0);
+        let known = match active {
             Some(row) => Some(row),
             None => tx.get(&GROUPS, &key).await?.map(|(row, _)| row),
         };
@@ -65,11 +65,12 @@ impl Groups {
         let mut row = known.unwrap_or_default();
         if moves {
             if row.settled_ms <= now.0 {
-                row.first_came_ms = now.0;
+                row.burst_start_ms = now.0;
             }
-            let latest = Wall(row.first_came_ms).plus(SETTLE_MAX);
+            let latest = Wall(row.burst_start_ms).plus(SETTLE_MAX);
             let settled = now.plus(SETTLE).min(latest);
-            // Nothing is given for a while yet, so no member has to be told: of many that join at once, few write this row.
+            // Nothing is assigned for a while yet, so no member has to be woken: of many concurrent joins, few write
+            // this row.
             let unsettled = row.settled_ms > now.plus(SETTLE / 2).0 && row.abandoned_ms == 0;
             if unsettled && settled.since(Wall(row.settled_ms)) < SETTLE / 4 {
                 return Ok(creates);
@@ -77,12 +78,12 @@ impl Groups {
             row.settled_ms = settled.0;
         }
         row.abandoned_ms = 0;
-        // Written even if it is the same: others plan anew.
+        // Written even if it is unchanged, so that the other members replan.
         tx.put(&GROUPS, &key, &row, None);
         Ok(creates)
     }
 
-    /// Refuses `slots` more than there may be in a store.
+    /// Fails if `slots` more slots would exceed the store's limit.
     pub(super) async fn reserve_slots(&self, slots: usize) -> Result<(), Refused> {
         let all = SLOTS.range(&(self.store(),));
         if self.capacity.reserve(&self.space, all, slots, STORE_SLOTS_MAX).await? {
@@ -91,9 +92,9 @@ impl Groups {
         Err(TransactError::Refused(GroupError::TooManySlots))
     }
 
-    /// Cleans up the next few groups. What fails is left to the next call.
+    /// Cleans up the next few groups. Failures are left to the next call.
     pub(super) async fn clean_up_others(&self, cleanup: &Cleanup, deadline: Deadline) {
-        let own = Deadline::after(&**self.space.world(), CLEANED_WITHIN);
+        let own = Deadline::after(&**self.space.world(), CLEANUP_TIMEOUT);
         if let Err(error) = self.clean_up_some(cleanup, deadline.earliest(own)).await {
             tracing::debug!(%error, "abandoned groups are left where they are");
         }
@@ -108,24 +109,24 @@ impl Groups {
             let page = tx.scan(&next, cleanup.groups, Direction::Forward).await?;
             let names = page.entries.iter().map(|entry| GROUPS.decode_key(&entry.key));
             let names = names.collect::<Result<Vec<_>, _>>()?;
-            // After the last one, it is the first one's turn.
+            // After the last group, start again with the first.
             Ok((names, page.entries.last().filter(|_| page.more).map(|last| last.key.clone())))
         };
         let (names, last) = self.transact(deadline, body).await?.0;
         *cleaned_up() = last;
         for key in names {
-            let body = async |tx: Tx| self.clean_up(&tx, &key, cleanup.remembered_for).await;
+            let body = async |tx: Tx| self.clean_up(&tx, &key, cleanup.retention).await;
             self.transact(deadline, body).await?;
         }
         Ok(())
     }
 
-    /// Notes that a group has no members, and removes it when that has been so for long.
+    /// Marks a group without members as abandoned, and removes it once it has been so for `retention`.
     async fn clean_up(
         &self,
         tx: &Tx,
         key: &(String, String),
-        remembered_for: Duration,
+        retention: Duration,
     ) -> Result<(), Refused> {
         let Some((mut row, _)) = tx.get(&GROUPS, key).await? else { return Ok(()) };
         let members = MEMBERS.range(key);
@@ -140,7 +141,7 @@ impl Groups {
         if row.abandoned_ms == 0 {
             row.abandoned_ms = now.0;
             tx.put(&GROUPS, key, &row, None);
-        } else if now >= Wall(row.abandoned_ms).plus(remembered_for) {
+        } else if now >= Wall(row.abandoned_ms).plus(retention) {
             tx.delete(&GROUPS, key);
             tx.write(Write::DeleteRange { range: members });
             tx.write(Write::DeleteRange { range: SLOTS.range(key) });

@@ -1,4 +1,4 @@
-//! Errors of group operations. Each variant names what to change: the request, or the time it has.
+//! Errors of group operations.
 
 use super::{
     CAPACITY_MAX, DRAIN_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SLOTS_MAX,
@@ -8,13 +8,14 @@ use crate::{SESSION_TTL_MAX, SESSION_TTL_MIN, SessionError};
 use outrigger_keyspace::StoreFault;
 use std::time::Duration;
 
-/// Why nothing was done. Unless the store's fault [`is_uncertain`](StoreFault::is_uncertain), nothing changed hands.
+/// Why a group operation failed. Unless the store's fault [`is_uncertain`](StoreFault::is_uncertain), no slot changed
+/// owner.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// A group without a name, or with one that is too long.
+    /// The group's name is empty or too long.
     #[error("the name of a group has 1 to {NAME_BYTES_MAX} bytes, this one {0}")]
     Name(usize),
-    /// A member without a name, or with one that is too long.
+    /// The member's name is empty or too long.
     #[error("the name of a member has 1 to {MEMBER_BYTES_MAX} bytes, this one {0}")]
     Member(usize),
     /// No slots, or too many.
@@ -23,23 +24,23 @@ pub enum GroupError {
     /// No capacity, or too much.
     #[error("the capacity of a member is 1 to {CAPACITY_MAX}, not {0}")]
     Capacity(u32),
-    /// A lifetime too short to be renewed, or too long to notice a death by.
+    /// The lifetime is too short to be renewed, or too long to detect a failure.
     #[error(
         "a member that is not heard of lives for {SESSION_TTL_MIN:?} to {SESSION_TTL_MAX:?}, not {0:?}"
     )]
     Lifetime(Duration),
-    /// Too much time to drain.
+    /// The drain time is too long.
     #[error("a member has at most {DRAIN_MAX:?} to give up a slot, not {0:?}")]
     Drain(Duration),
-    /// More running than there can be slots.
+    /// The request lists more running slots than a group can have.
     #[error("{0} slots are more than a member can run")]
     Running(usize),
-    /// Another one has joined under the member's name, and has its slots.
+    /// Another member has joined under the same name, and has taken over the slots.
     #[error("another one goes by the name {0:?} since")]
     Replaced(String),
-    /// The membership has ended, or never was.
+    /// The membership has ended, or never existed.
     #[error("the session is over: join again")]
-    Over,
+    SessionGone,
     /// Merges that are under way leave no room for more slots.
     #[error("too many slots are still being merged")]
     Merging,
@@ -48,12 +49,12 @@ pub enum GroupError {
         "the groups of a store have up to {STORE_SLOTS_MAX} slots together, and there is no room for so many more"
     )]
     TooManySlots,
-    /// The group has all the members it can have.
+    /// The group has the maximum number of members.
     #[error("{MEMBERS_MAX} are members of this group already")]
     Full,
-    /// No group of that name was ever joined.
+    /// The group does not exist.
     #[error("there is no group {0:?}: it begins with its first member")]
-    Unfounded(String),
+    NotFound(String),
     /// The store failed.
     #[error(transparent)]
     Store(StoreFault),
@@ -65,7 +66,7 @@ impl From<SessionError> for GroupError {
             SessionError::Name(bytes) => Self::Member(bytes),
             SessionError::Ttl(lifetime) => Self::Lifetime(lifetime),
             SessionError::TooMany => Self::Store(StoreFault::Unavailable(error.to_string())),
-            SessionError::Gone => Self::Over,
+            SessionError::Gone => Self::SessionGone,
             SessionError::Store(fault) => Self::Store(fault),
         }
     }

@@ -1,7 +1,7 @@
 //! Joining a group and renewing the membership: the one call that a member repeats.
 //!
-//! It says what the member works on; the answer says how that differs from what it owns. So nothing is lost with an answer that
-//! is, and what a member no longer works on needs no call of its own to be released.
+//! The request lists the slots that the member works on; the response says how they differ from the slots it owns. So a
+//! lost response loses nothing, and a slot that the member no longer works on is released without a separate call.
 
 use super::{
     Assignment, CAPACITY_MAX, DRAIN_MAX, GroupError, Groups, MEMBER_BYTES_MAX, MEMBERS_MAX,
@@ -10,7 +10,7 @@ use super::{
     reconcile::{Reconciler, SlotChanges},
     state::GroupState,
     tables::{GROUPS, MEMBERS, MemberRow, SLOTS},
-    view::GATHER,
+    view::DEBOUNCE,
 };
 use crate::{SESSION_TTL_MAX, SESSION_TTL_MIN, SessionError};
 use outrigger_kernel::{Deadline, Mono, Wall, within};
@@ -21,40 +21,40 @@ use std::{
     time::Duration,
 };
 
-/// How old the number of members may be that decides whether there is room for one more.
-const COUNTED_EVERY: Duration = Duration::from_millis(50);
-/// How soon a member that seems not to have heard what it is to give up is told again.
+/// The maximum age of the member count that decides whether there is room for one more.
+const COUNT_AGE_MAX: Duration = Duration::from_millis(50);
+/// How soon a drain instruction is repeated if the member seems to have missed it.
 const REMIND_AFTER: Duration = Duration::from_millis(200);
-/// How long a store that did not answer is left alone by a member that has something to lose.
+/// The pause before a member with running slots retries after a transient store error.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// A member that waits looks no later than this, whatever happens.
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
+/// The longest that a waiting member goes without reconciling.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// The request that a member sends with each join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joining {
     /// The group.
     pub group: String,
-    /// The member's name: the same one after a restart, another one for each other member.
+    /// The member's name: unique in the group, and the same after a restart.
     pub member: String,
-    /// The session of the last answer; `None` the first time.
+    /// The session of the last response; `None` the first time.
     pub session: Option<String>,
     /// How many slots the group has if this is its first member; without effect later.
     pub slots: u32,
-    /// Its share, in proportion to the others'.
+    /// Its weight: slots are assigned in proportion to capacity.
     pub capacity: u32,
-    /// How long it is a member after each call. The first call decides.
+    /// How long the membership lasts after each call. The first call decides.
     pub lifetime: Duration,
-    /// How long it may take to give up a slot that is to move.
+    /// How long the member may take to give up a slot that is to move.
     pub drain: Duration,
-    /// What it works on.
+    /// The slots that the member works on.
     pub running: Vec<Running>,
-    /// Which of those it is about to give up already.
+    /// The running slots that the member is already draining.
     pub draining: Vec<u32>,
 }
 
 impl Joining {
-    /// A member called `member` that joins `group` (of one slot, if it is the first), with usual terms.
+    /// A request of `member` to join `group` (of one slot, if it is new), with default settings.
     #[must_use]
     pub fn new(group: &str, member: &str) -> Self {
         Self {
@@ -63,7 +63,7 @@ impl Joining {
             session: None,
             slots: 1,
             capacity: 1,
-            // Dead for all others after this, and its slots served again a moment later.
+            // After this the member counts as dead, and its slots are reassigned a moment later.
             lifetime: Duration::from_secs(2),
             drain: Duration::from_secs(30),
             running: Vec::new(),
@@ -103,27 +103,28 @@ impl Joining {
     }
 }
 
-/// What a look came to.
+/// The result of a reconciliation.
 struct Reconciled {
     assignment: Assignment,
-    /// When there may be something to do though nothing changes.
+    /// When to reconcile again even if nothing changes.
     next: Option<Wall>,
-    /// Whether it changed something.
+    /// Whether it committed a change.
     changed: bool,
 }
 
 impl Groups {
-    /// Adds or keeps a member, takes and gives up slots for it, and answers how what it owns differs from what it works
-    /// on: at once if it does, else as soon as it does, or after `wait` (at most half a lifetime, so that it can call again).
+    /// Adds or renews a member, takes and gives up slots for it, and returns how the slots it owns differ from those it
+    /// works on. Long-polls until there is a difference, or for `wait` (at most half a lifetime, so that the member can
+    /// call again).
     ///
-    /// A name that is in use is taken over by a member that joins without a session, as after a restart; the one before is
-    /// told so.
+    /// A member that joins without a session takes over a name that is in use, as after a restart; the previous member
+    /// gets an error.
     ///
-    /// A member that works on a slot is told to stop while there is time, also when the store does not answer, or does not confirm
-    /// in time that the membership outlasted what this process [suspects itself](crate::Sessions::suspect) for.
+    /// A member that works on a slot is told to stop before its lease ends, also if the store does not respond, or does
+    /// not confirm the membership in time after this process [suspects itself](crate::Sessions::suspect).
     ///
     /// # Errors
-    /// [`GroupError::Replaced`] when another one has the member's name since; see [`GroupError`].
+    /// [`GroupError::Replaced`] if another member has taken over the name; see [`GroupError`].
     pub async fn join(
         &self,
         joining: &Joining,
@@ -132,33 +133,33 @@ impl Groups {
     ) -> Result<Assignment, GroupError> {
         joining.check()?;
         let busy = !joining.running.is_empty();
-        let persist = async {
+        let retrying = async {
             let (world, mut session, mut wait) =
                 (self.space.world(), joining.session.clone(), wait);
             loop {
-                let answer = self.join_as(joining, session.as_deref(), wait, deadline).await;
+                let result = self.join_as(joining, session.as_deref(), wait, deadline).await;
                 if deadline.expired(world.mono()) {
-                    return answer;
+                    return result;
                 }
-                match answer {
+                match result {
                     Err(GroupError::Store(fault)) if busy && fault.is_passing() => {
                         world.sleep(RETRY_AFTER).await;
                     }
-                    // The store was slow. A member that begins now, or calls again at once, is to have time for that.
+                    // The store was slow. Renew again, so that the member has time to start its slots or to call again.
                     Ok(assignment)
                         if assignment.stop.is_empty()
                             && self.sessions.is_nearly_lost(&assignment.session) =>
                     {
                         (session, wait) = (Some(assignment.session), Duration::ZERO);
                     }
-                    answer => return answer,
+                    result => return result,
                 }
             }
         };
         let Some(session) = joining.session.as_ref().filter(|_| busy) else {
-            return persist.await;
+            return retrying.await;
         };
-        let confirmed = self.sessions.while_relied_on(session, persist).await;
+        let confirmed = self.sessions.while_relied_on(session, retrying).await;
         confirmed.unwrap_or_else(|| {
             tracing::warn!(
                 group = joining.group,
@@ -170,7 +171,7 @@ impl Groups {
         })
     }
 
-    /// [`Groups::join`] as the member of `session`, however long it takes.
+    /// [`Groups::join`] as the member of `session`, without regard to the local lease.
     async fn join_as(
         &self,
         joining: &Joining,
@@ -180,45 +181,46 @@ impl Groups {
     ) -> Result<Assignment, GroupError> {
         let world = &**self.space.world();
         let until = deadline.earliest(Deadline::after(world, wait.min(joining.lifetime / 2)));
-        // Listening before the first look, so that no change falls between the two.
+        // Watch before the first read, so that no change is missed.
         let key = (self.store(), joining.group.clone());
         let [group, slots] =
             [GROUPS.range(&key), SLOTS.range(&key)].map(|range| self.space.watch(range));
         let mut changes = [group, slots, self.sessions.suspicions()];
-        // Kept until the answer: it is shared by those that wait at the same time.
+        // Held until the response, so that members that wait at the same time share their reads.
         let _read = self.last_reads.of(&joining.group);
-        // What was read after this has all that happened until then.
+        // A view that was read after this time is fresh enough.
         let mut since = world.mono();
-        let mut session = self.enrol(joining, session, &mut since, deadline).await?;
-        world.sleep(GATHER.min(until.remaining(world.mono()))).await;
+        let mut session = self.register(joining, session, &mut since, deadline).await?;
+        world.sleep(DEBOUNCE.min(until.remaining(world.mono()))).await;
         let mut reminded = false;
         loop {
             let Reconciled { assignment, next, changed } =
-                match self.look(joining, &session, &mut since, deadline).await {
-                    Err(GroupError::Over) => {
-                        session = self.enrol(joining, Some(&session), &mut since, deadline).await?;
+                match self.reconcile(joining, &session, &mut since, deadline).await {
+                    Err(GroupError::SessionGone) => {
+                        session =
+                            self.register(joining, Some(&session), &mut since, deadline).await?;
                         continue;
                     }
-                    looked => looked?,
+                    result => result?,
                 };
             let differs = !assignment.start.is_empty() || !assignment.stop.is_empty();
             let to_drain = !assignment.drain.is_empty();
             if differs || to_drain && (changed || reminded) || until.expired(world.mono()) {
                 return Ok(Assignment { session, ..assignment });
             }
-            let pause = next.map_or(LOOK_EVERY_MAX, |at| at.since(self.space.now()));
-            let longest = if to_drain { REMIND_AFTER } else { LOOK_EVERY_MAX };
+            let pause = next.map_or(POLL_INTERVAL_MAX, |at| at.since(self.space.now()));
+            let longest = if to_drain { REMIND_AFTER } else { POLL_INTERVAL_MAX };
             let pause = pause.clamp(Duration::from_millis(1), longest);
             reminded = to_drain;
             let pause = until.earliest(Deadline::after(world, pause));
             let _changed = within(world, pause, Watch::any(&mut changes)).await;
             since = world.mono();
-            world.sleep(GATHER.min(until.remaining(since))).await;
+            world.sleep(DEBOUNCE.min(until.remaining(since))).await;
         }
     }
 
-    /// Sees to it that there is a session with a member's row; answers the session.
-    async fn enrol(
+    /// Ensures that the member has a live session and a row. Returns the session.
+    async fn register(
         &self,
         joining: &Joining,
         session: Option<&str>,
@@ -227,48 +229,48 @@ impl Groups {
     ) -> Result<String, GroupError> {
         if let Some(session) = session {
             match self.sessions.renew(session, deadline).await {
-                Ok(_) => return self.stay(joining, session, since, deadline).await,
+                Ok(_) => return self.rejoin(joining, session, since, deadline).await,
                 Err(SessionError::Gone) => {}
                 Err(error) => return Err(error.into()),
             }
         }
         let new = self.sessions.open(&joining.member, joining.lifetime, deadline).await?.id;
-        let entered = self.enter(joining, (&new, session.is_some()), since, deadline).await;
-        let of_no_use = match &entered {
+        let entered = self.write_member(joining, (&new, session.is_some()), since, deadline).await;
+        let obsolete = match &entered {
             Ok(replaced) => replaced.as_deref(),
             Err(_) => Some(&*new),
         };
-        if let Some(of_no_use) = of_no_use {
-            self.sessions.close(of_no_use, deadline).await?;
+        if let Some(obsolete) = obsolete {
+            self.sessions.close(obsolete, deadline).await?;
         }
         entered.map(|_| new)
     }
 
-    /// The same for a session that lives. One whose name another one has taken is of no use.
-    async fn stay(
+    /// Ensures that a live session has its member's row. Closes the session if another member has taken over the name.
+    async fn rejoin(
         &self,
         joining: &Joining,
         session: &str,
         since: &mut Mono,
         deadline: Deadline,
     ) -> Result<String, GroupError> {
-        let entered = self.enter(joining, (session, true), since, deadline).await;
+        let entered = self.write_member(joining, (session, true), since, deadline).await;
         if matches!(entered, Err(GroupError::Replaced(_))) {
             self.sessions.close(session, deadline).await?;
         }
         entered.map(|_| session.to_owned())
     }
 
-    /// Writes the member down as one of `session`, unless that is written. Answers which session it replaced, which one that `stays`
-    /// does not.
-    async fn enter(
+    /// Writes the member's row with `session`, unless it is up to date. Returns the live session that it replaced; a
+    /// member that `rejoins` replaces none, and fails instead.
+    async fn write_member(
         &self,
         joining: &Joining,
-        (session, stays): (&str, bool),
+        (session, rejoins): (&str, bool),
         since: &mut Mono,
         deadline: Deadline,
     ) -> Result<Option<String>, GroupError> {
-        // Once, however often the transaction runs.
+        // Count the member once, however often the transaction is retried.
         let counted = AtomicBool::default();
         let body = async |tx: Tx| {
             let now = self.space.now();
@@ -285,7 +287,7 @@ impl Groups {
                         return Ok(None);
                     }
                 } else if self.session_ends(&tx, &known.session).await?.is_some() {
-                    if stays {
+                    if rejoins {
                         let member = joining.member.clone();
                         return Err(TransactError::Refused(GroupError::Replaced(member)));
                     }
@@ -295,8 +297,8 @@ impl Groups {
                 self.make_room(&tx, &joining.group, &counted, deadline).await?;
             }
             tx.put(&MEMBERS, &key, &row, None);
-            let founded = self.delay_moves(&tx, joining, moves, now).await?;
-            Ok(Some((replaced, founded)))
+            let created = self.delay_moves(&tx, joining, moves, now).await?;
+            Ok(Some((replaced, created)))
         };
         let entered = self.transact(deadline, body).await;
         match &entered {
@@ -309,10 +311,9 @@ impl Groups {
         Ok(replaced)
     }
 
-    /// Refuses one member too many. The dead do not count: where there are many, their rows are removed.
+    /// Fails if the group is full. Dead members do not count; if there are many, their rows are removed.
     ///
-    /// They are not counted in `tx`, which would rest on all of them then: members that join at once would conflict with each
-    /// other.
+    /// Members are not counted in `tx`, which would then depend on all of them: concurrent joins would conflict.
     async fn make_room(
         &self,
         tx: &Tx,
@@ -321,7 +322,7 @@ impl Groups {
         deadline: Deadline,
     ) -> Result<(), TransactError<GroupError>> {
         let now = self.space.world().mono();
-        let since = Mono(now.0.saturating_sub(COUNTED_EVERY.as_nanos() as u64));
+        let since = Mono(now.0.saturating_sub(COUNT_AGE_MAX.as_nanos() as u64));
         let view = self.view(group, since, deadline).await.map_err(TransactError::Refused)?;
         let GroupState { members, gone, .. } = &view.state;
         if !counted.swap(true, Ordering::Relaxed)
@@ -343,8 +344,8 @@ impl Groups {
         Ok(())
     }
 
-    /// Does what is to be done for a member, until nothing is.
-    async fn look(
+    /// Commits the member's slot changes until there are none left.
+    async fn reconcile(
         &self,
         joining: &Joining,
         session: &str,
@@ -355,25 +356,25 @@ impl Groups {
         loop {
             let view = self.view(&joining.group, *since, deadline).await?;
             let state = &view.state;
-            let me = state.member(session).ok_or(GroupError::Over)?;
-            self.sessions.confirm(session, view.asked_at);
-            let look = Reconciler::new(&view, me, &joining.running);
-            let changes = look.changes();
+            let me = state.member(session).ok_or(GroupError::SessionGone)?;
+            self.sessions.confirm(session, view.sent_at);
+            let reconciler = Reconciler::new(&view, me, &joining.running);
+            let changes = reconciler.changes();
             if changes.is_empty() {
-                let mut assignment = look.assignment();
+                let mut assignment = reconciler.assignment();
                 assignment.drain.retain(|owned| !joining.draining.contains(&owned.slot));
-                return Ok(Reconciled { assignment, next: look.next(), changed });
+                return Ok(Reconciled { assignment, next: reconciler.next(), changed });
             }
             changed |= self.commit_changes(&joining.group, state, me, &changes, deadline).await?;
             *since = self.space.world().mono();
-            self.space.world().sleep(GATHER).await;
+            self.space.world().sleep(DEBOUNCE).await;
             if deadline.expired(self.space.world().mono()) {
                 return Err(StoreFault::Elapsed.into());
             }
         }
     }
 
-    /// Commits a turn if what it was decided on is still so; answers whether it was.
+    /// Commits `changes` if the rows that they are based on are unchanged. Returns whether it did.
     async fn commit_changes(
         &self,
         group: &str,
@@ -386,13 +387,13 @@ impl Groups {
         let body = async |tx: Tx| {
             let session = &state.members[me].row.session;
             if self.session_ends(&tx, session).await?.is_none() {
-                return Err(TransactError::Refused(GroupError::Over));
+                return Err(TransactError::Refused(GroupError::SessionGone));
             }
             let own = tx.get(&GROUPS, &(self.store(), group.to_owned())).await?;
             if own.is_none_or(|(_, value)| value.revision != state.revision) {
                 return Ok(false);
             }
-            let mut over = BTreeSet::new();
+            let mut checked = BTreeSet::new();
             for (at, _) in &changes.rows {
                 let slot = &state.slots[*at];
                 let found = tx.get(&SLOTS, &key(*at)).await?;
@@ -402,8 +403,10 @@ impl Groups {
                 }
                 let before = &slot.row.session;
                 let ended = before.is_empty() || slot.owner.is_some() || slot.is_overdue(state.now);
-                // Not renewed in the last moment either: read here, its end is a condition of the commit.
-                if !ended && over.insert(before) && self.session_ends(&tx, before).await?.is_some()
+                // Reading the session here makes its end a condition of the commit, in case of a last-moment renewal.
+                if !ended
+                    && checked.insert(before)
+                    && self.session_ends(&tx, before).await?.is_some()
                 {
                     return Ok(false);
                 }

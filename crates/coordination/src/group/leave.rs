@@ -10,10 +10,11 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Direction, Level, TransactError, Tx};
 
 impl Groups {
-    /// Gives up those of `slots` that belong to the member of `session`, before its next call would; answers how many those were.
+    /// Releases those of `slots` that the member of `session` owns, without waiting for its next join. Returns how
+    /// many.
     ///
     /// # Errors
-    /// [`GroupError::Over`] when there is no member with that session; when the store cannot be read or written.
+    /// [`GroupError::SessionGone`] if the session has ended; store errors.
     pub async fn release(
         &self,
         group: &str,
@@ -25,14 +26,14 @@ impl Groups {
         let body = async |tx: Tx| {
             tx.making_room();
             if self.session_ends(&tx, session).await?.is_none() {
-                return Err(TransactError::Refused(GroupError::Over));
+                return Err(TransactError::Refused(GroupError::SessionGone));
             }
             self.free(&tx, group, session, slots).await
         };
         Ok(self.transact(deadline, body).await?.0)
     }
 
-    /// Ends a membership, and gives up all its slots; `false` when there is none.
+    /// Ends a membership and releases all its slots. Returns false if there is no such member.
     ///
     /// # Errors
     /// When the store cannot be read or written. The membership ends by itself then.
@@ -51,7 +52,8 @@ impl Groups {
         if !self.transact(deadline, async |tx: Tx| is_member(&tx).await).await?.0 {
             return Ok(false);
         }
-        // First, so that it can take nothing more: its slots are free from here on, and the others are told by what follows.
+        // Close the session first, so that the member can take no more slots. Its slots are free from here on; the
+        // commit below wakes the other members.
         self.sessions.close(session, deadline).await?;
         let own = self.slots_of(group, session).await?;
         let body = async |tx: Tx| {
@@ -69,14 +71,14 @@ impl Groups {
         Ok(true)
     }
 
-    /// Changes how many slots the group has: more by halving the widest ranges, at once and each half with the owner of the
-    /// whole; fewer by merging neighbours, as soon as one member has both.
+    /// Changes the number of slots. Growing halves the widest ranges at once, and both halves keep the owner. Shrinking
+    /// merges neighbours, as soon as one member has both.
     ///
-    /// A slot whose range changes has another epoch from then on, so what was begun under the old range ends with it.
+    /// A slot whose range changes gets a new epoch, which fences off work that began under the old range.
     ///
     /// # Errors
-    /// [`GroupError::Unfounded`] when there is no such group; [`GroupError::TooManySlots`] when there are too many in the store; when
-    /// that cannot be read or written.
+    /// [`GroupError::NotFound`] if there is no such group; [`GroupError::TooManySlots`] if the store has too many
+    /// slots; store errors.
     pub async fn resize(
         &self,
         group: &str,
@@ -88,7 +90,7 @@ impl Groups {
         let body = async |tx: Tx| {
             let state = GroupState::read(self, &tx, group).await?;
             if state.slots.is_empty() {
-                return Err(TransactError::Refused(GroupError::Unfounded(group.to_owned())));
+                return Err(TransactError::Refused(GroupError::NotFound(group.to_owned())));
             }
             let before: Vec<Extent> = state.slots.iter().map(|slot| slot.extent).collect();
             let mut after = before.clone();
@@ -131,7 +133,7 @@ impl Groups {
         Ok(own)
     }
 
-    /// Gives up those of `slots` that belong to `session`; answers how many those were.
+    /// Releases those of `slots` that `session` owns. Returns how many.
     async fn free(
         &self,
         tx: &Tx,
@@ -152,7 +154,7 @@ impl Groups {
         Ok(freed)
     }
 
-    /// Has all members plan anew.
+    /// Rewrites the group's row, so that all members replan.
     async fn touch(&self, tx: &Tx, group: &str) -> Result<(), TransactError<GroupError>> {
         let key = (self.store(), group.to_owned());
         if let Some((row, _)) = tx.get(&GROUPS, &key).await? {

@@ -1,7 +1,7 @@
 //! Groups: members that share slots, each of which has one owner and an epoch.
 //!
 //! ```text
-//!   member a --join--> session, row --look--> view --plan--> take what is free, give up what is another's
+//!   member a --join--> session, row --read--> view --plan--> take what is free, give up what is another's
 //!   member b --join-->     ...                                 |
 //!                                                              v
 //!   anything that commits under a slot's epoch ---------> Fence: happens only while the slot has that owner
@@ -9,23 +9,23 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `join.rs` | [`Groups::join`]: becoming and staying a member, waiting for news |
-//! | `cleanup.rs` | what becomes of a group with its first member, and after its last one |
-//! | `reconcile.rs` | what a member does when it looks at its group: pure |
-//! | `assignment.rs`, `score.rs` | which member should own which slot: pure, the same for all |
-//! | `ranges.rs` | which keys are a slot's; split and merge: pure |
-//! | `state.rs`, `view.rs` | a group as it stands at one revision; one read of it for all who look at once |
+//! | `join.rs` | [`Groups::join`]: joining, renewing the membership, waiting for changes |
+//! | `cleanup.rs` | creation of groups, and removal of abandoned ones |
+//! | `reconcile.rs` | which slots a member takes, drains or releases: pure |
+//! | `assignment.rs`, `score.rs` | which member should own which slot: pure, the same for all members |
+//! | `ranges.rs` | the hash ranges of slots; split and merge: pure |
+//! | `state.rs`, `view.rs` | a snapshot of a group; one read shared by the members of a process |
 //! | `leave.rs` | [`Groups::release`], [`Groups::leave`], [`Groups::resize`] |
-//! | `status.rs` | [`Groups::status`], [`Groups::observe`], and what fences ask |
+//! | `status.rs` | [`Groups::status`], [`Groups::observe`], and the check of a fence |
 //! | `tables.rs` | keys and stored records |
 //!
-//! **Ownership cannot split.** A slot's row names one session and one epoch, the revision of the commit that gave it. A commit
-//! that carries the epoch as a condition ([`crate::Fence`]) reads that row, so it cannot happen once another member has the slot,
-//! whatever its sender believes, and whatever its clock says.
+//! **Ownership cannot split.** A slot's row names one session and one epoch, the revision of the commit that assigned
+//! it. A commit that carries the epoch as a condition ([`crate::Fence`]) reads that row, so it fails once another
+//! member has the slot, whatever its sender believes or its clock says.
 //!
-//! **No coordinator.** Every member computes the same assignment from the same rows and carries out its own part: it takes free
-//! slots that are planned for it, and gives up those that are not. Nothing is written while nothing changes hands, but for the
-//! sessions.
+//! **No coordinator.** Every member computes the same assignment from the same rows and carries out its own part: it
+//! takes free slots that are planned for it, and gives up those that are not. While no slot changes owner, only the
+//! sessions are written.
 //!
 //! An election is a group with one slot.
 
@@ -58,32 +58,32 @@ use std::{
     time::Duration,
 };
 
-/// The longest name of a group.
+/// The longest name of a group, in bytes.
 pub const NAME_BYTES_MAX: usize = 1_024;
-/// The longest name of a member.
+/// The longest name of a member, in bytes.
 pub const MEMBER_BYTES_MAX: usize = 512;
 /// Most slots of a group.
 pub const SLOTS_MAX: u32 = 1_024;
-/// Most slots of all groups of a store together, about: several who count at once may go over it a little.
+/// Most slots of all groups of a store together. Approximate: processes that count concurrently may exceed it a little.
 pub const STORE_SLOTS_MAX: usize = 100_000;
-/// Most members of a group, about: several that join at once may go over it a little.
+/// Most members of a group. Approximate: concurrent joins may exceed it a little.
 pub const MEMBERS_MAX: usize = 512;
-/// The most that a member can weigh.
+/// The largest capacity of a member.
 pub const CAPACITY_MAX: u32 = 10_000;
 /// The longest that a member may take to give up a slot.
 pub const DRAIN_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// Most slots with those that are being merged.
+/// Most slot rows of a group, including slots that are being merged.
 const ROWS_MAX: usize = 2 * SLOTS_MAX as usize;
-/// How long conflicting writers may keep a change from happening, where the caller has more time.
-const COMMIT_WITHIN: Duration = Duration::from_secs(5);
+/// How long a transaction is retried after conflicts, unless the caller's deadline is earlier.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A slot that a member works on, as it knows it.
+/// A slot that a member works on, as the member reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Running {
     /// The slot.
     pub slot: u32,
-    /// The epoch it was given in.
+    /// The epoch in which it was assigned.
     pub epoch: u64,
 }
 
@@ -98,11 +98,11 @@ impl Running {
 pub struct Owned {
     /// The slot.
     pub slot: u32,
-    /// Its epoch: greater than that of every owner before.
+    /// Its epoch: greater than that of every earlier owner.
     pub epoch: u64,
     /// The first and the last hash of its keys.
     pub hashes: (u32, u32),
-    /// Until when it must be given up, if it must.
+    /// The deadline for giving it up, if it is draining.
     pub drains_until: Option<Wall>,
 }
 
@@ -116,18 +116,18 @@ impl Owned {
     }
 }
 
-/// How what a member owns differs from what it works on.
+/// How the slots that a member owns differ from those it works on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
-    /// By what the membership goes on. To be given with the next call.
+    /// The member's session, to be sent with the next call.
     pub session: String,
     /// How many slots the group has.
     pub slots: u32,
-    /// What it is to begin with.
+    /// The slots to start working on.
     pub start: Vec<Owned>,
-    /// What it is to finish and release.
+    /// The slots to finish and release.
     pub drain: Vec<Owned>,
-    /// What is not its own any more (in that epoch), so that it must stop at once.
+    /// The slots that the member no longer owns (in that epoch), and must stop at once.
     pub stop: Vec<Running>,
 }
 
@@ -144,13 +144,13 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// The groups called `store` in `space`. Processes that use the same space and name share them.
+    /// The groups of the store `store` in `space`. Processes that use the same space and name share them.
     #[must_use]
     pub fn new(space: Space, store: &str) -> Self {
         Self::of(Sessions::new(space, store))
     }
 
-    /// The groups whose members have sessions of `sessions`.
+    /// The groups of the store that has `sessions`.
     pub(crate) fn of(sessions: Sessions) -> Self {
         let (space, store) = (sessions.space().clone(), sessions.name());
         let (cleaned_up, capacity, last_reads) = Default::default();
@@ -167,13 +167,13 @@ impl Groups {
         F: FnMut(Tx) -> Fut,
         Fut: Future<Output = Result<T, TransactError<GroupError>>>,
     {
-        let own = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
+        let own = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
         let done = self.space.transact(deadline.earliest(own), body).await;
-        let (answer, committed) = done.map_err(TransactError::into_error)?;
-        Ok((answer, committed.revision))
+        let (result, committed) = done.map_err(TransactError::into_error)?;
+        Ok((result, committed.revision))
     }
 
-    /// When the session ends unless it is renewed; `None` when it is over. What is committed by `tx` rests on that.
+    /// When the session expires unless it is renewed; `None` if it has ended. The commit of `tx` depends on the result.
     async fn session_ends<E>(
         &self,
         tx: &Tx,
@@ -194,8 +194,8 @@ impl fmt::Debug for Groups {
 }
 
 fn check_name(group: &str) -> Result<(), GroupError> {
-    let known = (1..=NAME_BYTES_MAX).contains(&group.len());
-    if known { Ok(()) } else { Err(GroupError::Name(group.len())) }
+    let valid = (1..=NAME_BYTES_MAX).contains(&group.len());
+    if valid { Ok(()) } else { Err(GroupError::Name(group.len())) }
 }
 
 fn check_slots(slots: u32) -> Result<(), GroupError> {

@@ -4,21 +4,22 @@
 //! those 2^32 numbers. A group of `n` slots begins with equal ranges, numbered from 0, so that a key's slot is
 //! `crc32(key) * n / 2^32`.
 //!
-//! More slots: the widest ranges are halved. Fewer: the narrowest neighbours are *joined*, which takes effect once one
-//! member has all of them. So a key has exactly one slot at any time, and only ranges that change change hands.
+//! To grow, the widest ranges are halved. To shrink, the narrowest neighbours are marked for merging, which takes
+//! effect once one member has all of them. So a key has exactly one slot at any time, and only ranges that change get
+//! another owner.
 
 /// A slot and its range, which ends where the next one begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Extent {
     /// The slot's number.
     pub(super) slot: u32,
-    /// The first hash that is its.
+    /// The first hash of its range.
     pub(super) start: u32,
     /// Whether it is being merged into the one before it.
     pub(super) joins: bool,
 }
 
-/// What makes a key's position in the hash space.
+/// The position of a key in the hash space: its CRC-32.
 pub(super) fn hash(key: &[u8]) -> u32 {
     !key.iter().fold(u32::MAX, |crc, byte| CRC[usize::from(crc as u8 ^ byte)] ^ (crc >> 8))
 }
@@ -39,7 +40,7 @@ const CRC: [u32; 256] = {
     table
 };
 
-/// `slots` ranges of one width.
+/// `slots` ranges of equal width.
 pub(super) fn equal(slots: u32) -> Vec<Extent> {
     let start = |slot: u32| (u64::from(slot) << 32).div_ceil(u64::from(slots)) as u32;
     (0..slots).map(|slot| Extent { slot, start: start(slot), joins: false }).collect()
@@ -58,36 +59,35 @@ pub(super) fn last(extents: &[Extent], at: usize) -> u32 {
 /// Changes `extents` so that there will be `slots` of them once all merges are done.
 pub(super) fn resize(extents: &mut Vec<Extent>, slots: u32) {
     loop {
-        let wholes = wholes(extents);
-        match wholes.len().cmp(&(slots as usize)) {
+        let spans = spans(extents);
+        match spans.len().cmp(&(slots as usize)) {
             std::cmp::Ordering::Equal => return,
-            std::cmp::Ordering::Less => split(extents, &wholes),
-            std::cmp::Ordering::Greater => join(extents, &wholes),
+            std::cmp::Ordering::Less => split(extents, &spans),
+            std::cmp::Ordering::Greater => merge(extents, &spans),
         }
     }
 }
 
-/// Slots that are or will be one: positions from the first to before the next, and the width.
+/// Slots that are or will be merged into one: their positions (`to` is exclusive), and their total width.
 #[derive(Clone, Copy)]
-struct Whole {
+struct Span {
     from: usize,
     to: usize,
     width: u64,
 }
 
-fn wholes(extents: &[Extent]) -> Vec<Whole> {
+fn spans(extents: &[Extent]) -> Vec<Span> {
     let heads = extents.iter().enumerate().filter(|(_, extent)| !extent.joins).map(|(at, _)| at);
     let heads: Vec<usize> = heads.collect();
     let start = |at: usize| extents.get(at).map_or(1 << 32, |extent| u64::from(extent.start));
     let ends = heads.iter().skip(1).copied().chain([extents.len()]);
     let both = heads.iter().copied().zip(ends);
-    both.map(|(from, to)| Whole { from, to, width: start(to) - start(from) }).collect()
+    both.map(|(from, to)| Span { from, to, width: start(to) - start(from) }).collect()
 }
 
-/// Makes two of the widest: by not merging what was to be merged, or else by halving it.
-fn split(extents: &mut Vec<Extent>, wholes: &[Whole]) {
-    let widest =
-        wholes.iter().enumerate().max_by_key(|(at, whole)| (whole.width, wholes.len() - at));
+/// Splits the widest span: by cancelling a pending merge, or else by halving it.
+fn split(extents: &mut Vec<Extent>, spans: &[Span]) {
+    let widest = spans.iter().enumerate().max_by_key(|(at, span)| (span.width, spans.len() - at));
     let Some((_, widest)) = widest else { return };
     let middle = u64::from(extents[widest.from].start) + widest.width / 2;
     let nearest = (widest.from + 1..widest.to)
@@ -101,9 +101,9 @@ fn split(extents: &mut Vec<Extent>, wholes: &[Whole]) {
     extents.insert(widest.to, half);
 }
 
-/// Makes one of the two neighbours that are narrowest together.
-fn join(extents: &mut [Extent], wholes: &[Whole]) {
-    let pairs = wholes.windows(2).map(|pair| (pair[0].width + pair[1].width, pair[1].from));
+/// Marks for merging the two neighbours that are narrowest together.
+fn merge(extents: &mut [Extent], spans: &[Span]) {
+    let pairs = spans.windows(2).map(|pair| (pair[0].width + pair[1].width, pair[1].from));
     if let Some((_, second)) = pairs.min() {
         extents[second].joins = true;
     }
@@ -111,17 +111,17 @@ fn join(extents: &mut [Extent], wholes: &[Whole]) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Extent, equal, find, hash, last, resize, wholes};
+    use super::{Extent, equal, find, hash, last, resize, spans};
     use proptest::prelude::*;
 
     #[test]
-    fn the_hash_is_the_one_of_every_standard_library() {
+    fn hash_is_standard_crc32() {
         assert_eq!(hash(b"123456789"), 0xcbf4_3926);
         assert_eq!(hash(b""), 0);
     }
 
     #[test]
-    fn a_key_has_the_slot_that_all_compute() {
+    fn slot_of_a_key_follows_the_documented_formula() {
         for slots in [1, 3, 12, 1_000] {
             let extents = equal(slots);
             for key in 0..1_000 {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn usual_keys_spread() {
+    fn typical_keys_spread_evenly() {
         for name in ["order-", "user:", "2026-01-01/", ""] {
             let mut counts = [0_u32; 12];
             for key in 0..12_000 {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn twice_as_many_and_back() {
+    fn doubling_and_halving_the_slots() {
         let mut extents = equal(4);
         resize(&mut extents, 8);
         assert!(extents.iter().zip(equal(8)).all(|(found, equal)| found.start == equal.start));
@@ -153,21 +153,21 @@ mod tests {
         resize(&mut extents, 4);
         let joining: Vec<u32> = extents.iter().filter(|e| e.joins).map(|e| e.slot).collect();
         assert_eq!(joining, [4, 5, 6, 7]);
-        // Thought better of before anything was merged: nothing has changed.
+        // Growing again before anything was merged cancels the merges.
         resize(&mut extents, 8);
         assert!(extents.iter().all(|extent| !extent.joins) && extents.len() == 8);
     }
 
     proptest! {
         #[test]
-        fn ranges_cover_all_and_stay_alike(
+        fn ranges_cover_all_hashes_and_stay_balanced(
             first in 1_u32..64,
             then in proptest::collection::vec((1_u32..64, any::<bool>()), 1..8),
         ) {
             let mut extents = equal(first);
             for (slots, merged) in then {
                 resize(&mut extents, slots);
-                prop_assert_eq!(wholes(&extents).len(), slots as usize);
+                prop_assert_eq!(spans(&extents).len(), slots as usize);
                 if merged {
                     extents.retain(|extent| !extent.joins);
                 }
@@ -183,7 +183,7 @@ mod tests {
                     prop_assert_eq!(find(&extents, start), at);
                     prop_assert_eq!(find(&extents, last(&extents, at)), at);
                 }
-                let widths: Vec<u64> = wholes(&extents).iter().map(|whole| whole.width).collect();
+                let widths: Vec<u64> = spans(&extents).iter().map(|span| span.width).collect();
                 let widest = widths.iter().max().unwrap();
                 prop_assert!(*widest <= 4 * widths.iter().min().unwrap() + 4, "{:?}", widths);
             }

@@ -8,19 +8,19 @@
 //!    +------------ released, or its time to drain is over -----------------+
 //! ```
 //!
-//! A member changes only its own slots and free ones, so members do not disturb each other. What it does is decided
-//! on one view and committed on the condition that what it was decided on is still so.
+//! A member changes only its own slots and free ones, so members do not disturb each other. Its changes are decided on
+//! one view, and committed on the condition that the rows they are based on are unchanged.
 
 use super::{Assignment, Owned, Running, state::GroupState, tables::SlotRow, view::GroupView};
 use outrigger_kernel::Wall;
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
-/// What is to be written.
+/// The writes that a reconciliation needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SlotChanges {
-    /// Rows of slots as they will be, by the position of the slot; `None` for those that end.
+    /// The new rows of slots, by position; `None` deletes a row.
     pub(super) rows: Vec<(usize, Option<SlotRow>)>,
-    /// Members whose rows are of no use any more.
+    /// Dead members, whose rows are deleted.
     pub(super) gone: Vec<String>,
 }
 
@@ -30,66 +30,63 @@ impl SlotChanges {
     }
 }
 
-/// A member that looks at its group.
+/// Reconciles a group from the viewpoint of one member, `me`.
 pub(super) struct Reconciler<'a> {
     state: &'a GroupState,
     me: usize,
     running: BTreeSet<Running>,
-    wholes: &'a [Range<usize>],
+    spans: &'a [Range<usize>],
     plan: &'a [usize],
 }
 
 impl<'a> Reconciler<'a> {
     pub(super) fn new(view: &'a GroupView, me: usize, running: &[Running]) -> Self {
-        let GroupView { state, wholes, plan, .. } = view;
-        Self { state, me, running: running.iter().copied().collect(), wholes, plan }
+        let GroupView { state, spans, plan, .. } = view;
+        Self { state, me, running: running.iter().copied().collect(), spans, plan }
     }
 
-    /// What is to be done now.
+    /// The changes to commit now.
     pub(super) fn changes(&self) -> SlotChanges {
         let mut changes = SlotChanges::default();
         let settled = self.state.now >= self.state.settled_at;
-        for (whole, planned) in self.wholes.iter().zip(self.plan) {
+        for (span, planned) in self.spans.iter().zip(self.plan) {
             let mine = *planned == self.me;
-            if settled
-                && mine
-                && whole.len() > 1
-                && whole.clone().all(|at| self.is_mine_or_free(at))
+            if settled && mine && span.len() > 1 && span.clone().all(|at| self.is_mine_or_free(at))
             {
-                self.merge(whole, &mut changes);
+                self.merge(span, &mut changes);
                 continue;
             }
-            for at in whole.clone() {
+            for at in span.clone() {
                 if let Some(row) = self.step(at, mine, settled) {
                     changes.rows.push((at, Some(row)));
                 }
             }
         }
-        // One of them is enough; all agree on which.
+        // Only the first member deletes the rows of dead members.
         if self.me == 0 {
             changes.gone.clone_from(&self.state.gone);
         }
         changes
     }
 
-    /// Whether the slot is mine, or free to be.
+    /// Whether the slot is free, or owned by this member and not draining.
     fn is_mine_or_free(&self, at: usize) -> bool {
         let slot = &self.state.slots[at];
         slot.is_free() || slot.owner == Some(self.me) && slot.drains_until().is_none()
     }
 
-    fn merge(&self, whole: &Range<usize>, changes: &mut SlotChanges) {
-        changes.rows.push((whole.start, Some(self.taken(whole.start))));
-        changes.rows.extend(whole.clone().skip(1).map(|at| (at, None)));
+    fn merge(&self, span: &Range<usize>, changes: &mut SlotChanges) {
+        changes.rows.push((span.start, Some(self.taken(span.start))));
+        changes.rows.extend(span.clone().skip(1).map(|at| (at, None)));
     }
 
-    /// The row of a slot that I take: in an epoch of its own, which is the revision that writes it.
+    /// The row of a slot that this member takes. Its new epoch is the revision that writes the row.
     fn taken(&self, at: usize) -> SlotRow {
         let session = self.state.members[self.me].row.session.clone();
         SlotRow { session, epoch: 0, drain_until_ms: 0, ..self.state.slots[at].row.clone() }
     }
 
-    /// What becomes of a slot, if anything.
+    /// The new row of a slot, if it changes.
     fn step(&self, at: usize, mine: bool, settled: bool) -> Option<SlotRow> {
         let slot = &self.state.slots[at];
         let released = || SlotRow { session: String::new(), drain_until_ms: 0, ..slot.row.clone() };
@@ -121,9 +118,9 @@ impl<'a> Reconciler<'a> {
         self.running.contains(&Running::of(&self.state.slots[at]))
     }
 
-    /// What the member has to hear: how what it has differs from what it runs.
+    /// The response to the member: how the slots it owns differ from those it runs.
     pub(super) fn assignment(&self) -> Assignment {
-        let slots = self.wholes.len() as u32;
+        let slots = self.spans.len() as u32;
         let mut assignment = Assignment { slots, ..Assignment::default() };
         let mut kept = BTreeSet::new();
         for (at, slot) in self.state.slots.iter().enumerate() {
@@ -142,14 +139,14 @@ impl<'a> Reconciler<'a> {
         assignment
     }
 
-    /// When there may be something to do without any change.
+    /// When to reconcile again even if nothing changes.
     pub(super) fn next(&self) -> Option<Wall> {
         let settled = Some(self.state.settled_at).filter(|at| *at > self.state.now);
         let others = self.state.members.iter().enumerate().filter(|(at, _)| *at != self.me);
         let ends = others.map(|(_, member)| member.ends_at);
-        let planned = self.wholes.iter().zip(self.plan).filter(|(_, planned)| **planned == self.me);
+        let planned = self.spans.iter().zip(self.plan).filter(|(_, planned)| **planned == self.me);
         let drains = planned
-            .flat_map(|(whole, _)| &self.state.slots[whole.clone()])
+            .flat_map(|(span, _)| &self.state.slots[span.clone()])
             .filter_map(|slot| slot.owner.and(slot.drains_until()).or(slot.held_until));
         settled.into_iter().chain(ends).chain(drains).min()
     }

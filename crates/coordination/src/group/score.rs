@@ -1,45 +1,46 @@
 //! Rendezvous hashing, weighted by capacity: ranks the members of a group for each slot.
 //!
-//! Every member draws a number for every slot, and the best draw wins. A draw depends on the names of group, member and slot
-//! and on nothing else, so all compute the same, and a member that comes or goes changes no other's.
+//! Every member has a pseudo-random score for every slot, and the lowest score wins. A score depends only on the names
+//! of group, member and slot (and the member's capacity), so all members compute the same, and a member that joins or
+//! leaves changes no other's score.
 //!
-//! With `h` uniform in (0, 1), `-log(h) / capacity` is the waiting time for something that happens `capacity` times as often;
-//! the shortest wins, with a probability in proportion to its capacity. The logarithm is one of integers, because
-//! floating-point ones differ from machine to machine in the last bit, and members must not.
+//! With `h` uniform in (0, 1), `-log(h) / capacity` is exponentially distributed with the rate `capacity`; the smallest
+//! wins, with a probability in proportion to its capacity. The logarithm is computed with integers, because
+//! floating-point results differ between machines in the last bit, and members must agree.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Segments of the logarithm's table: straight lines between so many points are off by less than a millionth.
+/// Segments of the logarithm's table: linear interpolation between so many points is off by less than a millionth.
 const SEGMENTS: usize = 1 << 10;
 /// `log2(1 + i / SEGMENTS)`, in units of 2^-32.
 const LOG: [u64; SEGMENTS + 1] = table();
 
-/// Who draws, and in which group.
+/// Computes the scores of one member of a group.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Draws {
+pub(super) struct Scorer {
     seed: u64,
     capacity: u32,
 }
 
-impl Draws {
+impl Scorer {
     pub(super) fn new(group: &str, member: &str, capacity: u32) -> Self {
         let seed = xxh3_64_with_seed(member.as_bytes(), xxh3_64_with_seed(group.as_bytes(), 0));
         Self { seed, capacity: capacity.max(1) }
     }
 
-    /// What the member draws for `slot`; the smaller, the better it suits.
+    /// The member's score for `slot`; lower is better.
     pub(super) fn of(self, slot: u32) -> u64 {
         // Fits: a logarithm has 38 bits.
         (minus_log2(mix(self.seed ^ u64::from(slot))) << 24) / u64::from(self.capacity)
     }
 
-    /// A number that stands for the member in this group: decides where nothing else does.
-    pub(super) fn lot(self) -> u64 {
+    /// A number that identifies the member in this group, to break ties.
+    pub(super) fn tie_breaker(self) -> u64 {
         self.seed
     }
 }
 
-/// Spreads every bit over all others (the finish of `SplitMix64`).
+/// Mixes all bits (the finaliser of `SplitMix64`).
 fn mix(state: u64) -> u64 {
     let z = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -47,13 +48,13 @@ fn mix(state: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// `-log2(number / 2^64)`, in units of 2^-32; 0 is taken for 1.
+/// `-log2(number / 2^64)`, in units of 2^-32; 0 is treated as 1.
 fn minus_log2(number: u64) -> u64 {
     let number = number.max(1);
     let zeros = number.leading_zeros();
-    // Without the leading one: what is left is how far the number is on its way to the next power of two.
-    let way = (number << zeros) << 1;
-    let (segment, rest) = ((way >> 54) as usize, (way << 10) >> 32);
+    // The mantissa without its leading one: the position between two powers of two.
+    let mantissa = (number << zeros) << 1;
+    let (segment, rest) = ((mantissa >> 54) as usize, (mantissa << 10) >> 32);
     let (low, high) = (LOG[segment], LOG[segment + 1]);
     let log = low + (((high - low) * rest) >> 32);
     ((u64::from(zeros) + 1) << 32) - log
@@ -84,10 +85,10 @@ const fn table() -> [u64; SEGMENTS + 1] {
 
 #[cfg(test)]
 mod tests {
-    use super::{Draws, minus_log2};
+    use super::{Scorer, minus_log2};
 
     #[test]
-    fn the_logarithm_is_one() {
+    fn integer_logarithm_is_accurate() {
         for number in [1, 2, 3, 1_000_003, u64::MAX / 3, 1 << 63, u64::MAX - 5, u64::MAX] {
             let exact = 64.0 - (number as f64).log2();
             let found = minus_log2(number) as f64 / 2_f64.powi(32);
@@ -96,17 +97,17 @@ mod tests {
         assert_eq!(minus_log2(0), minus_log2(1));
     }
 
-    /// Members of different releases and machines share groups: these numbers are for ever.
+    /// Members of different releases and machines share groups: these numbers must never change.
     #[test]
-    fn draws_are_what_they_always_were() {
-        let draws = Draws::new("orders", "worker-1", 3);
+    fn scores_are_stable() {
+        let scorer = Scorer::new("orders", "worker-1", 3);
         let known = [23_207_131_399_673_173, 92_431_724_933_982_890, 51_143_110_051_583_317];
-        assert_eq!([draws.of(0), draws.of(1), draws.of(1_023)], known);
+        assert_eq!([scorer.of(0), scorer.of(1), scorer.of(1_023)], known);
     }
 
     #[test]
-    fn the_best_draw_goes_by_capacity() {
-        let members = [1, 2, 5].map(|capacity| Draws::new("g", &format!("m{capacity}"), capacity));
+    fn wins_are_proportional_to_capacity() {
+        let members = [1, 2, 5].map(|capacity| Scorer::new("g", &format!("m{capacity}"), capacity));
         let mut won = [0_u32; 3];
         for slot in 0..80_000 {
             let best = (0..3).min_by_key(|&member| members[member].of(slot)).unwrap();

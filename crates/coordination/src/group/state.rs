@@ -10,7 +10,7 @@ use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, TransactError, Tx};
 use std::{collections::BTreeMap, ops::Range};
 
-/// A member whose session lives.
+/// A member with a live session.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) name: String,
@@ -26,9 +26,9 @@ pub(super) struct Slot {
     pub(super) epoch: u64,
     /// The revision that wrote the row.
     pub(super) revision: u64,
-    /// Its owner, as an index of the members; none whose session or time to drain is over.
+    /// Its owner, as an index into the members; `None` if the owner's session or drain time has ended.
     pub(super) owner: Option<usize>,
-    /// Until when a former member may still commit under it: one that was replaced a moment ago.
+    /// Until when a member that was just replaced may still commit under it.
     pub(super) held_until: Option<Wall>,
 }
 
@@ -43,7 +43,7 @@ impl Slot {
         is_overdue(&self.row, now)
     }
 
-    /// Until when its owner may keep it, if that is to give it up.
+    /// The deadline for giving it up, if it is draining.
     pub(super) fn drains_until(&self) -> Option<Wall> {
         (self.row.drain_until_ms > 0).then_some(Wall(self.row.drain_until_ms))
     }
@@ -56,15 +56,15 @@ pub(super) fn is_overdue(row: &SlotRow, now: Wall) -> bool {
 #[derive(Clone, Debug)]
 pub(super) struct GroupState {
     pub(super) now: Wall,
-    /// The revision that wrote the group's own row; 0 where there is none.
+    /// The revision that wrote the group's own row; 0 if there is none.
     pub(super) revision: u64,
-    /// Until when more members may come before anything is given.
+    /// Until when assignment is postponed, to wait for more members.
     pub(super) settled_at: Wall,
-    /// Those that live, by name.
+    /// The live members, ordered by name.
     pub(super) members: Vec<Member>,
-    /// The names of those whose session is over.
+    /// The names of members whose session has ended.
     pub(super) gone: Vec<String>,
-    /// By range.
+    /// Ordered by range.
     pub(super) slots: Vec<Slot>,
 }
 
@@ -142,39 +142,39 @@ impl GroupState {
         Ok(())
     }
 
-    /// The member that depends on `session`.
+    /// The index of the member with `session`.
     pub(super) fn member(&self, session: &str) -> Option<usize> {
         self.members.iter().position(|member| member.row.session == session)
     }
 
-    /// The slots by what is given as a whole: each by itself, or those that are being merged.
-    pub(super) fn wholes(&self) -> Vec<Range<usize>> {
-        let mut wholes: Vec<Range<usize>> = Vec::new();
+    /// The units of assignment, as ranges of positions: single slots, or slots that are being merged.
+    pub(super) fn spans(&self) -> Vec<Range<usize>> {
+        let mut spans: Vec<Range<usize>> = Vec::new();
         for (at, slot) in self.slots.iter().enumerate() {
-            match wholes.last_mut() {
+            match spans.last_mut() {
                 Some(last) if slot.extent.joins => last.end = at + 1,
-                _ => wholes.push(at..at + 1),
+                _ => spans.push(at..at + 1),
             }
         }
-        wholes
+        spans
     }
 
-    /// Who should have each of the wholes, as an index of the members.
-    pub(super) fn plan(&self, group: &str, wholes: &[Range<usize>]) -> Vec<usize> {
+    /// The planned owner of each span, as an index into the members.
+    pub(super) fn plan(&self, group: &str, spans: &[Range<usize>]) -> Vec<usize> {
         let candidate = |member: &Member| Candidate::new(group, &member.name, member.row.capacity);
         let candidates: Vec<Candidate> = self.members.iter().map(candidate).collect();
-        let piece = |whole: &Range<usize>| {
-            let slots = &self.slots[whole.clone()];
+        let piece = |span: &Range<usize>| {
+            let slots = &self.slots[span.clone()];
             let owner = slots.iter().find_map(|slot| slot.owner);
             Piece { slot: slots[0].extent.slot, owner }
         };
-        let pieces: Vec<Piece> = wholes.iter().map(piece).collect();
+        let pieces: Vec<Piece> = spans.iter().map(piece).collect();
         plan(&candidates, &pieces)
     }
 }
 
 impl Groups {
-    /// The group as it is now.
+    /// Reads the current state of the group.
     pub(super) async fn state(
         &self,
         group: &str,

@@ -1,7 +1,7 @@
 //! Status queries of a group: slot owners, the slot of a key, and whether an epoch is still valid.
 
 use super::{
-    COMMIT_WITHIN, GroupError, Groups, Owned, check_name, ranges, state::GroupState, tables::SLOTS,
+    COMMIT_TIMEOUT, GroupError, Groups, Owned, check_name, ranges, state::GroupState, tables::SLOTS,
 };
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{TransactError, Tx};
@@ -9,7 +9,7 @@ use outrigger_keyspace::{TransactError, Tx};
 /// The status of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotStatus {
-    /// The slot; its epoch is its last owner's where it has none.
+    /// The slot; if it has no owner, the epoch is that of its last owner.
     pub slot: Owned,
     /// The member that owns it.
     pub member: Option<String>,
@@ -24,9 +24,9 @@ pub struct MemberStatus {
     pub capacity: u32,
     /// How many slots it owns.
     pub slots: usize,
-    /// Since when it is a member.
+    /// When it joined.
     pub since: Wall,
-    /// When it is taken for dead unless it is heard of.
+    /// When its membership expires unless it is renewed.
     pub expires_at: Wall,
 }
 
@@ -35,9 +35,9 @@ pub struct MemberStatus {
 pub struct GroupStatus {
     /// Grows with every change of ownership.
     pub revision: u64,
-    /// By name.
+    /// Ordered by name.
     pub members: Vec<MemberStatus>,
-    /// By range.
+    /// Ordered by range.
     pub slots: Vec<SlotStatus>,
 }
 
@@ -72,21 +72,21 @@ impl GroupStatus {
 }
 
 impl Groups {
-    /// The group as it is now.
+    /// The current status of the group.
     ///
     /// # Errors
-    /// [`GroupError::Unfounded`] when there is none; when the store cannot be read, or the name is none.
+    /// [`GroupError::NotFound`] if the group does not exist; an invalid name; store errors.
     pub async fn status(&self, group: &str, deadline: Deadline) -> Result<GroupStatus, GroupError> {
         check_name(group)?;
         let state = self.state(group, deadline).await?;
         if state.slots.is_empty() {
-            return Err(GroupError::Unfounded(group.to_owned()));
+            return Err(GroupError::NotFound(group.to_owned()));
         }
         Ok(GroupStatus::of(&state))
     }
 
-    /// The group as soon as something has changed hands since `seen` (a [`GroupStatus::revision`]), or as it stands at
-    /// `until`: how those who are no members follow it.
+    /// Long-polls the status: returns when its [`GroupStatus::revision`] differs from `seen`, or at `until`. For
+    /// observers that are not members.
     ///
     /// # Errors
     /// As [`Groups::status`].
@@ -99,14 +99,14 @@ impl Groups {
         let world = &**self.space.world();
         let mut changes = self.space.watch(SLOTS.range(&(self.store(), group.to_owned())));
         loop {
-            let status = self.status(group, Deadline::after(world, COMMIT_WITHIN)).await?;
+            let status = self.status(group, Deadline::after(world, COMMIT_TIMEOUT)).await?;
             if status.revision != seen || within(world, until, changes.changed()).await.is_err() {
                 return Ok(status);
             }
         }
     }
 
-    /// Whether `slot` is owned in `epoch`, by a live member. To be asked in the transaction that rests on it.
+    /// Whether a live member owns `slot` in `epoch`. Call it in the transaction that depends on the result.
     pub(crate) async fn is_owned<E>(
         &self,
         tx: &Tx,
@@ -116,8 +116,8 @@ impl Groups {
     ) -> Result<bool, TransactError<E>> {
         let key = (self.store(), group.to_owned(), slot);
         let Some((row, value)) = tx.get(&SLOTS, &key).await? else { return Ok(false) };
-        let known = if row.epoch == 0 { value.revision } else { row.epoch };
-        if known != epoch || row.session.is_empty() {
+        let current = if row.epoch == 0 { value.revision } else { row.epoch };
+        if current != epoch || row.session.is_empty() {
             return Ok(false);
         }
         Ok(self.session_ends(tx, &row.session).await?.is_some())

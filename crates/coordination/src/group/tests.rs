@@ -218,7 +218,7 @@ async fn leaving_and_releasing_hand_over_at_once() {
     assert_eq!(f.groups.release("g", &session, &own[..1], f.within(SECOND)).await, Ok(1));
     assert_eq!(
         f.groups.release("g", "no session", &own, f.within(SECOND)).await,
-        Err(GroupError::Over)
+        Err(GroupError::SessionGone)
     );
     assert_eq!(f.groups.leave("g", &session, f.within(SECOND)).await, Ok(true));
     assert_eq!(f.groups.leave("g", &session, f.within(SECOND)).await, Ok(false));
@@ -248,7 +248,7 @@ async fn more_and_fewer_slots_while_members_work() {
     assert_eq!(counts(&workers).iter().sum::<usize>(), 3);
     assert_eq!(status.slots.last().unwrap().slot.hashes.1, u32::MAX);
     let unknown = f.groups.resize("nowhere", 3, f.within(SECOND)).await;
-    assert_eq!(unknown, Err(GroupError::Unfounded("nowhere".to_owned())));
+    assert_eq!(unknown, Err(GroupError::NotFound("nowhere".to_owned())));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,8 @@
 //! A shared snapshot of a group: one read serves all members of this process that reconcile at the same time.
 //!
-//! Every change of a group has all its members look again. Were each to read and to plan for itself, a group of twice as many
-//! members would cost four times as much. So each waits a moment ([`GATHER`]) before it looks, and takes what another one has
-//! read meanwhile.
+//! Every change of a group makes all its members reconcile. If each read and planned for itself, twice as many members
+//! would cost four times as much. So each waits a moment ([`DEBOUNCE`]) before it reads, and reuses a view that another
+//! member has read meanwhile.
 
 use super::{GroupError, Groups, state::GroupState};
 use futures_util::lock::Mutex;
@@ -15,19 +15,19 @@ use std::{
     time::Duration,
 };
 
-/// How long a member waits before it looks: a fleet that moves is many commits, and many that look.
-pub(super) const GATHER: Duration = Duration::from_millis(10);
+/// How long a member waits before it reads: a rebalancing is many commits, and each wakes many members.
+pub(super) const DEBOUNCE: Duration = Duration::from_millis(10);
 
-/// A group as it was read, and what every member of it concludes from that.
+/// A snapshot of a group, and the plan that every member derives from it.
 pub(super) struct GroupView {
     pub(super) state: GroupState,
-    /// The slots by what is given as a whole.
-    pub(super) wholes: Vec<Range<usize>>,
-    /// Who should have each of the wholes, as an index of the members.
+    /// The units of assignment; see [`GroupState::spans`].
+    pub(super) spans: Vec<Range<usize>>,
+    /// The planned owner of each span, as an index into the members.
     pub(super) plan: Vec<usize>,
-    /// When the store was asked.
-    pub(super) asked_at: Mono,
-    /// How many members this process has let in since.
+    /// When the read began.
+    pub(super) sent_at: Mono,
+    /// How many members this process has admitted since.
     pub(super) entered: AtomicUsize,
 }
 
@@ -40,15 +40,15 @@ pub(super) struct LastRead {
     pub(super) reads: AtomicUsize,
 }
 
-/// The groups that are being looked at.
+/// The last reads of the groups that are in use.
 #[derive(Default)]
 pub(super) struct LastReads(SyncMutex<Table>);
 
 #[derive(Default)]
 struct Table {
     by_group: HashMap<String, Weak<LastRead>>,
-    /// With how many entries those are removed that nothing looks at any more.
-    full_at: usize,
+    /// The number of entries at which unused entries are removed.
+    prune_at: usize,
 }
 
 impl LastReads {
@@ -57,9 +57,9 @@ impl LastReads {
         if let Some(known) = table.by_group.get(group).and_then(Weak::upgrade) {
             return known;
         }
-        if table.by_group.len() >= table.full_at {
+        if table.by_group.len() >= table.prune_at {
             table.by_group.retain(|_, read| read.strong_count() > 0);
-            table.full_at = 2 * table.by_group.len() + 16;
+            table.prune_at = 2 * table.by_group.len() + 16;
         }
         let new = Arc::default();
         table.by_group.insert(group.to_owned(), Arc::downgrade(&new));
@@ -68,7 +68,7 @@ impl LastReads {
 }
 
 impl Groups {
-    /// The group as it stood at a moment after `since`.
+    /// A view of the group that was read after `since`.
     pub(super) async fn view(
         &self,
         group: &str,
@@ -79,16 +79,16 @@ impl Groups {
         let Ok(mut last) = within(world, deadline, read.view.lock()).await else {
             return Err(StoreFault::Elapsed.into());
         };
-        if let Some(view) = last.as_ref().filter(|view| view.asked_at > since) {
+        if let Some(view) = last.as_ref().filter(|view| view.sent_at > since) {
             return Ok(Arc::clone(view));
         }
         #[cfg(test)]
         read.reads.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
-        let asked_at = world.mono();
+        let sent_at = world.mono();
         let state = Box::pin(self.state(group, deadline)).await?;
-        let wholes = state.wholes();
-        let plan = state.plan(group, &wholes);
-        let view = GroupView { state, wholes, plan, asked_at, entered: AtomicUsize::default() };
+        let spans = state.spans();
+        let plan = state.plan(group, &spans);
+        let view = GroupView { state, spans, plan, sent_at, entered: AtomicUsize::default() };
         Ok(Arc::clone(last.insert(Arc::new(view))))
     }
 }

@@ -27,7 +27,7 @@ impl<T: Into<StoreFault>> From<T> for LedgerError {
     }
 }
 
-/// One node's wish for a share.
+/// One node's request for a share.
 #[derive(Clone, Debug)]
 pub(super) struct ShareRequest {
     pub(super) name: LimitName,
@@ -47,14 +47,14 @@ impl Ledgers {
         Self { space }
     }
 
-    /// Renews all shares at once, and answers what is granted, in the same order.
+    /// Renews all shares in one transaction. Returns the grants, in the same order.
     pub(super) async fn renew(
         &self,
         requests: &[ShareRequest],
         deadline: Deadline,
     ) -> Result<Vec<Grant>, LedgerError> {
         let body = async |tx: Tx| {
-            // Calls are waiting for this, whatever else the store has no room for; and it is small.
+            // Allowed even in a full store: the write is small, and calls are waiting for it.
             tx.making_room();
             let mut grants = Vec::with_capacity(requests.len());
             for request in requests {
@@ -69,7 +69,7 @@ impl Ledgers {
         Ok(done.map_err(TransactError::into_error)?.0)
     }
 
-    /// Gives shares back.
+    /// Releases shares.
     pub(super) async fn release(
         &self,
         shares: &[(LimitName, u64)],

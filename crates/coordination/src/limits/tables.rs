@@ -2,7 +2,7 @@
 //!
 //! | number | key | value |
 //! |---|---|---|
-//! | `0x0320` | namespace, limit | [`LedgerRow`]: who holds which share of it |
+//! | `0x0320` | namespace, limit | [`LedgerRow`]: the share of each holder |
 //!
 //! A row expires a while after its last lease, so a limit that is not used any more leaves nothing behind.
 
@@ -23,7 +23,7 @@ mod tests {
     use super::LEDGERS;
 
     #[test]
-    fn keys_are_where_they_always_were() {
+    fn key_encoding_is_stable() {
         let key = LEDGERS.key(&("prod".to_owned(), "partner".to_owned()));
         assert_eq!(&key[..2], [3, 0x20]);
         assert_eq!(LEDGERS.decode_key(&key).unwrap().1, "partner");

@@ -3,7 +3,7 @@
 use super::{
     Held, LockError, LockRequest, Locks, Mode, WAIT_MAX, WAITING_MAX,
     state::{HolderEntry, LockState, Refused},
-    tables::{AT_ONCE, OWNER_WAITS, OwnedRow, WAITERS, WAITS, WaiterRow},
+    tables::{AT_ONCE, IndexRow, OWNER_WAITS, WAITERS, WAITS, WaiterRow},
     upgrade,
 };
 use outrigger_kernel::{Deadline, Wall};
@@ -13,12 +13,12 @@ use std::{
     time::Duration,
 };
 
-/// How long leaving the queue may take; the entry expires by itself.
-const LEAVE_WITHIN: Duration = Duration::from_secs(5);
-/// How long a commit may be under way whose sender has gone.
-const UNDER_WAY: Duration = Duration::from_secs(1);
+/// Timeout of leaving the queue; after it, the entry is left to expire.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a commit may still be in flight after its caller was cancelled.
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(1);
 
-/// What a request for a lock came to.
+/// The outcome of one attempt to acquire a lock.
 enum Outcome {
     Granted {
         expires_at: Wall,
@@ -30,14 +30,14 @@ enum Outcome {
         depth: u32,
     },
     Unavailable,
-    /// At the end of the queue, or before all others, with a stamp of its own.
+    /// Queued at the end; or, for an upgrade, at the front with the stamp `ahead`.
     Queued {
         ahead: Option<Stamp>,
     },
 }
 
 impl Locks {
-    /// Acquires the lock if it is free and its queue is empty. `None` when it is not to be had now. Dropping the future releases
+    /// Acquires the lock if it is free and its queue is empty; otherwise returns `None`. Dropping the future releases
     /// the lock if it was granted a moment before.
     ///
     /// # Errors
@@ -49,21 +49,21 @@ impl Locks {
     ) -> Result<Option<Held>, LockError> {
         request.check()?;
         let pending = PendingRequest::new(self, request);
-        let answer = self.submit(request, &pending, None, deadline).await;
-        pending.answered(answer)
+        let result = self.submit(request, &pending, None, deadline).await;
+        pending.finish(result)
     }
 
     /// Acquires the lock, waiting in its queue until `deadline`. Dropping the future leaves the queue, and releases the lock
     /// if it was granted a moment before.
     ///
     /// # Errors
-    /// [`LockError::TimedOut`] when it was not to be had, [`LockError::Deadlock`] when it never would be.
+    /// [`LockError::TimedOut`] if it was not granted by `deadline`, [`LockError::Deadlock`] if it never would be.
     pub async fn acquire(
         &self,
         request: &LockRequest,
         deadline: Deadline,
     ) -> Result<Held, LockError> {
-        // Without an entry in the queue first: most locks are free.
+        // Try without a queue entry first: most locks are free.
         if let Some(held) = self.try_acquire(request, deadline).await? {
             return Ok(held);
         }
@@ -94,7 +94,7 @@ impl Locks {
         Ok(outcome.held(revision))
     }
 
-    /// Acquires the lock if it is to be had; else enters the queue, if there is a time until when.
+    /// Grants the lock if it is available; else, if `until` is given, adds a queue entry that expires then.
     async fn try_grant(
         &self,
         tx: &Tx,
@@ -106,33 +106,34 @@ impl Locks {
         if let Some(outcome) = reenter(&mut state, request) {
             return Ok(outcome);
         }
-        let wanted = request.waiter(grant);
-        let Some(ends) = state.ends(&wanted).await? else {
+        let waiter = request.waiter(grant);
+        let Some(ends) = state.ends(&waiter).await? else {
             return Err(TransactError::Refused(LockError::SessionGone));
         };
         let upgrades =
-            request.reentrant && request.mode == Mode::Exclusive && state.is_shared_by(&wanted);
-        if upgrades && let Some(shared) = state.left_to(&wanted) {
+            request.reentrant && request.mode == Mode::Exclusive && state.is_shared_by(&waiter);
+        if upgrades && let Some(shared) = state.sole_holder(&waiter) {
             state.remove_ended();
-            let (expires_at, depth) = state.upgrade(shared, &wanted, ends);
+            let (expires_at, depth) = state.upgrade(shared, &waiter, ends);
             return Ok(Outcome::Granted { expires_at, depth });
         }
         if state.is_free_for(request.mode) {
             if !state.has_waiters().await? {
                 state.remove_ended();
                 let slot = if request.mode == Mode::Exclusive { AT_ONCE } else { grant };
-                state.grant(&wanted, ends, slot);
+                state.grant(&waiter, ends, slot);
                 return Ok(Outcome::Granted { expires_at: ends, depth: 1 });
             }
-            // Free, and a queue: no process was there to see the last lifetime end.
+            // The lock is free but has waiters: no process has noticed that the last holder expired.
             state.grant_next().await?;
         } else {
-            // What is written from here on is an entry in the queue, and a machine that loses that has lost its waiting process too.
+            // From here on only a queue entry is written, and a machine crash that loses it ends the waiting process
+            // too.
             tx.relaxed();
         }
         let Some(until) = until else {
-            // Free for sharing, but for the number of those that share it.
-            let full = request.mode == Mode::Shared && state.is_full_of_sharers();
+            // The lock would be available for sharing, but has the maximum number of holders.
+            let full = request.mode == Mode::Shared && state.has_max_shared_holders();
             let refused = || TransactError::Refused(LockError::TooManySharing);
             return if full { Err(refused()) } else { Ok(Outcome::Unavailable) };
         };
@@ -146,25 +147,25 @@ impl Locks {
                 tx.put(
                     &WAITERS,
                     &(store.clone(), resource.clone(), WAITS, stamp),
-                    &wanted,
+                    &waiter,
                     Some(until),
                 );
             }
             None => tx.write(Write::PutStamped {
                 prefix: WAITERS.start_with(&(store.clone(), resource.clone(), WAITS)),
                 suffix: bytes::Bytes::new(),
-                value: wanted.encode_record(),
+                value: waiter.encode_record(),
                 expires_at: Some(until),
             }),
         }
         let key = (store, request.owner.clone(), resource, grant);
-        tx.put(&OWNER_WAITS, &key, &OwnedRow { session: wanted.session }, Some(until));
+        tx.put(&OWNER_WAITS, &key, &IndexRow { session: waiter.session }, Some(until));
         Ok(Outcome::Queued { ahead })
     }
 }
 
 impl LockRequest {
-    /// Its entry in the queue.
+    /// The request's queue entry.
     pub(super) fn waiter(&self, grant: u64) -> WaiterRow {
         WaiterRow {
             owner: self.owner.clone(),
@@ -176,13 +177,13 @@ impl LockRequest {
     }
 }
 
-/// An owner that holds the lock acquires it once more, if the request is reentrant.
+/// Lets a holder acquire the lock once more, if the request is reentrant.
 fn reenter(state: &mut LockState<'_>, request: &LockRequest) -> Option<Outcome> {
     if !request.reentrant {
         return None;
     }
     let fits = |holder: &&HolderEntry| {
-        let held = Mode::of_number(holder.row.mode);
+        let held = Mode::from_number(holder.row.mode);
         holder.row.owner == request.owner
             && (held == request.mode || held == Mode::Exclusive)
             && holder.row.session == request.session.as_deref().unwrap_or_default()
@@ -190,7 +191,7 @@ fn reenter(state: &mut LockState<'_>, request: &LockRequest) -> Option<Outcome> 
     let mut holder = state.holders.iter().find(fits)?.clone();
     holder.row.depth = holder.row.depth.saturating_add(1);
     holder.row.token = holder.token;
-    // Never shorter than it was: the first request counts on that.
+    // Never shorten the lifetime: the first request relies on it.
     if request.session.is_none() {
         holder.expires_at = holder.expires_at.max(state.now.plus(request.ttl));
     }
@@ -221,18 +222,18 @@ impl Held {
     }
 }
 
-/// A request that has no answer yet, perhaps with an entry in the queue. Dropped without an answer, it is undone: its entry is
-/// removed, and the lock released.
+/// Guards a request that has no result yet, and may have a queue entry. If it is dropped without a result, the request
+/// is undone: its entry is removed, and the lock released.
 pub(super) struct PendingRequest {
     locks: Locks,
     request: LockRequest,
     grant: u64,
     stamp: OnceLock<Stamp>,
     in_queue: bool,
-    ended: bool,
+    disarmed: bool,
 }
 
-/// What has become of a request that was in the queue.
+/// The state of a request that was queued.
 pub(super) enum RequestState {
     Holding(Held),
     Waiting,
@@ -241,13 +242,13 @@ pub(super) enum RequestState {
 }
 
 impl PendingRequest {
-    /// One that does not wait.
+    /// Guards a request that does not wait.
     pub(super) fn new(locks: &Locks, request: &LockRequest) -> Self {
-        let (locks, request, grant) = (locks.clone(), request.clone(), locks.grant());
-        Self { locks, request, grant, stamp: OnceLock::new(), in_queue: false, ended: false }
+        let (locks, request, grant) = (locks.clone(), request.clone(), locks.new_request_id());
+        Self { locks, request, grant, stamp: OnceLock::new(), in_queue: false, disarmed: false }
     }
 
-    /// One that does.
+    /// Guards a request that waits, and registers it with the lock's queue task.
     pub(super) fn in_queue(locks: &Locks, request: &LockRequest) -> Result<Self, LockError> {
         locks.queue.enter(locks, &request.resource)?;
         let mut pending = Self::new(locks, request);
@@ -255,39 +256,39 @@ impl PendingRequest {
         Ok(pending)
     }
 
-    /// The number of this request.
+    /// The random id of this request.
     pub(super) fn grant(&self) -> u64 {
         self.grant
     }
 
-    /// It is in the queue, at `stamp`.
+    /// Records that the request was queued at `stamp`.
     pub(super) fn queued(&self, stamp: Stamp) {
         // Only ever set by the one commit that writes the entry.
         let _first = self.stamp.set(stamp);
     }
 
-    /// Where it is in the queue, once that is known.
+    /// Its position in the queue, once that is known.
     pub(super) fn stamp(&self) -> Option<Stamp> {
         self.stamp.get().copied()
     }
 
-    /// There is an answer, and unless it is uncertain, nothing to be undone.
-    pub(super) fn answered<T>(self, answer: Result<T, LockError>) -> Result<T, LockError> {
-        if !matches!(&answer, Err(error) if error.is_uncertain()) {
-            self.end();
+    /// Passes `result` through, and disarms the guard unless the outcome is uncertain.
+    pub(super) fn finish<T>(self, result: Result<T, LockError>) -> Result<T, LockError> {
+        if !matches!(&result, Err(error) if error.is_uncertain()) {
+            self.disarm();
         }
-        answer
+        result
     }
 
-    /// Nothing of it is left in the store that is not wanted.
-    pub(super) fn end(mut self) {
-        self.ended = true;
+    /// Disarms the guard: nothing has to be undone.
+    pub(super) fn disarm(mut self) {
+        self.disarmed = true;
     }
 
-    /// Leaves the queue. Answers the lock if that was granted meanwhile.
+    /// Leaves the queue. Returns the lock if it was granted meanwhile.
     pub(super) async fn leave(mut self) -> Result<Option<Held>, LockError> {
         let left = leave(&self.locks, &self.request, self.grant, self.stamp(), false).await;
-        self.ended = left.is_ok();
+        self.disarmed = left.is_ok();
         left
     }
 }
@@ -297,10 +298,10 @@ impl Drop for PendingRequest {
         if self.in_queue {
             self.locks.queue.leave(&self.request.resource);
         }
-        if self.ended {
+        if self.disarmed {
             return;
         }
-        // The caller has hung up; the entry would hold up those behind until it expires.
+        // The caller was cancelled; the entry would block later waiters until it expires.
         let (locks, request) = (self.locks.clone(), self.request.clone());
         let (grant, stamp) = (self.grant, self.stamp());
         let world = Arc::clone(self.locks.space.world());
@@ -314,53 +315,55 @@ impl Drop for PendingRequest {
     }
 }
 
-/// Removes a request from the queue. If the lock was granted to it already, that is answered, or with `and_lock` undone.
+/// Removes a request from the queue. If it was granted the lock already, returns the lock, or with `release_lock`
+/// releases it.
 async fn leave(
     locks: &Locks,
     request: &LockRequest,
     grant: u64,
     stamp: Option<Stamp>,
-    and_lock: bool,
+    release_lock: bool,
 ) -> Result<Option<Held>, LockError> {
     let world = &**locks.space.world();
-    let left = async || {
-        let deadline = Deadline::after(world, LEAVE_WITHIN);
-        let body = async |tx: Tx| withdraw(locks, &tx, request, grant, stamp, and_lock).await;
+    let try_leave = async || {
+        let deadline = Deadline::after(world, LEAVE_TIMEOUT);
+        let body = async |tx: Tx| withdraw(locks, &tx, request, grant, stamp, release_lock).await;
         Ok::<_, LockError>(locks.transact(deadline, body).await?.0)
     };
-    let mut before = left().await?;
+    let mut before = try_leave().await?;
     if stamp.is_none() && matches!(before, RequestState::Gone) {
-        // The caller went away before it heard that it is in the queue. The commit may still be under way.
-        world.sleep(UNDER_WAY).await;
-        before = left().await?;
+        // The caller was cancelled before its commit returned, so the commit may still be in flight.
+        world.sleep(IN_FLIGHT_MAX).await;
+        before = try_leave().await?;
     }
     match before {
         RequestState::Holding(held) => Ok(Some(held)),
         RequestState::Gone => Ok(None),
         RequestState::Waiting => {
-            // Those behind may have waited for this one only. After the commit, since a transaction does not see its own writes.
+            // Later waiters may have been blocked only by this one. A separate transaction, since a transaction does
+            // not see its own writes.
             locks.grant_next(&request.resource).await?;
             Ok(None)
         }
     }
 }
 
-/// Removes the entry of a request. Answers what the request was until then.
+/// Removes the queue entry of a request. Returns the request's previous state.
 async fn withdraw(
     locks: &Locks,
     tx: &Tx,
     request: &LockRequest,
     grant: u64,
     stamp: Option<Stamp>,
-    and_lock: bool,
+    release_lock: bool,
 ) -> Result<RequestState, Refused> {
     tx.making_room();
     let mut state = LockState::read(locks, tx, &request.resource).await?;
     if let Some(holder) = state.holders.iter().find(|holder| holder.row.grant == grant).cloned() {
-        if !and_lock {
+        if !release_lock {
             return Ok(RequestState::Holding(Held::of(&holder)));
         }
-        // What the owner had before this request stays its own.
+        // Release once only: earlier reentrant holds of the owner stay.
         state.release(holder).await?;
         return Ok(RequestState::Gone);
     }

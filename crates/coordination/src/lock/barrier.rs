@@ -1,40 +1,42 @@
-//! Barriers: so many parties wait for each other, and go on together.
+//! Barriers: a fixed number of parties wait for each other, and continue together.
 //!
 //! ```text
 //!   arrive --fewer than n--> WAITING --(the n-th arrives: one commit for all)--> PASSED
-//!                               +--(deadline, hang-up)--> gone, and not counted
+//!                               +--(deadline, cancelled)--> gone, and not counted
 //! ```
 //!
-//! A barrier has a queue like that of a lock, but one that is served as a whole: the commit of the n-th party takes the n - 1 before it
-//! out of it and tells each that it may go on. The next to arrive is the first of the next generation, so a barrier can be used
-//! again at once. The generation is the revision of that commit: the same for all who pass together, and greater than that of all
-//! before.
+//! A barrier has a queue like that of a lock, but it is served as a whole: the commit of the n-th party removes the n -
+//! 1 earlier parties from the queue and marks each as passed. The next party to arrive begins the next generation, so a
+//! barrier can be reused at once. The generation is the revision of that commit: the same for all parties that pass
+//! together, and greater than all earlier ones.
 
 use super::{
-    COMMIT_WITHIN, LockError, Locks, PARTIES_MAX, WAIT_MAX, check_names,
+    COMMIT_TIMEOUT, LockError, Locks, PARTIES_MAX, WAIT_MAX, check_names,
     tables::{ARRIVALS, ArrivalRow, PASSED, PassedRow},
-    wait::{RENEWED_EVERY, RETRY_AFTER},
+    wait::{RENEW_INTERVAL, RETRY_AFTER},
 };
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Direction, Record, Stamp, TransactError, Tx, Write};
 use std::{sync::Arc, time::Duration};
 
-/// How long those who waited can read that they may go on. They do so at once, unless they are asleep.
-const PASSED_FOR: Duration = Duration::from_secs(5 * 60);
+/// How long the row is kept that tells a waiting party that it has passed. It is read at once, unless the process is
+/// paused.
+const PASSED_TTL: Duration = Duration::from_secs(5 * 60);
 
 /// The result of passing a barrier: all parties have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passed {
-    /// The same for all who go on together, and greater than that of all who did before.
+    /// The same for all parties that pass together, and greater than that of all earlier ones.
     pub generation: u64,
-    /// Its position in the order of arrival, from 0: exactly one of them is the first, for work that one has to do for all.
+    /// The party's position in the order of arrival, from 0. Exactly one party is the first, for work that is done once
+    /// for all.
     pub place: u32,
 }
 
 /// The status of a barrier.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BarrierStatus {
-    /// For how many it is; 0 while none waits.
+    /// The number of parties; 0 while none waits.
     pub parties: u32,
     /// The parties that wait, in the order of arrival.
     pub arrived: Vec<String>,
@@ -42,21 +44,21 @@ pub struct BarrierStatus {
 
 type Refused = TransactError<LockError>;
 
-/// One arrival of a party. Dropped before it may go on, it is not counted any more.
+/// Guards the arrival of a party: if it is dropped before the barrier opens, the arrival is withdrawn.
 struct Arrival {
     locks: Locks,
     barrier: String,
-    name: u64,
+    id: u64,
     ended: bool,
 }
 
 impl Locks {
-    /// Waits until `parties` have arrived at `barrier`, this one called `party`. Dropping the future takes it away from there. A
-    /// party that arrives again (it was started anew, say) takes the place of its earlier self.
+    /// Arrives at `barrier` as `party`, and waits until `parties` have arrived. Dropping the future withdraws the
+    /// arrival. A party that arrives again (after a restart, say) replaces its earlier arrival.
     ///
     /// # Errors
-    /// [`LockError::TimedOut`] when not all came in time; this one is not counted then. [`LockError::Parties`] when others wait
-    /// there for another number of parties.
+    /// [`LockError::TimedOut`] if not all parties arrived in time; the arrival is withdrawn then.
+    /// [`LockError::Parties`] if the waiting parties expect another number.
     pub async fn arrive(
         &self,
         barrier: &str,
@@ -70,17 +72,13 @@ impl Locks {
         }
         let world = self.space.world();
         let deadline = deadline.earliest(Deadline::after(&**world, WAIT_MAX));
-        let arrival = self.grant();
+        let arrival = self.new_request_id();
         let mut passed =
             self.space.watch(PASSED.range(&(self.store(), barrier.to_owned(), arrival)));
         let until = self.entry_expiry(deadline);
         let row = ArrivalRow { party: party.to_owned(), parties, arrival };
-        let mut guard = Arrival {
-            locks: self.clone(),
-            barrier: barrier.to_owned(),
-            name: arrival,
-            ended: false,
-        };
+        let mut guard =
+            Arrival { locks: self.clone(), barrier: barrier.to_owned(), id: arrival, ended: false };
         let body = async |tx: Tx| self.arrive_once(&tx, barrier, &row, until).await;
         let stamp = match self.transact(deadline, body).await {
             Ok((Some(place), generation)) => {
@@ -93,33 +91,33 @@ impl Locks {
                 return Err(error);
             }
         };
-        let mut pause = RENEWED_EVERY;
+        let mut pause = RENEW_INTERVAL;
         loop {
             let until = deadline.earliest(Deadline::after(&**world, pause));
             let waited = within(&**world, until, passed.changed()).await;
             if waited.is_ok() || deadline.expired(world.mono()) {
                 break;
             }
-            pause = match self.stay(barrier, stamp, &row, deadline).await {
-                Ok(true) => RENEWED_EVERY,
+            pause = match self.renew_arrival(barrier, stamp, &row, deadline).await {
+                Ok(true) => RENEW_INTERVAL,
                 Ok(false) => break,
                 Err(error) if error.is_passing() => RETRY_AFTER,
                 Err(error) => return Err(error),
             };
         }
-        // Opened at the very last moment: better late than one too few. Otherwise it leaves by the same commit.
+        // The barrier may have opened at the last moment; if not, the same commit withdraws the arrival.
         let outcome = guard.leave().await;
         guard.ended = outcome.is_ok();
         outcome?.ok_or(LockError::TimedOut)
     }
 
-    /// A barrier as it is now.
+    /// The current status of a barrier.
     ///
     /// # Errors
-    /// When the store cannot be read, or the name is none.
+    /// When the store cannot be read, or the name is invalid.
     pub async fn barrier(&self, barrier: &str) -> Result<BarrierStatus, LockError> {
         check_names(barrier, "-")?;
-        let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
+        let deadline = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
         let body = async |tx: Tx| self.arrivals(&tx, barrier).await;
         let arrivals = self.transact(deadline, body).await?.0;
         let parties = arrivals.first().map_or(0, |(_, row)| row.parties);
@@ -149,9 +147,9 @@ impl Locks {
         }
     }
 
-    /// Has an arrival count for a while longer. `false` when it does not count: the barrier has opened, the party has arrived
-    /// again, or the store was silent for longer than an arrival lasts.
-    async fn stay(
+    /// Extends the lifetime of an arrival. Returns false if it is gone: the barrier has opened, the party has arrived
+    /// again, or the arrival expired while the store was unavailable.
+    async fn renew_arrival(
         &self,
         barrier: &str,
         stamp: Stamp,
@@ -161,8 +159,8 @@ impl Locks {
         let key = (self.store(), barrier.to_owned(), stamp);
         let until = self.entry_expiry(deadline);
         let body = async |tx: Tx| {
-            let lasts = tx.get(&ARRIVALS, &key).await?.and_then(|(_, value)| value.expires_at);
-            let counts = lasts.is_some_and(|at| at > self.space.now());
+            let expires_at = tx.get(&ARRIVALS, &key).await?.and_then(|(_, value)| value.expires_at);
+            let counts = expires_at.is_some_and(|at| at > self.space.now());
             if counts {
                 tx.making_room();
                 tx.put(&ARRIVALS, &key, row, Some(until));
@@ -172,7 +170,7 @@ impl Locks {
         Ok(self.relaxed().transact(deadline, body).await?.0)
     }
 
-    /// Opens the barrier if `row` is the last one missing, and answers as which it came; else has it wait.
+    /// Opens the barrier if `row` is the last party, and returns its position; else queues it.
     async fn arrive_once(
         &self,
         tx: &Tx,
@@ -183,11 +181,11 @@ impl Locks {
         let key = |stamp: Stamp| (self.store(), barrier.to_owned(), stamp);
         let mut others = self.arrivals(tx, barrier).await?;
         others.retain(|(stamp, other)| {
-            let earlier_self = other.party == row.party;
-            if earlier_self {
+            let is_same_party = other.party == row.party;
+            if is_same_party {
                 tx.delete(&ARRIVALS, &key(*stamp));
             }
-            !earlier_self
+            !is_same_party
         });
         if others.iter().any(|(_, other)| other.parties != row.parties) {
             return Err(TransactError::Refused(LockError::Parties(row.parties)));
@@ -202,7 +200,7 @@ impl Locks {
             });
             return Ok(None);
         }
-        let read_until = self.space.now().plus(PASSED_FOR);
+        let read_until = self.space.now().plus(PASSED_TTL);
         for (place, (stamp, other)) in (0..).zip(others) {
             tx.delete(&ARRIVALS, &key(stamp));
             let key = (self.store(), barrier.to_owned(), other.arrival);
@@ -213,17 +211,17 @@ impl Locks {
 }
 
 impl Arrival {
-    /// Goes on if the barrier has opened; else is not counted any more.
+    /// Returns the result if the barrier has opened; else withdraws the arrival.
     async fn leave(&self) -> Result<Option<Passed>, LockError> {
-        let deadline = Deadline::after(&**self.locks.space.world(), COMMIT_WITHIN);
+        let deadline = Deadline::after(&**self.locks.space.world(), COMMIT_TIMEOUT);
         let body = async |tx: Tx| {
             tx.making_room();
-            let key = (self.locks.store(), self.barrier.clone(), self.name);
+            let key = (self.locks.store(), self.barrier.clone(), self.id);
             if let Some((row, value)) = tx.get(&PASSED, &key).await? {
                 return Ok(Some(Passed { generation: value.revision, place: row.place }));
             }
             for (stamp, row) in self.locks.arrivals(&tx, &self.barrier).await? {
-                if row.arrival == self.name {
+                if row.arrival == self.id {
                     tx.delete(&ARRIVALS, &(key.0.clone(), key.1.clone(), stamp));
                 }
             }
@@ -241,7 +239,7 @@ impl Drop for Arrival {
         let gone = Self {
             locks: self.locks.clone(),
             barrier: std::mem::take(&mut self.barrier),
-            name: self.name,
+            id: self.id,
             ended: true,
         };
         let world = Arc::clone(self.locks.space.world());

@@ -9,18 +9,18 @@ use super::{
 use outrigger_keyspace::{Direction, Tx};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Most locks that are looked through. A longer cycle ends by lifetimes.
+/// Most locks that are searched. A longer cycle is not detected, and ends when a lifetime does.
 const LOCKS_MAX: usize = 64;
-/// Most owners that are asked what they wait for.
+/// Most owners that are searched.
 const OWNERS_MAX: usize = 256;
-/// Most locks of which it is seen that an owner waits for them.
-const WANTED_MAX: usize = 256;
+/// Most awaited locks that are read for one owner.
+const AWAITED_MAX: usize = 256;
 
 impl LockState<'_> {
-    /// The cycle from `owner` back to it, if the holders of this lock wait (directly or through others) for what `owner` holds.
-    /// One such holder is enough, since all must release it; but of a semaphore's holders, one that does not is.
+    /// The cycle from `owner` back to it, if the holders of this lock wait (directly or through others) for a lock that
+    /// `owner` holds. One such holder is a deadlock, since all must release; for a semaphore, all holders must be such.
     ///
-    /// An owner that waits for a lock of its own is no cycle: it may be many at once.
+    /// An owner that waits for a lock that it holds itself is not a cycle: it may stand for several concurrent tasks.
     pub(super) async fn deadlock(
         &self,
         owner: &str,
@@ -28,11 +28,11 @@ impl LockState<'_> {
     ) -> Result<Option<Vec<String>>, Refused> {
         let holders = owners_of(&self.holders);
         if !matches!(mode, Mode::Permit { .. }) {
-            return self.way_back(owner, holders).await;
+            return self.find_cycle(owner, holders).await;
         }
         let mut found = None;
         for holder in holders {
-            match self.way_back(owner, vec![holder]).await? {
+            match self.find_cycle(owner, vec![holder]).await? {
                 Some(steps) => found = found.or(Some(steps)),
                 None => return Ok(None),
             }
@@ -40,13 +40,13 @@ impl LockState<'_> {
         Ok(found)
     }
 
-    /// The way by which one of `holders` waits for a lock that `owner` holds: lock by lock, up to a bound.
-    async fn way_back(
+    /// The path by which one of `holders` waits for a lock that `owner` holds: a bounded breadth-first search.
+    async fn find_cycle(
         &self,
         owner: &str,
         holders: Vec<String>,
     ) -> Result<Option<Vec<String>>, Refused> {
-        // By which owner a lock is waited for, and through which lock an owner was found.
+        // Parent links of the search: the owner that waits for each lock, and the lock at which each owner was found.
         let mut waited_for_by: BTreeMap<String, String> = BTreeMap::new();
         let mut found_at: BTreeMap<String, String> = BTreeMap::new();
         let mut next = VecDeque::from([(self.resource.to_owned(), holders)]);
@@ -57,8 +57,8 @@ impl LockState<'_> {
                     continue;
                 }
                 found_at.insert(other.clone(), resource.clone());
-                for wanted in self.locks.wanted_by(self.tx, &other).await? {
-                    // Two that share this lock may each want more of it.
+                for wanted in self.locks.awaited_by(self.tx, &other).await? {
+                    // Two shared holders of this lock may both wait to upgrade.
                     let is_this = wanted == self.resource;
                     let is_known = waited_for_by.contains_key(&wanted);
                     if !is_this && (is_known || waited_for_by.len() >= LOCKS_MAX) {
@@ -86,7 +86,7 @@ impl LockState<'_> {
         Ok(None)
     }
 
-    /// A cycle in words, from this lock to `last`, which waits for `wanted`.
+    /// Describes a cycle, from this lock to `last`, which waits for `wanted`.
     fn steps(
         &self,
         last: &str,
@@ -112,10 +112,10 @@ fn owners_of(holders: &[HolderEntry]) -> Vec<String> {
 
 impl Locks {
     /// The resources that `owner` waits for; no more than the first 256.
-    async fn wanted_by(&self, tx: &Tx, owner: &str) -> Result<BTreeSet<String>, Refused> {
+    async fn awaited_by(&self, tx: &Tx, owner: &str) -> Result<BTreeSet<String>, Refused> {
         let now = self.space.now();
         let range = OWNER_WAITS.range(&(self.store(), owner.to_owned()));
-        let page = tx.scan(&range, WANTED_MAX, Direction::Forward).await?;
+        let page = tx.scan(&range, AWAITED_MAX, Direction::Forward).await?;
         let mut wanted = BTreeSet::new();
         for entry in page.entries {
             if entry.value.expires_at.is_none_or(|at| at <= now) {

@@ -1,7 +1,7 @@
 //! Locks in external systems, such as Redis: the trait that connectors implement, and its adapter.
 //!
-//! They are plain locks with a lifetime. What more our own can do (sharing, queues, sessions, fencing tokens) is refused, see
-//! [`LockError::Elsewhere`]. Waiting for one means to try again and again, in no order.
+//! External locks are exclusive locks with a lifetime. The other features of embedded locks (sharing, queues, sessions,
+//! fencing tokens) are rejected with [`LockError::Unsupported`]. Waiting is polling, with no fairness.
 
 use super::{Held, LockError, LockRequest, Mode, Released, check_names, check_ttl};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
@@ -9,16 +9,16 @@ use outrigger_keyspace::StoreFault;
 use outrigger_resilience::Backoff;
 use std::{sync::Arc, time::Duration};
 
-/// Pauses between two tries of a request that waits.
-const AGAIN: Backoff =
+/// The backoff between the attempts of a waiting request.
+const POLL_BACKOFF: Backoff =
     Backoff::EqualJitter { base: Duration::from_millis(20), max: Duration::from_millis(500) };
 
-/// The locks that another system keeps.
+/// An external lock store.
 pub trait ExternalLocks: Send + Sync + 'static {
-    /// Locks `resource` for `owner` alone and for `ttl`, if it is free; whether it was.
+    /// Locks `resource` exclusively for `owner` and for `ttl`, if it is free. Returns whether it was acquired.
     ///
     /// # Errors
-    /// When the system did not do it.
+    /// When the external system fails.
     fn try_acquire<'a>(
         &'a self,
         resource: &'a str,
@@ -26,10 +26,10 @@ pub trait ExternalLocks: Send + Sync + 'static {
         ttl: Duration,
     ) -> BoxFuture<'a, Result<bool, LockError>>;
 
-    /// Gives the lock that `owner` holds another `ttl` from now on; whether it holds it.
+    /// Extends the lock of `owner` to `ttl` from now. Returns whether `owner` holds it.
     ///
     /// # Errors
-    /// When the system did not do it.
+    /// When the external system fails.
     fn renew<'a>(
         &'a self,
         resource: &'a str,
@@ -40,14 +40,14 @@ pub trait ExternalLocks: Send + Sync + 'static {
     /// Releases the lock, if `owner` holds it.
     ///
     /// # Errors
-    /// When the system did not do it.
+    /// When the external system fails.
     fn release<'a>(
         &'a self,
         resource: &'a str,
         owner: &'a str,
     ) -> BoxFuture<'a, Result<Released, LockError>>;
 
-    /// What it can do, such as `RENEW`.
+    /// Its capabilities, such as `RENEW`.
     fn capabilities(&self) -> &'static [&'static str];
 }
 
@@ -72,14 +72,15 @@ impl<'a> Adapter<'a> {
         request.check()?;
         match (&request.session, request.mode, request.reentrant) {
             (None, Mode::Exclusive, false) => {}
-            (Some(_), ..) => return Err(LockError::Elsewhere("sessions")),
-            (_, Mode::Shared, _) => return Err(LockError::Elsewhere("shared locks")),
-            (_, Mode::Permit { .. }, _) => return Err(LockError::Elsewhere("semaphores")),
-            (.., true) => return Err(LockError::Elsewhere("reentrant locks")),
+            (Some(_), ..) => return Err(LockError::Unsupported("sessions")),
+            (_, Mode::Shared, _) => return Err(LockError::Unsupported("shared locks")),
+            (_, Mode::Permit { .. }, _) => return Err(LockError::Unsupported("semaphores")),
+            (.., true) => return Err(LockError::Unsupported("reentrant locks")),
         }
         let LockRequest { resource, owner, ttl, .. } = request;
         let held = held_until(world, *ttl);
-        let taken = in_time(world, deadline, locks.try_acquire(resource, owner, *ttl)).await?;
+        let taken =
+            with_deadline(world, deadline, locks.try_acquire(resource, owner, *ttl)).await?;
         Ok(taken.then_some(held))
     }
 
@@ -99,7 +100,7 @@ impl<'a> Adapter<'a> {
             if left.is_zero() {
                 return Err(LockError::TimedOut);
             }
-            world.sleep(AGAIN.delay(tries, world.random()).min(left)).await;
+            world.sleep(POLL_BACKOFF.delay(tries, world.random()).min(left)).await;
         }
     }
 
@@ -114,9 +115,9 @@ impl<'a> Adapter<'a> {
         let Self { locks, world } = *self;
         check_names(resource, owner)?;
         check_ttl(ttl)?;
-        no_token(token)?;
+        reject_token(token)?;
         let held = held_until(world, ttl);
-        let renewed = in_time(world, deadline, locks.renew(resource, owner, ttl)).await?;
+        let renewed = with_deadline(world, deadline, locks.renew(resource, owner, ttl)).await?;
         Ok(renewed.then_some(held))
     }
 
@@ -128,21 +129,21 @@ impl<'a> Adapter<'a> {
         deadline: Deadline,
     ) -> Result<Released, LockError> {
         check_names(resource, owner)?;
-        no_token(token)?;
-        in_time(self.world, deadline, self.locks.release(resource, owner)).await
+        reject_token(token)?;
+        with_deadline(self.world, deadline, self.locks.release(resource, owner)).await
     }
 }
 
-/// Counted from before the system was asked, so that no holder goes on past the end.
+/// The expiry is counted from before the request is sent, so that no holder continues past the real expiry.
 fn held_until(world: &dyn World, ttl: Duration) -> Held {
     Held { token: 0, expires_at: world.wall().plus(ttl), depth: 1 }
 }
 
-fn no_token(token: Option<u64>) -> Result<(), LockError> {
-    token.map_or(Ok(()), |_| Err(LockError::Elsewhere("fencing tokens")))
+fn reject_token(token: Option<u64>) -> Result<(), LockError> {
+    token.map_or(Ok(()), |_| Err(LockError::Unsupported("fencing tokens")))
 }
 
-async fn in_time<T>(
+async fn with_deadline<T>(
     world: &dyn World,
     deadline: Deadline,
     work: impl Future<Output = Result<T, LockError>>,

@@ -1,41 +1,41 @@
-//! Locks: exclusive, shared, and with a number of permits; each with a fencing token, a lifetime and a fair queue.
+//! Locks: exclusive, shared, and semaphores; each with a fencing token, a lifetime and a fair queue.
 //!
 //! ```text
 //!   acquire --free--> HELD --release--> the next in the queue HOLDS, by the same commit
 //!     |                | |  +--- its lifetime ends --> the next in the queue holds
 //!     |                +-+ renew, acquire again by the same owner
 //!     +--held--> IN THE QUEUE --(its turn)--> HELD
-//!                   +--(deadline, hang-up)--> gone
+//!                   +--(deadline, cancelled)--> gone
 //! ```
 //!
 //! | file | what |
 //! |---|---|
-//! | `acquire.rs` | [`Locks::try_acquire`], [`Locks::acquire`] |
+//! | `acquire.rs` | [`Locks::try_acquire`], [`Locks::acquire`], and undoing a cancelled request |
 //! | `wait.rs` | waiting in the queue |
-//! | `queue.rs` | requests in the queue, and the tasks that grant the lock when a lifetime ends |
-//! | `upgrade.rs` | from holding a lock together with others to holding it alone |
+//! | `queue.rs` | the tasks that grant the lock to its queue when a lifetime ends |
+//! | `upgrade.rs` | from a shared to an exclusive hold |
 //! | `release.rs` | [`Locks::release`], [`Locks::renew`], [`Locks::force`] |
 //! | `state.rs` | a lock in a transaction: granting it, and passing it to the next in its queue |
-//! | `deadlock.rs` | requests that would wait for each other |
+//! | `deadlock.rs` | deadlock detection |
 //! | `status.rs` | [`Locks::status`], [`Locks::observe`] |
 //! | `sessions.rs` | locks under a [session](crate::Sessions): held as long as it lives |
-//! | `barrier.rs` | [`Locks::arrive`]: so many wait for each other, and go on together |
-//! | `external.rs` | locks of other systems |
+//! | `barrier.rs` | [`Locks::arrive`]: barriers |
+//! | `external.rs` | locks in external systems, behind [`AnyLocks`] |
 //! | `tables.rs` | keys and stored records |
 //!
-//! **Fencing.** No lock with a lifetime excludes others by itself: a holder may be paused past its end and go on
-//! as if nothing had happened. The *fencing token* excludes it. It is the revision of the commit that granted the lock, so
-//! every holder's is greater than those of all before it; what the lock protects refuses a token smaller than the
-//! greatest it has seen. (Holders that share a lock, granted by one commit, have one token.)
+//! **Fencing.** A lock with a lifetime cannot guarantee exclusion by itself: a holder may be paused past its expiry and
+//! then continue. The *fencing token* excludes such a holder. It is the revision of the commit that granted the lock,
+//! so every holder's token is greater than all earlier ones; the protected resource rejects a token smaller than the
+//! greatest it has seen. (Shared holders that are granted the lock by one commit have the same token.)
 //!
-//! **Fairness.** The queue is served in the order of arrival, and no request passes it; exclusive requests are not starved
-//! by shared ones. Passing the lock on is one commit, and wakes only the new holder. A process that dies in the queue is
-//! skipped when its entry expires; one that dies as a holder is replaced when the lifetime ends, by any process with a
-//! request in the queue.
+//! **Fairness.** The queue is served in the order of arrival, and no request overtakes it; exclusive requests are not
+//! starved by shared ones. Passing the lock on is one commit, and wakes only the new holder. A waiter that dies is
+//! skipped when its entry expires; a holder that dies is replaced when its lifetime ends, by any process with a request
+//! in the queue.
 //!
-//! **Owners** are what the user says they are: one thread of work each. Two requests of one owner exclude each other unless
-//! the lock is asked for as reentrant. An owner that waits for a lock whose holder waits for one of its own is refused at
-//! once, see [`LockError::Deadlock`].
+//! **Owners** are names that the user chooses, one for each thread of work. Two requests of one owner exclude each
+//! other unless they are reentrant. An owner that would wait for a lock whose holder waits for one of the owner's locks
+//! is rejected at once, see [`LockError::Deadlock`].
 
 mod acquire;
 mod barrier;
@@ -66,9 +66,9 @@ use outrigger_keyspace::{KeyRange, Space, TransactError, Tx};
 use std::{fmt, sync::Arc, time::Duration};
 use tables::{HOLDERS, HOLDS};
 
-/// The longest name of a resource.
+/// The longest name of a resource, in bytes.
 pub const RESOURCE_BYTES_MAX: usize = 1_024;
-/// The longest name of an owner.
+/// The longest name of an owner, in bytes.
 pub const OWNER_BYTES_MAX: usize = 512;
 /// The longest lifetime.
 pub const TTL_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
@@ -76,25 +76,25 @@ pub const TTL_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 pub const PERMITS_MAX: u32 = 1_000;
 /// Most parties of a barrier.
 pub const PARTIES_MAX: u32 = 1_000;
-/// Most holders of one lock; one more waits.
+/// Most holders of one lock; further requests wait.
 pub const HOLDERS_MAX: usize = 1_000;
-/// Most requests in the queue of one lock, of one process.
+/// Most requests of one process in the queue of one lock.
 pub const WAITING_MAX: usize = 10_000;
-/// The longest wait; a longer one is this long.
+/// The longest wait; longer waits are cut to this.
 pub const WAIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How long conflicting writers may keep a change from happening, where the caller has more time.
-const COMMIT_WITHIN: Duration = Duration::from_secs(5);
+/// How long a transaction is retried after conflicts, unless the caller's deadline is earlier.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Which others may hold a lock beside its holder.
+/// The mode in which a lock is held.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// None.
+    /// A single holder.
     #[default]
     Exclusive,
-    /// Others that share it.
+    /// Held together with other shared holders.
     Shared,
-    /// Others with a permit of the same semaphore, while there are any.
+    /// One permit of a semaphore.
     Permit {
         /// How many permits there are.
         of: u32,
@@ -104,22 +104,22 @@ pub enum Mode {
 /// A request for a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockRequest {
-    /// What to lock.
+    /// The resource to lock.
     pub resource: String,
-    /// Its owner.
+    /// The owner that requests the lock.
     pub owner: String,
-    /// For how long, unless renewed. Counted from when the lock is granted. Of no account where there is a session.
+    /// The lifetime, counted from the grant, unless the lock is renewed. Ignored if there is a session.
     pub ttl: Duration,
-    /// The session of this store under which it is held: as long as that lives, with nothing else to renew.
+    /// A session of this store: the lock is held as long as the session lives, and needs no renewal of its own.
     pub session: Option<String>,
-    /// Which others may hold it.
+    /// The mode.
     pub mode: Mode,
-    /// Whether an owner that holds it may acquire it once more, to be released as often.
+    /// Whether an owner that holds the lock may acquire it again; it then has to release it as many times.
     pub reentrant: bool,
 }
 
 impl LockRequest {
-    /// The lock on `resource` for `owner` alone, for `ttl`.
+    /// A request for an exclusive lock on `resource`.
     #[must_use]
     pub fn exclusive(resource: &str, owner: &str, ttl: Duration) -> Self {
         let (resource, owner) = (resource.to_owned(), owner.to_owned());
@@ -138,12 +138,12 @@ impl LockRequest {
     }
 }
 
-/// A lock granted.
+/// A granted lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// The fencing token: greater than that of every holder before. 0 where another system keeps the lock, which has none.
+    /// The fencing token: greater than that of every earlier holder. 0 for an external store, which has no tokens.
     pub token: u64,
-    /// When it ends unless it is renewed (or its session is), in the store's time.
+    /// When it expires unless it (or its session) is renewed, by the store's clock.
     pub expires_at: Wall,
     /// How many times the owner has to release it.
     pub depth: u32,
@@ -160,11 +160,11 @@ pub struct Locks {
 }
 
 impl Locks {
-    /// The locks called `store` in `space`. Processes that use the same space and name share them.
+    /// The locks of the store `store` in `space`. Processes that use the same space and name share them.
     #[must_use]
     pub fn new(space: Space, store: &str) -> Self {
         let sessions = Sessions::new(space.clone(), store);
-        // One for all: their members share what they read.
+        // One instance for all callers, so that members share their reads.
         let groups = Arc::new(Groups::of(sessions.clone()));
         Self { space, store: store.into(), sessions, groups, queue: Arc::default() }
     }
@@ -187,10 +187,10 @@ impl Locks {
         F: FnMut(Tx) -> Fut,
         Fut: Future<Output = Result<T, TransactError<LockError>>>,
     {
-        let own = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
+        let own = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
         let done = self.space.transact(deadline.earliest(own), body).await;
-        let (answer, committed) = done.map_err(TransactError::into_error)?;
-        Ok((answer, committed.revision))
+        let (result, committed) = done.map_err(TransactError::into_error)?;
+        Ok((result, committed.revision))
     }
 
     pub(crate) fn space(&self) -> &Space {
@@ -206,8 +206,8 @@ impl Locks {
         HOLDERS.range(&(self.store(), resource.to_owned(), HOLDS))
     }
 
-    /// The number of a request; never 0.
-    fn grant(&self) -> u64 {
+    /// A random id for a request; never 0.
+    fn new_request_id(&self) -> u64 {
         self.space.world().random().max(1)
     }
 }
@@ -218,14 +218,14 @@ impl fmt::Debug for Locks {
     }
 }
 
-/// A lock store, ours or another system's. Cheap to clone; clones are the same store.
+/// An embedded or external lock store. Cheap to clone; clones are the same store.
 #[derive(Clone)]
 pub enum AnyLocks {
-    /// In our own key space.
+    /// In the key space.
     Embedded(Locks),
-    /// In another system.
+    /// In an external system.
     External {
-        /// That system.
+        /// The connector.
         locks: Arc<dyn ExternalLocks>,
         /// Clocks, randomness and tasks.
         world: Arc<dyn World>,
@@ -311,11 +311,11 @@ impl AnyLocks {
     /// Returns the embedded store, for a `feature` that external stores lack.
     ///
     /// # Errors
-    /// [`LockError::Elsewhere`] for an external store.
+    /// [`LockError::Unsupported`] for an external store.
     pub fn embedded(&self, feature: &'static str) -> Result<&Locks, LockError> {
         match self {
             Self::Embedded(locks) => Ok(locks),
-            Self::External { .. } => Err(LockError::Elsewhere(feature)),
+            Self::External { .. } => Err(LockError::Unsupported(feature)),
         }
     }
 }

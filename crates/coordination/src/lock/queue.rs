@@ -1,9 +1,9 @@
-//! The waiting queue of a lock, and the tasks that grant the lock to it when a lifetime ends.
+//! The background tasks that grant a lock to its queue when a holder's lifetime ends.
 //!
-//! A release grants the lock to the first in the queue by its own commit ([`LockState::grant_next`]), and wakes only that one.
-//! But a lifetime that ends is no commit and wakes no one: so each process with requests in the queue of a lock runs one task for
-//! it, which sleeps until the next lifetime ends and then grants the lock. If several processes have one, the first commit wins
-//! and the others find nothing to do.
+//! A release grants the lock to the first waiter in the same commit ([`LockState::grant_next`]), and wakes only that
+//! waiter. But an expiry is no commit and wakes no task. So each process with requests in the queue of a lock runs one
+//! task for it, which sleeps until the next expiry and then grants the lock. If several processes have such a task, the
+//! first commit wins and the others find nothing to do.
 
 use super::{LockError, Locks, WAITING_MAX, state::LockState};
 use outrigger_kernel::{Deadline, TaskHandle, Wall, within};
@@ -14,12 +14,12 @@ use std::{
     time::Duration,
 };
 
-/// How long a task pauses when the store does not answer.
+/// The pause before a retry after a store error.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// How long a task pauses after a change: so late may a lifetime's end be seen that is shorter than all before.
-const PAUSE: Duration = Duration::from_millis(10);
-/// A task looks no later than this, whatever the lifetimes.
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
+/// The pause after a change of holders. An expiry that is earlier than all known ones is noticed at most this late.
+const DEBOUNCE: Duration = Duration::from_millis(10);
+/// The longest that a task sleeps, whatever the lifetimes.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// The tasks of this process, by resource.
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl QueueTasks {
             return Err(LockError::TooManyWaiting);
         }
         let task = tasks.entry(resource.to_owned()).or_insert_with(|| {
-            // Not these locks themselves: the task would keep what ends it.
+            // A copy without the task table: otherwise the task would keep its own handle alive.
             let locks = Locks { queue: Arc::default(), ..locks.clone() };
             let (world, resource) = (Arc::clone(locks.space.world()), resource.to_owned());
             let granting = async move { grant_when_lifetimes_end(&locks, &resource).await };
@@ -69,12 +69,12 @@ async fn grant_when_lifetimes_end(locks: &Locks, resource: &str) {
     loop {
         match locks.grant_next(resource).await {
             Ok(next) => {
-                let left = next.map_or(LOOK_EVERY_MAX, |at| at.since(locks.space.now()));
-                let left = left.clamp(Duration::from_millis(1), LOOK_EVERY_MAX);
+                let left = next.map_or(POLL_INTERVAL_MAX, |at| at.since(locks.space.now()));
+                let left = left.clamp(Duration::from_millis(1), POLL_INTERVAL_MAX);
                 let end = Deadline::after(world, left);
                 if within(world, end, changes.changed()).await.is_ok() {
-                    // A lock that changes its holder often needs no look at every change.
-                    world.sleep(left.min(PAUSE)).await;
+                    // Debounce: a lock that changes its holder often need not be read at every change.
+                    world.sleep(left.min(DEBOUNCE)).await;
                 }
             }
             Err(error) => {
@@ -86,9 +86,10 @@ async fn grant_when_lifetimes_end(locks: &Locks, resource: &str) {
 }
 
 impl Locks {
-    /// Grants the lock to those at the head of its queue that can have it. Answers when the next lifetime ends.
+    /// Grants the lock to the waiters at the head of its queue, if possible. Returns the earliest expiry of its
+    /// holders.
     pub(super) async fn grant_next(&self, resource: &str) -> Result<Option<Wall>, LockError> {
-        let deadline = Deadline::after(&**self.space.world(), super::COMMIT_WITHIN);
+        let deadline = Deadline::after(&**self.space.world(), super::COMMIT_TIMEOUT);
         let body = async |tx: Tx| {
             let mut state = LockState::read_with_next(self, &tx, resource).await?;
             state.grant_next().await?;

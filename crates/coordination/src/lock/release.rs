@@ -8,28 +8,28 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::Tx;
 use std::time::Duration;
 
-/// What a release came to.
+/// The result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Released {
     /// The lock is free, or has passed to the next in its queue.
     Free,
-    /// The owner holds it so many times still.
+    /// The owner still holds it, reentrantly.
     Still {
-        /// How many times.
+        /// How many more times the owner has to release it.
         depth: u32,
     },
-    /// It has no holder.
+    /// The lock has no holder.
     NotHeld,
-    /// Others hold it, or this owner with another token.
+    /// Other owners hold it, or this owner with another token.
     HeldByOthers,
 }
 
 impl Locks {
-    /// Releases the lock that `owner` holds, the one with `token` if it says which. It passes to the next in the queue by the same
-    /// commit.
+    /// Releases the lock that `owner` holds; with `token`, only the hold with that token. The lock passes to the next
+    /// waiter in the same commit.
     ///
     /// # Errors
-    /// When the store cannot be read or written, or a name is none.
+    /// When the store cannot be read or written, or a name is invalid.
     pub async fn release(
         &self,
         resource: &str,
@@ -39,7 +39,7 @@ impl Locks {
     ) -> Result<Released, LockError> {
         check_names(resource, owner)?;
         let body = async |tx: Tx| {
-            // A store that is full must not keep its locks for that.
+            // A release must succeed even in a full store.
             tx.making_room();
             let mut state = LockState::read_with_next(self, &tx, resource).await?;
             if state.holders.is_empty() {
@@ -56,11 +56,11 @@ impl Locks {
         Ok(self.transact(deadline, body).await?.0)
     }
 
-    /// Holds the lock for `ttl` from now on. `None` when `owner` does not hold it (any more), with that `token` if one is
-    /// given: another owner may hold it by now. A lock under a session is held as long as that lives, and stays as it is.
+    /// Extends the lock to `ttl` from now. `None` if `owner` does not hold it (with `token`, if that is given): another
+    /// owner may hold it by now. A lock under a session is held as long as the session lives, and stays unchanged.
     ///
     /// # Errors
-    /// When the store cannot be read or written, or a name or the lifetime is none.
+    /// When the store cannot be read or written, or a name or the lifetime is invalid.
     pub async fn renew(
         &self,
         resource: &str,
@@ -87,11 +87,11 @@ impl Locks {
         Ok(self.transact(deadline, body).await?.0)
     }
 
-    /// Takes the lock from all its holders, as an operator may; answers from how many. Their tokens are stale from
-    /// then on, which they learn when they use them.
+    /// Forcibly releases the lock from all its holders, for operators. Returns the number of holders. Their tokens are
+    /// stale from then on, which they learn when they use them.
     ///
     /// # Errors
-    /// When the store cannot be read or written, or the name is none.
+    /// When the store cannot be read or written, or the name is invalid.
     pub async fn force(&self, resource: &str, deadline: Deadline) -> Result<usize, LockError> {
         check_names(resource, "-")?;
         let body = async |tx: Tx| {
@@ -106,9 +106,9 @@ impl Locks {
     }
 }
 
-/// The lock that `owner` holds; the oldest, where it holds several and does not say which.
+/// The hold of `owner` with `token`; without a token, its oldest hold.
 fn find(state: &LockState<'_>, owner: &str, token: Option<u64>) -> Option<HolderEntry> {
     let own = state.holders.iter().filter(|holder| holder.row.owner == owner);
-    let asked = own.filter(|holder| token.is_none_or(|token| token == holder.token));
-    asked.min_by_key(|holder| holder.token).cloned()
+    let matching = own.filter(|holder| token.is_none_or(|token| token == holder.token));
+    matching.min_by_key(|holder| holder.token).cloned()
 }

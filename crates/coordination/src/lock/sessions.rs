@@ -1,9 +1,9 @@
-//! Locks under a session: held as long as it lives, and released when it ends.
+//! Locks under a session: held as long as the session lives, and released when it ends.
 //!
-//! A session that ends frees all its locks by that very commit, or at the moment until which it was not renewed: every
-//! transaction that reads a lock reads the session as well. What is left is done here: the rows are removed and the locks granted.
-//! Closing does that at once. When a session ends by itself, the queue of a lock sees to that lock, and what has no queue
-//! is removed along with later sessions.
+//! All locks of a session are free from the commit that closes it, or from its expiry: every transaction that reads a
+//! lock reads the session as well. This file does the rest: it removes the rows and grants the locks to their waiters.
+//! Closing does that at once. After an expiry, the queue task of a lock does it for that lock, and the rows of locks
+//! without a queue are removed when later sessions are opened.
 
 use super::{LockError, LockRequest, Locks, state::LockState, tables::SESSION_LOCKS};
 use crate::{Session, SessionError};
@@ -13,14 +13,14 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// Most rows of one session that are read at once.
 const ROWS_PER_STEP: usize = 1_000;
-/// How many others, picked at random, are looked at for each session opened. So among those that have rows, one in as many is a
-/// dead one, about.
-const LOOKED_AT: usize = 8;
-/// How long removing what others have left may take.
-const CLEANED_WITHIN: Duration = Duration::from_secs(1);
+/// How many other sessions, picked at random, are checked each time a session is opened. So about one in this many
+/// sessions that have rows is dead.
+const SAMPLED_SESSIONS: usize = 8;
+/// Timeout of removing the locks of ended sessions.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Locks {
-    /// Opens a session under which locks can be held. Removes locks of others that ended.
+    /// Opens a session under which locks can be held. Also removes the locks of a few sessions that have ended.
     ///
     /// # Errors
     /// As for [`crate::Sessions::open`].
@@ -37,34 +37,34 @@ impl Locks {
         Ok(session)
     }
 
-    /// Ends a session, and releases all locks held under it. Answers whether it lived until then.
+    /// Ends a session, and releases all locks held under it. Returns whether it was still alive.
     ///
     /// # Errors
     /// When the store could not be read or written.
     pub async fn close_session(&self, id: &str, deadline: Deadline) -> Result<bool, SessionError> {
-        let lived = self.sessions.close(id, deadline).await?;
+        let was_alive = self.sessions.close(id, deadline).await?;
         if let Err(error) = self.release_session_locks(id, deadline).await {
-            // They are free all the same, and are granted when the session's lifetime would have been over.
+            // The locks are free anyway, and are granted when the session would have expired.
             tracing::debug!(%error, "locks of a session that was closed are left to be removed");
         }
-        Ok(lived)
+        Ok(was_alive)
     }
 
-    /// When the session of `request` ends, if it has one, on the clock that deadlines are measured by.
+    /// When the session of `request` expires, if it has one, as a deadline on the monotonic clock.
     pub(super) async fn session_ends(
         &self,
         request: &LockRequest,
     ) -> Result<Option<Deadline>, LockError> {
         let Some(id) = &request.session else { return Ok(None) };
         let world = &**self.space.world();
-        let deadline = Deadline::after(world, super::COMMIT_WITHIN);
+        let deadline = Deadline::after(world, super::COMMIT_TIMEOUT);
         let body = async |tx: Tx| self.sessions.read(&tx, id).await;
         let alive = self.transact(deadline, body).await?.0.ok_or(LockError::SessionGone)?;
         let left = alive.expires_at.since(self.space.now()).max(Duration::from_millis(1));
         Ok(Some(Deadline::after(world, left)))
     }
 
-    /// Removes the locks of a session that is over.
+    /// Removes the locks of a session that has ended.
     async fn release_session_locks(
         &self,
         session: &str,
@@ -89,23 +89,23 @@ impl Locks {
                 };
                 removed += self.transact(deadline, body).await?.0;
             }
-            // Others may do the same. Where nothing was to be done, there is nothing to be read again.
+            // Other processes may do the same. If nothing was removed, another read would return the same rows.
             if !page.more || removed == 0 {
                 return Ok(());
             }
         }
     }
 
-    /// Looks at a few sessions that have locks, and removes those of the ones that are over.
+    /// Samples a few sessions that have locks, and removes the locks of those that have ended.
     async fn remove_ended_sessions(&self) -> Result<(), LockError> {
         let world = self.space.world();
-        let deadline = Deadline::after(&**world, CLEANED_WITHIN);
+        let deadline = Deadline::after(&**world, CLEANUP_TIMEOUT);
         let snapshot = self.space.snapshot(Level::Local).await?;
         let all = SESSION_LOCKS.range(&(self.store(),));
-        let somewhere =
+        let random_start =
             SESSION_LOCKS.start_with(&(self.store(), format!("{:016x}", world.random())));
-        let mut range = KeyRange { start: somewhere, end: all.end };
-        for _ in 0..LOOKED_AT {
+        let mut range = KeyRange { start: random_start, end: all.end };
+        for _ in 0..SAMPLED_SESSIONS {
             let page = snapshot.scan(&range, 1, Direction::Forward).await?;
             let Some(first) = page.entries.first() else { return Ok(()) };
             let (store, session, ..) = SESSION_LOCKS.decode_key(&first.key)?;

@@ -3,14 +3,14 @@
 use super::{
     HOLDERS_MAX, LockError, Locks, Mode,
     tables::{
-        HOLDERS, HOLDS, HolderRow, OWNER_WAITS, OwnedRow, SESSION_LOCKS, WAITERS, WAITS, WaiterRow,
+        HOLDERS, HOLDS, HolderRow, IndexRow, OWNER_WAITS, SESSION_LOCKS, WAITERS, WAITS, WaiterRow,
     },
     upgrade,
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{Direction, Entry, ReadError, Stamp, StoreFault, TransactError, Tx};
 
-/// Most entries of a queue that one commit grants the lock to; the rest follows with the next.
+/// Most waiters that one commit grants the lock to; the rest follow with the next commit.
 const GRANTS_PER_COMMIT: usize = 64;
 
 /// A holder with its key.
@@ -30,14 +30,14 @@ pub(super) struct LockState<'a> {
     pub(super) resource: &'a str,
     pub(super) now: Wall,
     pub(super) holders: Vec<HolderEntry>,
-    /// Those whose lifetime is over: they hold nothing, but their rows are still there. By the store's clock it may not be, where
-    /// clocks differ: granting the lock to others removes them, or their fences would hold beside the new one's.
-    over: Vec<HolderEntry>,
-    next: Next,
+    /// Expired holders whose rows are still there. If clocks differ, they may not have expired by the store's clock, so
+    /// a grant removes them; otherwise their fences would hold beside the new holder's.
+    expired: Vec<HolderEntry>,
+    next: QueueHead,
 }
 
 /// The head of the queue.
-enum Next {
+enum QueueHead {
     /// It was not read.
     Unknown,
     Empty,
@@ -47,7 +47,7 @@ enum Next {
 pub(super) type Refused = TransactError<LockError>;
 
 impl<'a> LockState<'a> {
-    /// Reads the holders of `resource`. One whose lifetime or session is over is none.
+    /// Reads the holders of `resource`. Holders whose lifetime or session has ended do not count.
     pub(super) async fn read(
         locks: &'a Locks,
         tx: &'a Tx,
@@ -70,32 +70,32 @@ impl<'a> LockState<'a> {
     ) -> Result<Self, Refused> {
         let mut state = Self::new(locks, tx, resource);
         let range = HOLDERS.range(&(locks.store(), resource.to_owned()));
-        // Mostly there is one holder, and perhaps a queue.
+        // Usually there is one holder, and perhaps a queue.
         let page = tx.scan(&range, 2, Direction::Forward).await?;
         for entry in page.entries {
             if entry.key.get(range.start.len()) == Some(&HOLDS) {
                 state.add(entry).await?;
                 continue;
             }
-            // Until the next commit, what has expired may still be seen.
+            // Expired rows may be visible until the next commit.
             if entry.value.expires_at.is_some_and(|at| at > state.now) {
                 let (.., stamp) = WAITERS.decode_key(&entry.key)?;
-                state.next = Next::Waits(stamp, WAITERS.decode(entry.value.bytes)?);
+                state.next = QueueHead::Waits(stamp, WAITERS.decode(entry.value.bytes)?);
             }
             return Ok(state);
         }
         if page.more {
-            // More than two share it.
+            // There are two holders, and more rows after them.
             return Self::read(locks, tx, resource).await;
         }
-        state.next = Next::Empty;
+        state.next = QueueHead::Empty;
         Ok(state)
     }
 
     fn new(locks: &'a Locks, tx: &'a Tx, resource: &'a str) -> Self {
         let now = locks.space.now();
-        let (holders, over, next) = (Vec::new(), Vec::new(), Next::Unknown);
-        Self { locks, tx, resource, now, holders, over, next }
+        let (holders, expired, next) = (Vec::new(), Vec::new(), QueueHead::Unknown);
+        Self { locks, tx, resource, now, holders, expired, next }
     }
 
     async fn add(&mut self, entry: Entry) -> Result<(), Refused> {
@@ -103,7 +103,7 @@ impl<'a> LockState<'a> {
         let row = HOLDERS.decode(entry.value.bytes)?;
         let token = if row.token == 0 { entry.value.revision } else { row.token };
         let expires_at = match &*row.session {
-            // Such rows always expire; one that does not is damaged, and must not be held for ever.
+            // Such rows always have an expiry; a row without one is damaged, and counts as expired.
             "" => entry.value.expires_at,
             session => {
                 let alive = self.locks.sessions.read(self.tx, session).await?;
@@ -112,31 +112,33 @@ impl<'a> LockState<'a> {
         };
         let holder = HolderEntry { slot, row, token, expires_at: expires_at.unwrap_or_default() };
         let lives = holder.expires_at > self.now;
-        if lives { &mut self.holders } else { &mut self.over }.push(holder);
+        if lives { &mut self.holders } else { &mut self.expired }.push(holder);
         Ok(())
     }
 
-    /// Whether it may be granted in `mode` beside its holders.
+    /// Whether the lock can be granted in `mode` beside its current holders.
     pub(super) fn is_free_for(&self, mode: Mode) -> bool {
         let count = self.holders.len();
-        let alike = |holder: &HolderEntry| Mode::of_number(holder.row.mode) == mode;
+        let same_mode = |holder: &HolderEntry| Mode::from_number(holder.row.mode) == mode;
         match mode {
             _ if count == 0 => true,
             Mode::Exclusive => false,
-            Mode::Shared => count < HOLDERS_MAX && self.holders.iter().all(alike),
+            Mode::Shared => count < HOLDERS_MAX && self.holders.iter().all(same_mode),
             Mode::Permit { of } => {
-                u32::try_from(count).is_ok_and(|count| count < of) && self.holders.iter().all(alike)
+                u32::try_from(count).is_ok_and(|count| count < of)
+                    && self.holders.iter().all(same_mode)
             }
         }
     }
 
-    /// Whether it is shared by as many as it can be.
-    pub(super) fn is_full_of_sharers(&self) -> bool {
-        let shared = |holder: &HolderEntry| Mode::of_number(holder.row.mode) == Mode::Shared;
+    /// Whether the lock has the maximum number of shared holders.
+    pub(super) fn has_max_shared_holders(&self) -> bool {
+        let shared = |holder: &HolderEntry| Mode::from_number(holder.row.mode) == Mode::Shared;
         self.holders.len() >= HOLDERS_MAX && self.holders.iter().all(shared)
     }
 
-    /// Whether the queue has an entry. Reads no further than the first, so that requests that enter it do not conflict.
+    /// Whether the queue has an entry. Reads no further than the first, so that requests that are appended do not
+    /// conflict.
     pub(super) async fn has_waiters(&self) -> Result<bool, Refused> {
         Ok(!self.waiters(1).await?.is_empty())
     }
@@ -144,8 +146,10 @@ impl<'a> LockState<'a> {
     /// The first entries of the queue that have not expired.
     pub(super) async fn waiters(&self, limit: usize) -> Result<Vec<(Stamp, WaiterRow)>, Refused> {
         match &self.next {
-            Next::Empty => return Ok(Vec::new()),
-            Next::Waits(stamp, waiter) if limit == 1 => return Ok(vec![(*stamp, waiter.clone())]),
+            QueueHead::Empty => return Ok(Vec::new()),
+            QueueHead::Waits(stamp, waiter) if limit == 1 => {
+                return Ok(vec![(*stamp, waiter.clone())]);
+            }
             _ => {}
         }
         let mut range = WAITERS.range(&(self.locks.store(), self.resource.to_owned(), WAITS));
@@ -158,7 +162,7 @@ impl<'a> LockState<'a> {
             }
             for entry in page.entries {
                 let (.., stamp) = WAITERS.decode_key(&entry.key)?;
-                // Until the next commit, what has expired may still be seen.
+                // Expired rows may be visible until the next commit.
                 if entry.value.expires_at.is_some_and(|at| at > self.now) {
                     waiters.push((stamp, WAITERS.decode(entry.value.bytes)?));
                 }
@@ -169,7 +173,7 @@ impl<'a> LockState<'a> {
         }
     }
 
-    /// When the lock would end that is granted to `waiter` now; `None` if its session is over.
+    /// When the lock would expire if it were granted to `waiter` now; `None` if its session has ended.
     pub(super) async fn ends(&self, waiter: &WaiterRow) -> Result<Option<Wall>, Refused> {
         if waiter.session.is_empty() {
             return Ok(Some(Wall(self.now.0.saturating_add(waiter.ttl_ms))));
@@ -193,7 +197,7 @@ impl<'a> LockState<'a> {
         self.put_holder(HolderEntry { slot, row, token: 0, expires_at });
     }
 
-    /// Writes a holder as it is from now on.
+    /// Inserts or updates a holder.
     pub(super) fn put_holder(&mut self, holder: HolderEntry) {
         let HolderEntry { slot, row, expires_at, .. } = &holder;
         let (store, resource) = (self.locks.store(), self.resource.to_owned());
@@ -203,20 +207,20 @@ impl<'a> LockState<'a> {
         self.tx.put(&HOLDERS, &key, row, expires_at);
         if !session.is_empty() {
             let key = (store, session, resource, row.grant);
-            self.tx.put(&SESSION_LOCKS, &key, &OwnedRow::default(), None);
+            self.tx.put(&SESSION_LOCKS, &key, &IndexRow::default(), None);
         }
         self.holders.retain(|other| other.slot != *slot);
         self.holders.push(holder);
     }
 
-    /// Takes the lock from a holder.
+    /// Removes a holder.
     pub(super) fn remove_holder(&mut self, slot: u64) {
         let Some(at) = self.holders.iter().position(|holder| holder.slot == slot) else { return };
         let holder = self.holders.swap_remove(at);
         self.remove(holder);
     }
 
-    /// Releases the lock of a holder once. Answers how often it is still held; if no more, it passes to the next in the queue.
+    /// Releases a holder's lock once. Returns the remaining depth; at 0 the lock passes to the next waiter.
     pub(super) async fn release(&mut self, mut holder: HolderEntry) -> Result<u32, Refused> {
         let depth = holder.row.depth.saturating_sub(1);
         if depth == 0 {
@@ -230,11 +234,11 @@ impl<'a> LockState<'a> {
         Ok(depth)
     }
 
-    /// Removes what is left of holders whose lifetime is over. Answers how many those were.
+    /// Removes the rows of expired holders. Returns how many.
     pub(super) fn remove_ended(&mut self) -> usize {
-        let over = std::mem::take(&mut self.over);
-        let count = over.len();
-        over.into_iter().for_each(|holder| self.remove(holder));
+        let expired = std::mem::take(&mut self.expired);
+        let count = expired.len();
+        expired.into_iter().for_each(|holder| self.remove(holder));
         count
     }
 
@@ -246,25 +250,25 @@ impl<'a> LockState<'a> {
         }
     }
 
-    /// Passes the lock to the next in the queue; to several, where they can share it.
+    /// Grants the lock to the next waiter; to several, if they can share it.
     pub(super) async fn grant_next(&mut self) -> Result<(), Refused> {
         self.remove_ended();
         if !self.holders.is_empty() && !self.is_shared() {
             return Ok(());
         }
-        // Mostly the next one wants it alone, and the rest of the queue need not be read.
+        // Usually the next waiter is exclusive, and the rest of the queue need not be read.
         let mut limit = 1;
         let mut seen = 0;
         loop {
             let waiters = self.waiters(limit).await?;
             for (stamp, waiter) in waiters.iter().skip(seen) {
-                let mode = Mode::of_number(waiter.mode);
-                let shared = upgrade::is_ahead(*stamp).then(|| self.left_to(waiter)).flatten();
+                let mode = Mode::from_number(waiter.mode);
+                let shared = upgrade::is_ahead(*stamp).then(|| self.sole_holder(waiter)).flatten();
                 if shared.is_none() && !self.is_free_for(mode) {
                     return Ok(());
                 }
                 self.remove_waiter(*stamp, waiter);
-                // One whose session is over is skipped.
+                // A waiter whose session has ended is skipped.
                 match (self.ends(waiter).await?, shared) {
                     (Some(expires_at), None) => self.grant(waiter, expires_at, waiter.grant),
                     (Some(expires_at), Some(shared)) => {
@@ -289,14 +293,14 @@ impl<'a> LockState<'a> {
         self.tx.delete(&OWNER_WAITS, &key);
     }
 
-    /// Whether it is held in a mode that allows several holders.
+    /// Whether the lock has no exclusive holder.
     fn is_shared(&self) -> bool {
-        self.holders.iter().all(|holder| Mode::of_number(holder.row.mode) != Mode::Exclusive)
+        self.holders.iter().all(|holder| Mode::from_number(holder.row.mode) != Mode::Exclusive)
     }
 }
 
 impl Locks {
-    /// Whether the lock on `resource` is held with `token`. To be asked in the transaction that rests on it.
+    /// Whether the lock on `resource` is held with `token`. Call it in the transaction that depends on the result.
     pub(crate) async fn is_held<E>(
         &self,
         tx: &Tx,

@@ -1,7 +1,7 @@
 //! Observing a lock without acquiring it.
 
 use super::{
-    COMMIT_WITHIN, LockError, Locks, Mode, WAIT_MAX, WAITING_MAX, check_names,
+    COMMIT_TIMEOUT, LockError, Locks, Mode, WAIT_MAX, WAITING_MAX, check_names,
     state::{HolderEntry, LockState},
     tables::HolderRow,
 };
@@ -9,43 +9,43 @@ use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::Tx;
 use std::time::Duration;
 
-/// How long after a lifetime's end, at least, an observer looks again.
-const LOOK_AFTER: Duration = Duration::from_millis(1);
+/// The shortest time that an observer waits for an expiry before it reads again.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// A holder of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// Its owner.
     pub owner: String,
-    /// Which others may hold it.
+    /// The mode.
     pub mode: Mode,
     /// Its fencing token.
     pub token: u64,
     /// How many times its owner has acquired it.
     pub depth: u32,
-    /// Since when, in the store's time.
+    /// When it was granted, by the store's clock.
     pub since: Wall,
-    /// When it ends unless it is renewed.
+    /// When it expires unless it is renewed.
     pub expires_at: Wall,
 }
 
 /// The status of a lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockStatus {
-    /// Its holders, by their tokens.
+    /// Its holders, ordered by token.
     pub holders: Vec<Holder>,
-    /// Its queue, first come first; no more than were asked for.
+    /// The owners in its queue, in order, up to the requested number.
     pub waiting: Vec<String>,
 }
 
 impl Locks {
-    /// A lock as it is now, with at most `waiting` entries of its queue.
+    /// The current status of a lock, with at most `waiting` entries of its queue.
     ///
     /// # Errors
-    /// When the store cannot be read, or the name is none.
+    /// When the store cannot be read, or the name is invalid.
     pub async fn status(&self, resource: &str, waiting: usize) -> Result<LockStatus, LockError> {
         check_names(resource, "-")?;
-        let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
+        let deadline = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
         let body = async |tx: Tx| {
             let state = LockState::read(self, &tx, resource).await?;
             let waiters = state.waiters(waiting.clamp(1, WAITING_MAX)).await?;
@@ -57,11 +57,11 @@ impl Locks {
         Ok(self.transact(deadline, body).await?.0)
     }
 
-    /// A lock as soon as its greatest token is another one than `seen`, or as it stands at `deadline`: how observers follow
-    /// its holders. The end of a lifetime is noticed too, also where the queue is empty.
+    /// Long-polls the status: returns when the lock's greatest token differs from `seen`, or at `deadline`. An expiry
+    /// is noticed too, even if the queue is empty.
     ///
     /// # Errors
-    /// When the store cannot be read, or the name is none.
+    /// When the store cannot be read, or the name is invalid.
     pub async fn observe(
         &self,
         resource: &str,
@@ -70,7 +70,7 @@ impl Locks {
         deadline: Deadline,
     ) -> Result<LockStatus, LockError> {
         let world = &**self.space.world();
-        // Watching before the first read, so that no change falls between the two.
+        // Watch before the first read, so that no change is missed.
         let mut changes = self.space.watch(self.holders_of(resource));
         loop {
             let status = self.status(resource, waiting).await?;
@@ -79,7 +79,7 @@ impl Locks {
             }
             let now = self.space.now();
             let ends = status.holders.iter().map(|holder| holder.expires_at.since(now)).min();
-            let next = Deadline::after(world, ends.unwrap_or(WAIT_MAX).max(LOOK_AFTER));
+            let next = Deadline::after(world, ends.unwrap_or(WAIT_MAX).max(POLL_INTERVAL_MIN));
             let _changed = within(world, deadline.earliest(next), changes.changed()).await;
         }
     }
@@ -98,7 +98,7 @@ impl Holder {
         let HolderRow { owner, mode, depth, since_ms, .. } = &holder.row;
         Self {
             owner: owner.clone(),
-            mode: Mode::of_number(*mode),
+            mode: Mode::from_number(*mode),
             token: holder.token,
             depth: *depth,
             since: Wall(*since_ms),

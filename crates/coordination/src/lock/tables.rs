@@ -5,16 +5,16 @@
 //! | `0x0315` | store, barrier, stamp | [`ArrivalRow`]: a party that waits at a barrier, in the order of arrival |
 //! | `0x0317` | store, resource, 0, grant or 0 | [`HolderRow`]: a holder of the lock |
 //! | `0x0317` | store, resource, 1, stamp | [`WaiterRow`]: an entry of its queue, in the order of arrival |
-//! | `0x0318` | store, owner, resource, grant | [`OwnedRow`]: what an owner waits for |
-//! | `0x0319` | store, session, resource, grant | [`OwnedRow`]: what is held under a session |
-//! | `0x031a` | store, barrier, arrival | [`PassedRow`]: that a party may go on |
+//! | `0x0318` | store, owner, resource, grant | [`IndexRow`]: a lock that an owner waits for |
+//! | `0x0319` | store, session, resource, grant | [`IndexRow`]: a lock that is held under a session |
+//! | `0x031a` | store, barrier, arrival | [`PassedRow`]: a party that has passed the barrier |
 //!
-//! The holders of a lock and its queue lie side by side, so that one read shows both. A lock that is free, and wanted alone, is
-//! always granted under the same key, which leaves nothing between one holder and the next to be read through.
+//! The holders of a lock and its queue are adjacent, so that one scan reads both. An uncontended exclusive lock is
+//! always granted under the same key, so a scan has no deleted keys of earlier holders to skip.
 //!
-//! A grant is a random number, one for each request. Rows expire by themselves, so what a process leaves behind
-//! when it dies goes away. Those of a lock held under a session do not: they are worth nothing without it, and are removed when it
-//! is closed, by the next request for the lock, or by a later session of the store (`sessions.rs`).
+//! A grant is the random id of a request. Rows expire, so those of a process that dies go away. Rows of a lock held
+//! under a session do not expire: they are void without it, and are removed when it is closed, by the next request for
+//! the lock, or by a later session of the store (`sessions.rs`).
 //!
 //! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
@@ -25,44 +25,44 @@ pub(super) const HOLDERS: Table<(String, String, u8, u64), HolderRow> = Table::n
 pub(super) const WAITERS: Table<(String, String, u8, Stamp), WaiterRow> = Table::new(0x0317);
 /// The third part of a holder's key.
 pub(super) const HOLDS: u8 = 0;
-/// The last part of the key of a holder that has the lock alone and never waited for it.
+/// The last part of the key of an exclusive holder that did not wait.
 pub(super) const AT_ONCE: u64 = 0;
 /// The third part of a waiter's key.
 pub(super) const WAITS: u8 = 1;
 
-pub(super) const OWNER_WAITS: Table<(String, String, String, u64), OwnedRow> = Table::new(0x0318);
+pub(super) const OWNER_WAITS: Table<(String, String, String, u64), IndexRow> = Table::new(0x0318);
 
-/// What is to be released when a session ends.
-pub(super) const SESSION_LOCKS: Table<(String, String, String, u64), OwnedRow> = Table::new(0x0319);
+/// The locks to release when a session ends.
+pub(super) const SESSION_LOCKS: Table<(String, String, String, u64), IndexRow> = Table::new(0x0319);
 
 pub(super) const ARRIVALS: Table<(String, String, Stamp), ArrivalRow> = Table::new(0x0315);
 pub(super) const PASSED: Table<(String, String, u64), PassedRow> = Table::new(0x031a);
 
-/// A lock held.
+/// A holder of a lock.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct HolderRow {
     /// Its owner.
     #[prost(string, tag = "1")]
     pub(super) owner: String,
-    /// 0 exclusive, 1 shared, from 2 on a permit of one less than that many.
+    /// 0 for exclusive, 1 for shared, `n + 1` for a permit of a semaphore with `n` permits.
     #[prost(uint32, tag = "2")]
     pub(super) mode: u32,
-    /// The fencing token; 0 where it is the revision that wrote this row.
+    /// The fencing token; 0 means the revision that wrote this row.
     #[prost(uint64, tag = "3")]
     pub(super) token: u64,
-    /// How long it was asked for, in milliseconds.
+    /// The requested lifetime, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub(super) ttl_ms: u64,
     /// How many times its owner has acquired it.
     #[prost(uint32, tag = "5")]
     pub(super) depth: u32,
-    /// Since when, in the store's time.
+    /// When it was granted, by the store's clock.
     #[prost(uint64, tag = "6")]
     pub(super) since_ms: u64,
     /// The session it is held under, in place of a lifetime; empty for none.
     #[prost(string, tag = "7")]
     pub(super) session: String,
-    /// Which request of the owner it was granted to.
+    /// The id of the request that it was granted to.
     #[prost(fixed64, tag = "8")]
     pub(super) grant: u64,
 }
@@ -76,10 +76,10 @@ pub(super) struct WaiterRow {
     /// As in [`HolderRow`].
     #[prost(uint32, tag = "2")]
     pub(super) mode: u32,
-    /// For how long the lock is wanted, in milliseconds from its grant.
+    /// The requested lifetime, in milliseconds from the grant.
     #[prost(uint64, tag = "3")]
     pub(super) ttl_ms: u64,
-    /// The grant it waits for.
+    /// The id of the request.
     #[prost(fixed64, tag = "6")]
     pub(super) grant: u64,
     /// As in [`HolderRow`].
@@ -87,10 +87,10 @@ pub(super) struct WaiterRow {
     pub(super) session: String,
 }
 
-/// That an owner has to do with a lock; the key says which.
+/// An index entry: an owner waits for a lock, or a session holds one. The key names both.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(super) struct OwnedRow {
-    /// The session without which this is worth nothing; empty for none.
+pub(super) struct IndexRow {
+    /// The session without which this entry is void; empty for none.
     #[prost(string, tag = "1")]
     pub(super) session: String,
 }
@@ -101,18 +101,18 @@ pub(super) struct ArrivalRow {
     /// Its name.
     #[prost(string, tag = "1")]
     pub(super) party: String,
-    /// For how many in all.
+    /// The total number of parties.
     #[prost(uint32, tag = "2")]
     pub(super) parties: u32,
-    /// Which of all arrivals this is.
+    /// The random id of this arrival.
     #[prost(fixed64, tag = "4")]
     pub(super) arrival: u64,
 }
 
-/// That a barrier has opened for a party; the revision says in which generation.
+/// A barrier has opened for a party; the row's revision is the generation.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct PassedRow {
-    /// As which of them it had arrived, from 0.
+    /// The party's position in the order of arrival, from 0.
     #[prost(uint32, tag = "1")]
     pub(super) place: u32,
 }
@@ -126,7 +126,7 @@ impl Mode {
         }
     }
 
-    pub(super) fn of_number(number: u32) -> Self {
+    pub(super) fn from_number(number: u32) -> Self {
         match number {
             0 => Self::Exclusive,
             1 => Self::Shared,
@@ -141,7 +141,7 @@ mod tests {
     use outrigger_keyspace::Stamp;
 
     #[test]
-    fn keys_are_where_they_always_were() {
+    fn key_encoding_is_stable() {
         let text = |text: &str| text.to_owned();
         let holder = HOLDERS.key(&(text("s"), text("r"), HOLDS, 7));
         assert_eq!(holder[..9], [3, 0x17, b's', 0, 1, b'r', 0, 1, 0]);

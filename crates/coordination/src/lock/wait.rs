@@ -1,14 +1,14 @@
 //! Waiting in the queue of a lock.
 //!
-//! An entry lasts for a minute and is renewed while its request waits, so a queue forgets the dead soon, however long they would
-//! have waited. A request whose entry is gone without a lock enters the queue again: the lock was granted and had ended before the
-//! request noticed, or the store was silent for longer than an entry lasts.
+//! An entry lasts for a minute and is renewed while its request waits, so dead waiters leave the queue soon, however
+//! long they would have waited. A request whose entry is gone without a lock is queued again: the lock was granted and
+//! expired before the request noticed, or the store was unavailable for longer than an entry lasts.
 
 use super::{
-    COMMIT_WITHIN, Held, LockError, LockRequest, Locks,
+    COMMIT_TIMEOUT, Held, LockError, LockRequest, Locks,
     acquire::{PendingRequest, RequestState},
     state::LockState,
-    tables::{HOLDERS, HOLDS, OWNER_WAITS, OwnedRow, WAITERS, WAITS},
+    tables::{HOLDERS, HOLDS, IndexRow, OWNER_WAITS, WAITERS, WAITS},
 };
 use outrigger_kernel::{Deadline, Wall, within};
 use outrigger_keyspace::{Durability, Tx};
@@ -16,11 +16,11 @@ use std::time::Duration;
 
 /// How long an entry lasts unless it is renewed.
 const ENTRY_TTL: Duration = Duration::from_secs(60);
-/// When it is.
-pub(super) const RENEWED_EVERY: Duration = Duration::from_secs(20);
+/// How often an entry is renewed.
+pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(20);
 /// How long an entry outlives its deadline: its request may be about to leave by itself.
 const ENTRY_SLACK: Duration = Duration::from_secs(5);
-/// How long a store that does not answer is left alone.
+/// The pause before a retry after a transient store error.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 impl Locks {
@@ -32,15 +32,15 @@ impl Locks {
     ) -> Result<Option<Held>, LockError> {
         let world = &**self.space.world();
         let pending = PendingRequest::in_queue(self, request)?;
-        // Watching before the entry is written: the lock may be granted in the next moment.
+        // Watch before the entry is written: the lock may be granted in the next moment.
         let key = (self.store(), request.resource.clone(), HOLDS, pending.grant());
         let mut granted = self.space.watch(HOLDERS.range(&key));
         match self.submit(request, &pending, Some(self.entry_expiry(deadline)), deadline).await {
             Ok(None) => {}
-            // The lock, or why not.
-            ended => return pending.answered(ended),
+            // Granted at once, or failed.
+            result => return pending.finish(result),
         }
-        let mut renew_at = Deadline::after(world, RENEWED_EVERY);
+        let mut renew_at = Deadline::after(world, RENEW_INTERVAL);
         loop {
             let until = deadline.earliest(renew_at);
             let session_ends = match self.session_ends(request).await {
@@ -50,22 +50,22 @@ impl Locks {
             let until = session_ends.map_or(until, |ends| until.earliest(ends));
             let waited = within(world, until, granted.changed()).await;
             if waited.is_err() && deadline.expired(world.mono()) {
-                // Granted at the very last moment: better late than thrown away.
+                // If the lock was granted at the last moment, return it.
                 return pending.leave().await?.ok_or(LockError::TimedOut).map(Some);
             }
             let renewed = renew_at.expired(world.mono()).then(|| self.entry_expiry(deadline));
             match self.request_state(request, &pending, renewed).await {
                 Ok(RequestState::Waiting) if renewed.is_none() => {}
-                Ok(RequestState::Waiting) => renew_at = Deadline::after(world, RENEWED_EVERY),
+                Ok(RequestState::Waiting) => renew_at = Deadline::after(world, RENEW_INTERVAL),
                 Ok(RequestState::Holding(held)) => {
-                    pending.end();
+                    pending.disarm();
                     return Ok(Some(held));
                 }
                 Ok(RequestState::Gone) => {
-                    pending.end();
+                    pending.disarm();
                     return Ok(None);
                 }
-                // There is time. The change that woke this request is not told again, so it looks by itself.
+                // The notification that woke this request does not come again, so poll after a pause.
                 Err(error) if error.is_passing() => {
                     renew_at = Deadline::after(world, RETRY_AFTER);
                 }
@@ -74,13 +74,13 @@ impl Locks {
         }
     }
 
-    /// Until when an entry lasts that is written now, for a request that waits until `deadline`.
+    /// The expiry of an entry that is written now, for a request that waits until `deadline`.
     pub(super) fn entry_expiry(&self, deadline: Deadline) -> Wall {
         let left = deadline.remaining(self.space.world().mono()).saturating_add(ENTRY_SLACK);
         self.space.now().plus(left.min(ENTRY_TTL))
     }
 
-    /// What has become of a request in the queue. If it still waits, its entry lasts until `renewed`.
+    /// The state of a queued request. If it still waits and `renewed` is given, its entry is extended until then.
     async fn request_state(
         &self,
         request: &LockRequest,
@@ -94,27 +94,27 @@ impl Locks {
             if let Some(holder) = holders.find(|holder| holder.row.grant == pending.grant()) {
                 return Ok(RequestState::Holding(Held::of(holder)));
             }
-            // Until the next commit, what has expired may still be seen.
+            // Expired rows may be visible until the next commit.
             let waits = tx.get(&OWNER_WAITS, &key).await?.and_then(|(_, value)| value.expires_at);
             if waits.is_none_or(|at| at <= state.now) {
                 return Ok(RequestState::Gone);
             }
             if let (Some(_), Some(stamp)) = (renewed, pending.stamp()) {
-                // A store that is full must not break up its queues for that.
+                // Queue entries must be renewed even in a full store.
                 tx.making_room();
                 let waiter = request.waiter(pending.grant());
-                let waits = OwnedRow { session: waiter.session.clone() };
+                let waits = IndexRow { session: waiter.session.clone() };
                 let at = (self.store(), request.resource.clone(), WAITS, stamp);
                 tx.put(&WAITERS, &at, &waiter, renewed);
                 tx.put(&OWNER_WAITS, &key, &waits, renewed);
             }
             Ok(RequestState::Waiting)
         };
-        let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
+        let deadline = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
         Ok(self.relaxed().transact(deadline, body).await?.0)
     }
 
-    /// The same locks for signs of life, which are not worth waiting for the disk.
+    /// A handle with relaxed durability, for renewals, which need not wait for the disk.
     pub(super) fn relaxed(&self) -> Self {
         let space = self.space.clone().with_durability(Durability::Relaxed);
         Self { space, ..self.clone() }

@@ -1,36 +1,36 @@
-//! A heartbeat: one small message from each node to each other one, which also answers the other's last.
+//! A heartbeat: one small message from each node to each other one, which also echoes the other's last heartbeat.
 //!
-//! The answer costs nothing more, and gives both nodes two things: the four times that say how far their clocks are apart
-//! ([`super::skew`]), and whether they are heard at all ([`super::self_check`]).
+//! The echo costs no extra message, and gives both nodes two things: the four timestamps that measure their clock skew
+//! ([`super::skew`]), and whether their own heartbeats arrive ([`super::self_check`]).
 
 use outrigger_kernel::Wall;
 use prost::Message;
 
-/// The longest heartbeat that is read.
+/// The longest heartbeat that is accepted, in bytes.
 pub const HEARTBEAT_BYTES_MAX: usize = 256;
 
-/// What travels. Protocol-buffer fields, so that later releases can add some.
+/// The wire message. A protocol buffer, so that later releases can add fields.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Heartbeat {
-    /// Who sends it.
+    /// The sender's id.
     #[prost(string, tag = "1")]
     pub(super) from: String,
-    /// Which of its lives it is in.
+    /// The sender's incarnation number.
     #[prost(uint64, tag = "2")]
     pub(super) incarnation: u64,
     /// When it was sent, by the sender's wall clock in milliseconds.
     #[prost(fixed64, tag = "3")]
     pub(super) sent: u64,
-    /// What the receiver's last heartbeat said of when it was sent; 0 for none.
+    /// The `sent` time of the last heartbeat from the receiver; 0 for none.
     #[prost(fixed64, tag = "4")]
-    pub(super) heard: u64,
-    /// When that one came.
+    pub(super) echo_sent: u64,
+    /// When that heartbeat arrived at the sender.
     #[prost(fixed64, tag = "5")]
-    pub(super) came: u64,
+    pub(super) echo_received: u64,
 }
 
 impl Heartbeat {
-    /// Reads one; nothing where the bytes are none.
+    /// Decodes a heartbeat; `None` if the bytes are invalid.
     #[must_use]
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let fits = bytes.len() <= HEARTBEAT_BYTES_MAX;
@@ -39,14 +39,14 @@ impl Heartbeat {
             .filter(|heartbeat| !heartbeat.from.is_empty())
     }
 
-    /// As it travels.
+    /// Encodes the heartbeat.
     #[must_use]
     pub fn write(&self) -> Vec<u8> {
         self.encode_to_vec()
     }
 
-    /// The last heartbeat of the receiver that the sender has heard: when it was sent, and when it came.
-    pub(super) fn answers(&self) -> Option<(Wall, Wall)> {
-        (self.heard != 0).then_some((Wall(self.heard), Wall(self.came)))
+    /// The echoed heartbeat of the receiver: when it was sent, and when it arrived.
+    pub(super) fn echo(&self) -> Option<(Wall, Wall)> {
+        (self.echo_sent != 0).then_some((Wall(self.echo_sent), Wall(self.echo_received)))
     }
 }

@@ -1,7 +1,7 @@
 //! Node membership: failure detection by heartbeats, and clock skew, among the nodes that share a key space.
 //!
 //! ```text
-//!   registry --who is there--> Membership --heartbeat for each--> (the binary's sockets) --> the others
+//!   registry --known nodes---> Membership --heartbeat for each--> (the binary's sockets) --> the others
 //!                                  |  ^---------hear-------------------------------------------'
 //!                                  +--judge--> suspected: traffic goes elsewhere | trusted again: it comes back
 //! ```
@@ -9,14 +9,14 @@
 //! | file | what |
 //! |---|---|
 //! | `detector.rs` | [`Detector`]: the failure detector, by phi accrual or by a timeout |
-//! | `self_check.rs` | [`NodeFault`]: what a node knows to be wrong with itself |
-//! | `skew.rs` | [`Skew`]: how far another clock is from ours |
-//! | `heartbeat.rs` | [`Heartbeat`]: what travels |
+//! | `self_check.rs` | [`NodeFault`]: faults that a node detects in itself |
+//! | `skew.rs` | [`Skew`]: the offset of another node's clock |
+//! | `heartbeat.rs` | [`Heartbeat`]: the wire message |
 //!
-//! Pure machines: times come in, decisions go out; sending and sleeping is done elsewhere.
+//! These are pure state machines: they are given the time and return decisions; the caller sends and sleeps.
 //!
-//! **The invariant: suspicion is not death.** A suspected node is passed over while there is another one, and everything
-//! that was its own stays its own. Only a socket without a listener, or a lease that has ended, takes something away.
+//! **The invariant: suspicion is not death.** A suspected node is skipped while another one is available, and keeps
+//! everything that it owns. Only a socket without a listener, or an expired lease, revokes anything.
 
 mod detector;
 mod heartbeat;
@@ -33,14 +33,14 @@ pub use skew::{Exchange, Exchanges, Skew, median};
 use outrigger_kernel::{Mono, Wall};
 use std::{collections::BTreeMap, time::Duration};
 
-/// How many heartbeats a node sends in one interval. Where there are more nodes, each hears it less often: so the cost of
-/// each node does not grow with their number, and a silence is noticed later.
+/// Most heartbeats that a node sends in one interval. With more nodes, each receives its heartbeats less often: the
+/// cost per node does not grow with their number, and a failure is detected later.
 pub const SENT_PER_INTERVAL_MAX: usize = 16;
 
-/// How nodes hear of each other.
+/// The settings of heartbeats and failure detection.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HeartbeatSettings {
-    /// How often a node is heard.
+    /// The time between two heartbeats.
     pub interval: Duration,
     /// Which failure detector is used.
     pub detection: Detection,
@@ -54,29 +54,29 @@ impl Default for HeartbeatSettings {
     }
 }
 
-/// A node, as the others know it.
+/// The status of another node, as seen from this one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeStatus {
-    /// Its name.
+    /// Its id.
     pub id: String,
     /// Its incarnation number, which grows with each start.
     pub incarnation: u64,
-    /// Whether it is suspected of being away.
+    /// Whether it is suspected of having failed.
     pub suspected: bool,
-    /// How often it was, since it is known here.
+    /// How often it has been suspected since it became known here.
     pub suspicions: u64,
-    /// How long it has been silent.
+    /// The time since its last heartbeat.
     pub silence: Duration,
-    /// How far its clock is from ours, once that is known.
+    /// The offset of its clock from this node's, once measured.
     pub skew: Option<Skew>,
 }
 
-/// A node is suspected, or is not any more.
+/// A node became suspected, or recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SuspicionChange {
-    /// Who.
+    /// The node's id.
     pub id: String,
-    /// Whether it is suspected now; else it was heard again.
+    /// True if it is now suspected; false if its heartbeats have resumed.
     pub suspected: bool,
     /// How long it has been, or was, silent.
     pub silence: Duration,
@@ -89,21 +89,21 @@ struct Peer {
     suspected: bool,
     suspicions: u64,
     exchanges: Exchanges,
-    /// Its last heartbeat: when it says it was sent, and when it came.
+    /// Its last heartbeat: when it was sent (by its clock), and when it arrived.
     last: Option<(Wall, Wall)>,
 }
 
-/// What one node knows of the others.
+/// One node's view of the other nodes.
 #[derive(Debug)]
 pub struct Membership {
     id: String,
     incarnation: u64,
     settings: HeartbeatSettings,
     peers: BTreeMap<String, Peer>,
-    /// How often heartbeats were sent.
+    /// How many rounds of heartbeats were sent.
     sent: usize,
     clock_check: ClockCheck,
-    /// When this node was last known to be heard by another.
+    /// When another node last confirmed that it receives this node's heartbeats.
     heard_by: Mono,
     fault: Option<NodeFault>,
     faults: u64,
@@ -111,7 +111,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Of a node that knows no other yet.
+    /// The membership of the node `id`, which knows no other node yet.
     #[must_use]
     pub fn new(id: &str, settings: HeartbeatSettings) -> Self {
         Self {
@@ -128,12 +128,12 @@ impl Membership {
         }
     }
 
-    /// Who is there, by name and incarnation, this node included. Those who are new get the time of one silence to be heard;
-    /// those with incarnation 0 send no heartbeats and are not judged.
+    /// Sets the known nodes, by id and incarnation, this node included. The silence of a new node counts from `now`;
+    /// nodes with incarnation 0 send no heartbeats and are not monitored.
     pub fn follow<'a>(&mut self, nodes: impl IntoIterator<Item = (&'a str, u64)>, now: Mono) {
         let mut before = std::mem::take(&mut self.peers);
         if before.is_empty() {
-            self.clock_check.rest();
+            self.clock_check.reset();
             self.heard_by = now;
         }
         for (id, incarnation) in nodes {
@@ -156,7 +156,7 @@ impl Membership {
         self.peers.values_mut().for_each(|peer| peer.detector.expect_rarer(rounds, now));
     }
 
-    /// In how many rounds the others are sent a heartbeat, some at each interval.
+    /// How many intervals it takes to send every peer a heartbeat.
     fn rounds(&self) -> u32 {
         u32::try_from(self.peers.len().div_ceil(SENT_PER_INTERVAL_MAX)).unwrap_or(u32::MAX).max(1)
     }
@@ -167,7 +167,7 @@ impl Membership {
         self.peers.is_empty()
     }
 
-    /// How long until the next look: one interval, or less while a heartbeat is late.
+    /// The time until the next check: one interval, or less while a heartbeat is late.
     #[must_use]
     pub fn next_look(&self, now: Mono) -> Duration {
         let late = |peer: &Peer| {
@@ -177,17 +177,17 @@ impl Membership {
         self.settings.interval / part
     }
 
-    /// What is to be sent now, and to whom.
+    /// The heartbeats to send now, each with its receiver.
     #[must_use]
     pub fn heartbeats(&mut self, wall: Wall) -> Vec<(String, Heartbeat)> {
         let to = |(id, peer): (&String, &Peer)| {
-            let (heard, came) = peer.last.unwrap_or_default();
+            let (sent, received) = peer.last.unwrap_or_default();
             let heartbeat = Heartbeat {
                 from: self.id.clone(),
                 incarnation: self.incarnation,
                 sent: wall.0,
-                heard: heard.0,
-                came: came.0,
+                echo_sent: sent.0,
+                echo_received: received.0,
             };
             (id.clone(), heartbeat)
         };
@@ -196,7 +196,7 @@ impl Membership {
         self.peers.iter().skip(round % rounds).step_by(rounds).map(to).collect()
     }
 
-    /// A heartbeat has come. One of an unknown node, or of an earlier incarnation, says nothing.
+    /// Processes a received heartbeat. One from an unknown node or another incarnation is ignored.
     pub fn hear(
         &mut self,
         heartbeat: &Heartbeat,
@@ -211,19 +211,19 @@ impl Membership {
         let silence = peer.detector.silence(now);
         peer.detector.heard(now);
         peer.last = Some((Wall(heartbeat.sent), wall));
-        if let Some((sent, came)) = heartbeat.answers() {
-            peer.exchanges.learn(Exchange { sent, came, left: Wall(heartbeat.sent), back: wall });
-            // A node that goes on answering the same old heartbeat hears nothing new.
+        if let Some((sent, came)) = heartbeat.echo() {
+            peer.exchanges.record(Exchange { sent, came, left: Wall(heartbeat.sent), back: wall });
+            // A node that keeps echoing the same old heartbeat does not receive the new ones.
             if wall.since(sent) < self.settings.interval * 3 * rounds {
                 self.heard_by = now;
             }
         }
-        let again = std::mem::take(&mut peer.suspected);
-        again.then(|| SuspicionChange { id: heartbeat.from.clone(), suspected: false, silence })
+        let recovered = std::mem::take(&mut peer.suspected);
+        recovered.then(|| SuspicionChange { id: heartbeat.from.clone(), suspected: false, silence })
     }
 
-    /// Looks at itself first, then at the others: a node that was away itself suspects no other. Answers which are suspected from
-    /// now on.
+    /// Checks this node first, then the others: a node that was paused itself suspects no other. Returns the newly
+    /// suspected nodes.
     pub fn judge(&mut self, wall: Wall, now: Mono) -> Vec<SuspicionChange> {
         let fault = self.clock_check.check(wall, now);
         match fault {
@@ -254,29 +254,29 @@ impl Membership {
         changes
     }
 
-    /// Whether others speak and none of them hears this node, or all of several fell silent at once. With one other node
-    /// that is silent, it cannot be told whose fault it is.
+    /// Detects isolation: other nodes send heartbeats but none receives this node's, or several all fell silent at
+    /// once. With a single silent peer, it is unknown which side has failed.
     fn unheard(&self, now: Mono) -> Option<NodeFault> {
         let since = now.since(self.heard_by);
-        let speaks = |peer: &Peer| !peer.suspected && peer.last.is_some();
-        let others = self.peers.len() > 1 || self.peers.values().any(speaks);
+        let is_sending = |peer: &Peer| !peer.suspected && peer.last.is_some();
+        let others = self.peers.len() > 1 || self.peers.values().any(is_sending);
         (others && since > self.settings.interval * 4 * self.rounds())
             .then_some(NodeFault::Unheard(since))
     }
 
-    /// What was wrong with this node itself when it looked last.
+    /// The fault of this node itself at the last check.
     #[must_use]
     pub fn fault(&self) -> Option<NodeFault> {
         self.fault
     }
 
-    /// How often something began to be wrong with it.
+    /// How often a fault of this node began.
     #[must_use]
     pub fn faults(&self) -> u64 {
         self.faults
     }
 
-    /// How often another node fell silent, those included that are gone by now.
+    /// How often another node became suspected, including nodes that have left since.
     #[must_use]
     pub fn suspicions(&self) -> u64 {
         self.suspicions
@@ -288,16 +288,16 @@ impl Membership {
         self.incarnation
     }
 
-    /// How far the clocks of the others are from ours, by the one in the middle.
+    /// The median offset of the other nodes' clocks from this node's.
     #[must_use]
     pub fn skew(&self) -> Option<Skew> {
         median(self.peers.values().filter_map(|peer| peer.exchanges.skew()))
     }
 
-    /// The others, by name.
+    /// The status of the other nodes, ordered by id.
     #[must_use]
     pub fn nodes(&self, now: Mono) -> Vec<NodeStatus> {
-        let standing = |(id, peer): (&String, &Peer)| NodeStatus {
+        let status = |(id, peer): (&String, &Peer)| NodeStatus {
             id: id.clone(),
             incarnation: peer.incarnation,
             suspected: peer.suspected,
@@ -305,6 +305,6 @@ impl Membership {
             silence: peer.detector.silence(now),
             skew: peer.exchanges.skew(),
         };
-        self.peers.iter().map(standing).collect()
+        self.peers.iter().map(status).collect()
     }
 }

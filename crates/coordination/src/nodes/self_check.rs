@@ -1,26 +1,26 @@
 //! Self-checks of a node: it detects its own pauses, clock jumps and isolation before it acts.
 //!
-//! A process that was stopped for ten seconds wakes up believing that no time has passed. The others have sent its traffic
-//! elsewhere by then, perhaps its leases have ended, and seen from inside it is *they* who were silent. So a node looks at
-//! itself first, at each of its own heartbeats: did I sleep longer than I wanted, did my clock jump, does any other node
-//! hear me?
+//! A process that was stopped for ten seconds wakes up as if no time had passed. The others have sent its traffic
+//! elsewhere by then, its leases may have expired, and from its viewpoint it is *they* who were silent. So at each of
+//! its own heartbeats a node first checks itself: did it sleep longer than planned, did its clock jump, and does any
+//! other node receive its heartbeats?
 
 use outrigger_kernel::{Mono, Wall};
 use std::time::Duration;
 
-/// What is wrong with this node itself.
+/// A fault of this node itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeFault {
-    /// It did not run for so long: stopped, swapped out, a machine that slept.
+    /// It did not run for this long: it was stopped or swapped out, or the machine slept.
     Paused(Duration),
-    /// Its wall clock was set by so many milliseconds.
+    /// Its wall clock jumped by this many milliseconds.
     ClockJumped(i64),
-    /// Others are there, and none of them has heard it for so long.
+    /// There are other nodes, and none has received its heartbeats for this long.
     Unheard(Duration),
 }
 
 impl NodeFault {
-    /// One word for it.
+    /// A short name for the fault.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -38,17 +38,17 @@ pub struct ClockCheck {
     last: Option<(Mono, Wall)>,
 }
 
-/// A clock that is slewed moves by 0.05 %; one that moves so far from one check to the next was set.
+/// The smallest jump, in milliseconds, between two checks that counts: a clock that is only slewed moves by 0.05 %.
 const JUMP_MIN: i64 = 250;
 
 impl ClockCheck {
-    /// For a node that means to look every `interval`, or more often.
+    /// For a node that checks every `interval`, or more often.
     #[must_use]
     pub fn new(interval: Duration) -> Self {
         Self { interval, last: None }
     }
 
-    /// Compares the clocks. A pause is more than one interval longer than meant.
+    /// Compares the clocks. A check that is more than one interval late is a pause.
     pub fn check(&mut self, wall: Wall, now: Mono) -> Option<NodeFault> {
         let (then, wall_then) = self.last.replace((now, wall))?;
         let passed = now.since(then);
@@ -57,12 +57,12 @@ impl ClockCheck {
         if passed > self.interval * 2 {
             return Some(NodeFault::Paused(passed.saturating_sub(self.interval)));
         }
-        // A machine that slept: its monotonic clock may have slept as well.
+        // This also catches a machine that slept, whose monotonic clock may have stopped as well.
         (jumped.abs() >= JUMP_MIN).then_some(NodeFault::ClockJumped(jumped))
     }
 
-    /// There was no need to look for a while.
-    pub fn rest(&mut self) {
+    /// Forgets the last check, after a period without checks.
+    pub fn reset(&mut self) {
         self.last = None;
     }
 }

@@ -6,35 +6,35 @@
 //!   theirs         came ------------ left
 //! ```
 //!
-//! An offset is wrong by half its round trip at most, so the exchange with the shortest one says it best (F. Cristian,
-//! "Probabilistic clock synchronization", 1989). The last few count, and none that a later one proves wrong, so that a clock
-//! that is set shows at once.
+//! The error of an offset is at most half its round trip, so the exchange with the shortest round trip is the most
+//! accurate (F. Cristian, "Probabilistic clock synchronization", 1989). The last few exchanges count, except those that
+//! a later one contradicts, so that a clock jump shows at once.
 
 use outrigger_kernel::Wall;
 use std::{collections::VecDeque, time::Duration};
 
-/// Exchanges that are remembered of each node.
+/// How many exchanges are kept for each node.
 const EXCHANGES_MAX: usize = 8;
 
-/// The four times of an exchange, by the wall clocks of those who took them.
+/// The four timestamps of an exchange, each by the wall clock of the node that took it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exchange {
-    /// When we sent.
+    /// When this node sent its heartbeat.
     pub sent: Wall,
-    /// When it came there.
+    /// When the other node received it.
     pub came: Wall,
-    /// When the other side sent.
+    /// When the other node sent its reply.
     pub left: Wall,
-    /// When that came here.
+    /// When this node received the reply.
     pub back: Wall,
 }
 
-/// How far another clock is from ours.
+/// The offset of another node's clock from this node's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Skew {
     /// Milliseconds that it is ahead; negative when it is behind.
     pub ahead_ms: i64,
-    /// By how much that may be wrong.
+    /// The error bound of the offset.
     pub within: Duration,
 }
 
@@ -51,14 +51,14 @@ impl Skew {
 pub struct Exchanges(VecDeque<(u64, i64)>);
 
 impl Exchanges {
-    /// Learns of an exchange. One that cannot have been (a clock was set while it went on) says nothing.
-    pub fn learn(&mut self, exchange: Exchange) {
+    /// Records an exchange. One with a negative round trip (a clock was set meanwhile) is ignored.
+    pub fn record(&mut self, exchange: Exchange) {
         let [sent, came, left, back] =
             [exchange.sent, exchange.came, exchange.left, exchange.back].map(signed);
         let trip = (back - sent) - (left - came);
         let Ok(trip) = u64::try_from(trip) else { return };
         let ahead = i64::midpoint(came - sent, left - back);
-        // Two that cannot both be right: a clock was set in between.
+        // Drop exchanges that contradict the new one: a clock was set in between.
         self.0.retain(|(old, before)| before.abs_diff(ahead) <= (old + trip) / 2 + 2);
         if self.0.len() >= EXCHANGES_MAX {
             self.0.pop_front();
@@ -66,12 +66,12 @@ impl Exchanges {
         self.0.push_back((trip, ahead));
     }
 
-    /// Forgets them all: our own clock was set.
+    /// Forgets all exchanges, after this node's clock was set.
     pub fn forget(&mut self) {
         self.0.clear();
     }
 
-    /// What they say; nothing before the first one.
+    /// The best estimate; `None` before the first exchange.
     #[must_use]
     pub fn skew(&self) -> Option<Skew> {
         let (trip, ahead_ms) = self.0.iter().min_by_key(|(trip, _)| *trip)?;
@@ -80,8 +80,8 @@ impl Exchanges {
     }
 }
 
-/// How far the others are from us, by the one in the middle: our own clock is wrong when most of them say so, and one
-/// broken clock among many says nothing.
+/// The median skew: this node's clock is wrong if most other nodes say so, and one broken clock among many has no
+/// effect.
 #[must_use]
 pub fn median(skews: impl IntoIterator<Item = Skew>) -> Option<Skew> {
     let mut all: Vec<Skew> = skews.into_iter().collect();
@@ -89,7 +89,7 @@ pub fn median(skews: impl IntoIterator<Item = Skew>) -> Option<Skew> {
     all.get(all.len() / 2).copied()
 }
 
-/// Times that are as far as the year 10889 are that year's end: what comes from outside must not overflow a sum.
+/// Times are capped at the year 10889, so that timestamps from other nodes cannot overflow a sum.
 fn signed(wall: Wall) -> i64 {
     i64::try_from(wall.0.min(1 << 48)).unwrap_or(i64::MAX)
 }
@@ -101,7 +101,7 @@ mod tests {
     use proptest::prelude::*;
     use std::time::Duration;
 
-    /// An exchange with a clock that is `ahead`, in 10 ms there and `back` ms back.
+    /// An exchange with a clock that is `ahead` ms ahead, which takes `there` ms out and `back` ms back.
     fn exchange(ahead: i64, there: u64, back: u64) -> Exchange {
         let theirs = |ours: u64| Wall(ours.saturating_add_signed(ahead));
         let sent = 1_000_000;
@@ -116,29 +116,30 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_true_skew_is_within_what_is_said(
+        fn true_skew_is_within_the_error_bound(
             ahead in -100_000_i64..100_000,
             trips in proptest::collection::vec((0_u64..400, 0_u64..400), 1..20),
         ) {
             let mut exchanges = Exchanges::default();
             for (there, back) in &trips {
-                exchanges.learn(exchange(ahead, *there, *back));
+                exchanges.record(exchange(ahead, *there, *back));
             }
-            let said = exchanges.skew().unwrap();
-            let wrong = Duration::from_millis(said.ahead_ms.abs_diff(ahead));
-            prop_assert!(wrong <= said.within, "{said:?} for {ahead}");
+            let estimate = exchanges.skew().unwrap();
+            let wrong = Duration::from_millis(estimate.ahead_ms.abs_diff(ahead));
+            prop_assert!(wrong <= estimate.within, "{estimate:?} for {ahead}");
             let recent = trips.iter().rev().take(8).map(|(there, back)| there + back);
-            prop_assert_eq!(said.within, Duration::from_millis(recent.min().unwrap() / 2 + 1));
+            prop_assert_eq!(estimate.within, Duration::from_millis(recent.min().unwrap() / 2 + 1));
         }
     }
 
     #[test]
-    fn what_cannot_be_says_nothing() {
+    fn impossible_exchange_is_ignored() {
         let mut exchanges = Exchanges::default();
-        let lie = Exchange { sent: Wall(10), came: Wall(0), left: Wall(u64::MAX), back: Wall(11) };
-        exchanges.learn(lie);
+        let impossible =
+            Exchange { sent: Wall(10), came: Wall(0), left: Wall(u64::MAX), back: Wall(11) };
+        exchanges.record(impossible);
         assert_eq!(exchanges.skew(), None);
-        exchanges.learn(exchange(300, 1, 1));
+        exchanges.record(exchange(300, 1, 1));
         assert_eq!(exchanges.skew().map(|skew| skew.ahead_ms), Some(300));
         exchanges.forget();
         assert_eq!(exchanges.skew(), None);
@@ -156,12 +157,13 @@ mod tests {
             (-501, 1, false),
             (-600, 1, true),
         ] {
-            exchanges.learn(exchange(ahead, 1, back));
-            let said = exchanges.skew().unwrap();
+            exchanges.record(exchange(ahead, 1, back));
+            let estimate = exchanges.skew().unwrap();
             assert!(
-                said.ahead_ms.abs_diff(ahead) <= u64::try_from(said.within.as_millis()).unwrap()
+                estimate.ahead_ms.abs_diff(ahead)
+                    <= u64::try_from(estimate.within.as_millis()).unwrap()
             );
-            assert_eq!(said.exceeds(allowed), exceeds, "{ahead}: {said:?}");
+            assert_eq!(estimate.exceeds(allowed), exceeds, "{ahead}: {estimate:?}");
         }
     }
 

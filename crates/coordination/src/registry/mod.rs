@@ -1,7 +1,7 @@
 //! The registry: which processes share this key space, which apps they host, and how they are reached.
 //!
-//! Everything that a process says about itself changes in one commit, so a reader never sees a process without its apps
-//! or apps without their process.
+//! All rows of a process change in one commit, so a reader never sees a process without its apps or apps without their
+//! process.
 
 mod profile;
 mod tables;
@@ -15,23 +15,23 @@ use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, Snapshot, Space, StoreFault, TransactError, Tx, Watch,
 };
 use std::{collections::BTreeMap, time::Duration};
-use tables::{APPS, AppRow, INSTANCES, InstanceRow, STARTS, StartsRow, everything};
+use tables::{APPS, AppRow, INSTANCES, InstanceRow, STARTS, StartsRow, watched_range};
 
-/// How long conflicting writers may keep a change of the registry from happening.
-const COMMIT_WITHIN: Duration = Duration::from_secs(5);
-/// Most processes and apps that are read. A machine has no room for more of them; a registry that holds more is damaged.
+/// How long a transaction is retried after conflicts.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most processes and apps that are read. A machine cannot run more; a registry that holds more is damaged.
 const ROWS_MAX: usize = 10_000;
 
 /// A process that shares the key space.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Instance {
-    /// Its name: random, and never used again.
+    /// Its id: random, and never reused.
     pub id: String,
-    /// Its process id, for people.
+    /// Its process id, for display.
     pub pid: u32,
-    /// Where it is reached, in words that only the processes themselves understand.
+    /// Its address, in a form that only the processes themselves interpret.
     pub address: String,
-    /// When it came, by its wall clock.
+    /// When it started, by its wall clock, in milliseconds since 1970.
     pub since_ms: u64,
     /// Its version.
     pub version: String,
@@ -44,23 +44,23 @@ pub struct App {
     pub id: String,
     /// Its namespace.
     pub namespace: String,
-    /// What it speaks; `None` where it cannot be called.
+    /// Its protocol; `None` if it cannot be called.
     pub protocol: Option<String>,
-    /// What it says of itself.
+    /// The metadata that it publishes.
     pub profile: Profile,
 }
 
-/// A process with its apps, as the registry has it.
+/// A registered process with its apps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegisteredProcess {
     /// The process.
     pub instance: Instance,
-    /// Grows with every process that comes, and when one comes back that was taken out: of two that claim a name, the later
-    /// has the larger one. 0 for a process of a release that did not count.
+    /// Grows with every process that registers, and when a removed process registers again: of two that claim a name,
+    /// the later has the larger number. 0 for a process of a release that had no incarnations.
     pub incarnation: u64,
     /// Its apps, by namespace and id.
     pub apps: Vec<App>,
-    /// The revision of its row: what [`Registry::remove_dead`] compares.
+    /// The revision of its row, which [`Registry::remove_dead`] compares.
     pub revision: u64,
 }
 
@@ -94,8 +94,7 @@ impl Registry {
         Self { space }
     }
 
-    /// Says that `instance` is there and hosts exactly `apps`; what it said before is replaced. Nothing is written where
-    /// nothing changed.
+    /// Registers `instance` with exactly `apps`, replacing its earlier registration. Unchanged rows are not written.
     ///
     /// # Errors
     /// When the store cannot be read or written.
@@ -108,7 +107,7 @@ impl Registry {
             })
             .collect();
         let body = async |tx: Tx| {
-            // A store that is full is drained by processes that can find each other.
+            // Allowed even in a full store: processes have to find each other to drain it.
             tx.making_room();
             let key = (instance.id.clone(),);
             let known = tx.get(&INSTANCES, &key).await?.map(|(known, _)| known);
@@ -138,7 +137,7 @@ impl Registry {
         self.transact(body).await
     }
 
-    /// Takes `id` and its apps out: the process leaves.
+    /// Deregisters the process `id` and its apps.
     ///
     /// # Errors
     /// When the store cannot be read or written.
@@ -146,7 +145,7 @@ impl Registry {
         self.transact(async |tx: Tx| remove(&tx, id).await).await
     }
 
-    /// Takes a process out that was found dead, iff its row is still the one that was read. Answers whether it was.
+    /// Removes a dead process, if its row is unchanged since it was read. Returns whether it was removed.
     ///
     /// # Errors
     /// When the store cannot be read or written.
@@ -163,10 +162,10 @@ impl Registry {
         self.transact(body).await
     }
 
-    /// Every process with its apps, by the names of the processes.
+    /// Every process with its apps, ordered by process id.
     ///
     /// # Errors
-    /// When the store cannot be read, or holds more than any machine could.
+    /// When the store cannot be read, or holds too many rows.
     pub async fn processes(&self) -> Result<Vec<RegisteredProcess>, RegistryError> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let mut processes = BTreeMap::new();
@@ -189,10 +188,10 @@ impl Registry {
         Ok(processes.into_values().collect())
     }
 
-    /// Tells when processes come, go, or change what they host.
+    /// A watch that fires when processes register, leave, or change their apps.
     #[must_use]
     pub fn watch(&self) -> Watch {
-        self.space.watch(everything())
+        self.space.watch(watched_range())
     }
 
     async fn transact<T, F, Fut>(&self, body: F) -> Result<T, RegistryError>
@@ -200,7 +199,7 @@ impl Registry {
         F: FnMut(Tx) -> Fut,
         Fut: Future<Output = Result<T, TransactError<RegistryError>>>,
     {
-        let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
+        let deadline = Deadline::after(&**self.space.world(), COMMIT_TIMEOUT);
         let done = self.space.transact(deadline, body).await;
         Ok(done.map_err(TransactError::into_error)?.0)
     }

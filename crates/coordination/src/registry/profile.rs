@@ -1,15 +1,15 @@
 //! The metadata that an app publishes to its callers: weight, zone, version and readiness.
 //!
-//! Settings say it first, and the app itself may say otherwise while it runs, entry by entry. Entries whose names begin with
-//! `outrigger.` mean something to callers and are checked; all others are the app's own words and only passed on.
+//! The settings give the initial values, and the app can override them while it runs, entry by entry. Entries whose
+//! names begin with `outrigger.` affect callers and are validated; all others belong to the app and are only passed on.
 //!
 //! | entry | meaning |
 //! |---|---|
 //! | `outrigger.weight` | its share of the calls in relation to other instances, 0 to 1000 |
-//! | `outrigger.zone` | where it stands; callers of the same zone come first |
+//! | `outrigger.zone` | its zone; callers of the same zone come first |
 //! | `outrigger.version` | its version |
 //! | `outrigger.ready` | `true`, or `false` while it takes no calls |
-//! | `outrigger.ready.NAME` | the same of one thing that it does: the others go on |
+//! | `outrigger.ready.NAME` | the same for one capability; the others are unaffected |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,26 +17,26 @@ use std::collections::{BTreeMap, BTreeSet};
 const WEIGHT_MAX: u32 = 1_000;
 /// The longest name of a zone, a version or a capability.
 const WORD_BYTES_MAX: usize = 64;
-/// Most bytes that an app may say of itself, names and values: every process keeps them of every app.
-const SAID_BYTES_MAX: usize = 16 * 1024;
+/// Most bytes of an app's own entries, names and values: every process keeps them for every app.
+const METADATA_BYTES_MAX: usize = 16 * 1024;
 /// Most entries.
-const SAID_ENTRIES_MAX: usize = 256;
+const METADATA_ENTRIES_MAX: usize = 256;
 
 const PREFIX: &str = "outrigger.";
 const CAPABILITY: &str = "ready.";
 
-/// What others know of an app besides how to reach it.
+/// The metadata that an app publishes, besides its address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Profile {
     /// Its share of the calls in relation to other instances.
     pub weight: u32,
     /// Its zone; empty if it has none.
     pub zone: String,
-    /// Its version; empty where it is not said.
+    /// Its version; empty if it has none.
     pub version: String,
     /// Whether it takes calls.
     pub ready: bool,
-    /// What it does not do at the moment, though it is ready.
+    /// The capabilities that are unavailable at the moment, although the app is ready.
     pub unready: BTreeSet<String>,
     /// The app's own entries.
     pub metadata: BTreeMap<String, String>,
@@ -55,27 +55,27 @@ impl Default for Profile {
     }
 }
 
-/// Why an entry is refused.
+/// Why an entry is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProfileError {
-    /// A value that an entry with a meaning cannot have.
+    /// An `outrigger.` entry has an invalid value.
     #[error("{entry} is {wanted}, not {value:?}")]
     Value {
         /// The entry.
         entry: String,
-        /// What it was to be.
+        /// The rejected value.
         value: String,
-        /// What it can be.
+        /// A description of the valid values.
         wanted: &'static str,
     },
-    /// An entry that only looks as if it had a meaning.
+    /// An unknown entry whose name begins with `outrigger.`.
     #[error(
         "{0:?} means nothing: names that begin with outrigger. are weight, zone, version, ready and ready.NAME"
     )]
     Unknown(String),
-    /// More than every other process would keep of one app.
+    /// Too many entries, or too many bytes.
     #[error(
-        "an app says at most {SAID_ENTRIES_MAX} entries and {SAID_BYTES_MAX} bytes of itself, and this would be more"
+        "an app says at most {METADATA_ENTRIES_MAX} entries and {METADATA_BYTES_MAX} bytes of itself, and this would be more"
     )]
     TooMuch,
 }
@@ -84,15 +84,15 @@ impl Profile {
     /// Sets one entry.
     ///
     /// # Errors
-    /// [`ProfileError`], and nothing has changed.
+    /// [`ProfileError`]; the profile is unchanged then.
     pub fn say(&mut self, entry: &str, value: &str) -> Result<(), ProfileError> {
         let Some(name) = entry.strip_prefix(PREFIX) else {
             let known = self.metadata.get(entry).map_or(0, |old| entry.len() + old.len());
             let bytes: usize =
                 self.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
             let count = self.metadata.len() + usize::from(known == 0);
-            if bytes - known + entry.len() + value.len() > SAID_BYTES_MAX
-                || count > SAID_ENTRIES_MAX
+            if bytes - known + entry.len() + value.len() > METADATA_BYTES_MAX
+                || count > METADATA_ENTRIES_MAX
             {
                 return Err(ProfileError::TooMuch);
             }
@@ -108,7 +108,7 @@ impl Profile {
             true => Ok(value.to_owned()),
             false => Err(bad("a word of at most 64 bytes")),
         };
-        let yes = || value.parse::<bool>().map_err(|_| bad("true or false"));
+        let boolean = || value.parse::<bool>().map_err(|_| bad("true or false"));
         match name {
             "weight" => {
                 let weight = value.parse().ok().filter(|weight| *weight <= WEIGHT_MAX);
@@ -116,15 +116,15 @@ impl Profile {
             }
             "zone" => self.zone = word()?,
             "version" => self.version = word()?,
-            "ready" => self.ready = yes()?,
+            "ready" => self.ready = boolean()?,
             _ => {
                 let capability = name.strip_prefix(CAPABILITY).filter(|name| !name.is_empty());
                 let capability = capability.filter(|name| name.len() <= WORD_BYTES_MAX);
                 let capability =
                     capability.ok_or_else(|| ProfileError::Unknown(shortened(entry)))?;
-                if yes()? {
+                if boolean()? {
                     self.unready.remove(capability);
-                } else if self.unready.len() < SAID_ENTRIES_MAX {
+                } else if self.unready.len() < METADATA_ENTRIES_MAX {
                     self.unready.insert(capability.to_owned());
                 } else {
                     return Err(ProfileError::TooMuch);
@@ -141,10 +141,10 @@ fn shortened(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Profile, ProfileError, SAID_BYTES_MAX};
+    use super::{METADATA_BYTES_MAX, Profile, ProfileError};
 
     #[test]
-    fn an_app_says_what_it_is() {
+    fn entries_set_the_fields_of_the_profile() {
         let mut profile = Profile::default();
         for (entry, value) in [
             ("outrigger.weight", "5"),
@@ -162,9 +162,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_changes_nothing() {
+    fn rejected_entry_changes_nothing() {
         let mut profile = Profile::default();
-        profile.say("large", &"x".repeat(SAID_BYTES_MAX - 5)).unwrap();
+        profile.say("large", &"x".repeat(METADATA_BYTES_MAX - 5)).unwrap();
         let before = profile.clone();
         let long = "x".repeat(65);
         for (entry, value) in [
@@ -179,7 +179,7 @@ mod tests {
         }
         assert_eq!(profile.say("one", "more"), Err(ProfileError::TooMuch));
         assert_eq!(profile, before);
-        // What is replaced makes room.
+        // Replacing a value frees its bytes.
         profile.say("large", "").unwrap();
         profile.say("one", "more").unwrap();
     }

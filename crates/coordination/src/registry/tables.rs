@@ -4,9 +4,9 @@
 //! |---|---|---|
 //! | `0x0300` | instance | [`InstanceRow`]: a process that shares this key space |
 //! | `0x0301` | instance, namespace, app | [`AppRow`]: an app that the process hosts |
-//! | `0x0302` | empty | [`StartsRow`]: how many processes have come so far |
+//! | `0x0302` | empty | [`StartsRow`]: how many processes have registered so far |
 //!
-//! The instance comes first in both, so that what a process left behind is one range of each.
+//! The instance comes first in the first two keys, so that the rows of a process are one range of each table.
 //!
 //! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
@@ -18,27 +18,27 @@ pub(super) const INSTANCES: Table<(String,), InstanceRow> = Table::new(0x0300);
 pub(super) const APPS: Table<(String, String, String), AppRow> = Table::new(0x0301);
 pub(super) const STARTS: Table<(String,), StartsRow> = Table::new(0x0302);
 
-/// Everything in the registry that watches are told of.
-pub(super) fn everything() -> KeyRange {
+/// The range that registry watches cover: instances and apps.
+pub(super) fn watched_range() -> KeyRange {
     KeyRange { start: INSTANCES.range(&()).start, end: APPS.range(&()).end }
 }
 
 /// A process that shares the key space.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct InstanceRow {
-    /// Its process id, for people; two processes may have had the same.
+    /// Its process id, for display; two processes may have had the same.
     #[prost(uint32, tag = "1")]
     pub(super) pid: u32,
-    /// Where it is reached.
+    /// Its address.
     #[prost(string, tag = "2")]
     pub(super) address: String,
-    /// When it came, by its wall clock.
+    /// When it started, by its wall clock.
     #[prost(uint64, tag = "3")]
     pub(super) since_ms: u64,
     /// Its version.
     #[prost(string, tag = "4")]
     pub(super) version: String,
-    /// Which of all who came it is, from 1; 0 in a row of a release that did not count, and sent no heartbeats.
+    /// Its incarnation number, from 1; 0 in a row of a release that had none, and sent no heartbeats.
     #[prost(uint64, tag = "5")]
     pub(super) incarnation: u64,
 }
@@ -46,13 +46,13 @@ pub(super) struct InstanceRow {
 /// An app that a process hosts.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct AppRow {
-    /// What it speaks; empty where it cannot be called.
+    /// Its protocol; empty if it cannot be called.
     #[prost(string, tag = "1")]
     pub(super) protocol: String,
     /// Its share of the calls; absent for 1.
     #[prost(uint32, optional, tag = "2")]
     pub(super) weight: Option<u32>,
-    /// Where it stands.
+    /// Its zone.
     #[prost(string, tag = "3")]
     pub(super) zone: String,
     /// Its version.
@@ -60,11 +60,11 @@ pub(super) struct AppRow {
     pub(super) version: String,
     /// Whether it takes no calls.
     #[prost(bool, tag = "5")]
-    pub(super) away: bool,
-    /// Its own words.
+    pub(super) not_ready: bool,
+    /// The app's own entries.
     #[prost(btree_map = "string, string", tag = "6")]
     pub(super) metadata: BTreeMap<String, String>,
-    /// What it does not do at the moment.
+    /// The capabilities that are unavailable at the moment.
     #[prost(string, repeated, tag = "7")]
     pub(super) unready: Vec<String>,
 }
@@ -77,7 +77,7 @@ impl From<&App> for AppRow {
             weight: (*weight != 1).then_some(*weight),
             zone: zone.clone(),
             version: version.clone(),
-            away: !ready,
+            not_ready: !ready,
             metadata: metadata.clone(),
             unready: unready.iter().cloned().collect(),
         }
@@ -91,7 +91,7 @@ impl AppRow {
             weight: self.weight.unwrap_or(1),
             zone: self.zone,
             version: self.version,
-            ready: !self.away,
+            ready: !self.not_ready,
             unready: self.unready.into_iter().collect(),
             metadata: self.metadata,
         };
@@ -100,7 +100,7 @@ impl AppRow {
     }
 }
 
-/// How many processes have come so far.
+/// How many processes have registered so far.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct StartsRow {
     #[prost(uint64, tag = "1")]
@@ -109,17 +109,17 @@ pub(super) struct StartsRow {
 
 #[cfg(test)]
 mod tests {
-    use super::{APPS, INSTANCES, everything};
+    use super::{APPS, INSTANCES, watched_range};
 
     #[test]
-    fn keys_are_where_they_always_were() {
+    fn key_encoding_is_stable() {
         assert_eq!(&INSTANCES.key(&("a".to_owned(),))[..2], [3, 0]);
         let app = APPS.key(&("a".to_owned(), "prod".to_owned(), "shop".to_owned()));
         assert_eq!(&app[..2], [3, 1]);
         assert_eq!(APPS.decode_key(&app).unwrap().2, "shop");
-        assert!(everything().contains(&app));
-        assert!(everything().contains(&INSTANCES.key(&("z".to_owned(),))));
-        assert!(!everything().contains(&[3, 2]));
-        assert!(!everything().contains(&[2, 255, 255]));
+        assert!(watched_range().contains(&app));
+        assert!(watched_range().contains(&INSTANCES.key(&("z".to_owned(),))));
+        assert!(!watched_range().contains(&[3, 2]));
+        assert!(!watched_range().contains(&[2, 255, 255]));
     }
 }

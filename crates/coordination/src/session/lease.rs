@@ -1,16 +1,17 @@
 //! The local lease of a session: how long its users may rely on it, since they must stop before the store ends it.
 //!
 //! ```text
-//!   asked (own clock) --- 1/3: time to renew --- 9/10: not to be relied on any more | 10/10: others see its end
+//!   sent (own clock) ---- 1/3: time to renew --- 9/10: not to be relied on any more | 10/10: others see its end
 //!                              \-- suspecting itself: a fifth of the lifetime to have it confirmed
 //! ```
 //!
-//! A lifetime is counted from *before* the renewal was sent, on the monotonic clock, and a tenth less than it is: when the store
-//! does not answer, or this process was paused, users of the session stop before others can take over. The store's wall
-//! clock is asked as well, since it is the one that ends the session, and may jump or go on while the machine sleeps.
+//! The lease is counted from *before* the renewal was sent, on the monotonic clock, and is a tenth shorter than the
+//! lifetime: if the store does not respond, or this process was paused, users of the session stop before others can
+//! take over. The store's wall clock is checked as well, since it is the clock that ends the session, and may jump or
+//! advance while the machine sleeps.
 //!
-//! A process that has reason to suspect itself (it was stopped, its clock was set, no other hears it) relies on nothing for long:
-//! what the store does not confirm soon is taken for lost.
+//! A process that suspects itself (it was paused, its clock jumped, or it is isolated) shortens its leases: a session
+//! that the store does not confirm soon counts as lost.
 
 use super::{Alive, Sessions};
 use outrigger_kernel::{Deadline, Mono, Wall, within};
@@ -24,64 +25,64 @@ use std::{
     time::Duration,
 };
 
-/// How long one session may be relied on: a pure machine.
+/// How long one session may be relied on: a pure state machine.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     ttl: Duration,
-    asked_at: Mono,
+    sent_at: Mono,
     expires_at: Wall,
     suspected_at: Option<Mono>,
     lost: bool,
 }
 
 impl Lease {
-    /// Of a session that was asked for, or renewed, at `asked_at`.
-    pub(super) fn new(ttl: Duration, asked_at: Mono, expires_at: Wall) -> Self {
-        Self { ttl, asked_at, expires_at, suspected_at: None, lost: false }
+    /// The lease of a session whose open or renew request was sent at `sent_at`.
+    pub(super) fn new(ttl: Duration, sent_at: Mono, expires_at: Wall) -> Self {
+        Self { ttl, sent_at, expires_at, suspected_at: None, lost: false }
     }
 
-    /// A renewal sent at `asked_at` was answered.
-    pub(super) fn renewed(&mut self, asked_at: Mono, alive: Option<Alive>) {
+    /// Records the result of a renewal that was sent at `sent_at`; `None` if the session has ended.
+    pub(super) fn renewed(&mut self, sent_at: Mono, alive: Option<Alive>) {
         match alive {
             Some(alive) => {
-                (self.asked_at, self.expires_at) = (asked_at, alive.expires_at);
-                self.confirmed(asked_at);
+                (self.sent_at, self.expires_at) = (sent_at, alive.expires_at);
+                self.confirmed(sent_at);
             }
             None => self.lost = true,
         }
     }
 
-    /// The store, asked at `asked_at`, has said that it lives.
-    fn confirmed(&mut self, asked_at: Mono) {
-        self.suspected_at = self.suspected_at.filter(|suspected_at| *suspected_at > asked_at);
+    /// Records that a read that began at `sent_at` found the session alive.
+    fn confirmed(&mut self, sent_at: Mono) {
+        self.suspected_at = self.suspected_at.filter(|suspected_at| *suspected_at > sent_at);
     }
 
-    /// This process has reason to suspect itself.
+    /// Records that this process suspects itself.
     pub(super) fn suspect(&mut self, now: Mono) {
         self.suspected_at.get_or_insert(now);
     }
 
-    /// Whether it can be relied on at this time, by both clocks. Once not, never again.
+    /// Whether the lease is valid now, by both clocks. Once false, it stays false.
     pub(super) fn holds(&mut self, mono: Mono, store: Wall) -> bool {
         self.lost = self.lost || mono >= self.until() || store >= self.expires_at;
         !self.lost
     }
 
-    /// When it is lost unless a renewal is answered before.
+    /// When the lease is lost, unless a renewal succeeds before.
     pub(super) fn until(&self) -> Mono {
-        let until = self.asked_at.plus(self.ttl / 10 * 9);
+        let until = self.sent_at.plus(self.ttl / 10 * 9);
         self.suspected_at.map_or(until, |suspected_at| until.min(suspected_at.plus(self.ttl / 5)))
     }
 
     /// When to renew it.
     pub(super) fn due(&self) -> Mono {
-        let due = self.asked_at.plus(self.ttl / 3);
+        let due = self.sent_at.plus(self.ttl / 3);
         self.suspected_at.map_or(due, |suspected_at| due.min(suspected_at))
     }
 
     /// Whether it is worth renewing along with another one that is due.
     pub(super) fn is_nearly_due(&self, now: Mono) -> bool {
-        !self.lost && (self.suspected_at.is_some() || now >= self.asked_at.plus(self.ttl / 6))
+        !self.lost && (self.suspected_at.is_some() || now >= self.sent_at.plus(self.ttl / 6))
     }
 
     pub(super) fn ttl(&self) -> Duration {
@@ -93,19 +94,20 @@ impl Lease {
     }
 }
 
-/// What this process knows of the sessions it has opened or renewed: its own, and those of its apps. About 100 bytes each.
+/// The leases of the sessions that this process has opened or renewed: its own, and those of its apps. About 100 bytes
+/// each.
 #[derive(Default)]
 pub(super) struct Leases {
     table: Mutex<LeaseTable>,
-    /// Tells tasks that wait that this process suspects itself.
+    /// Wakes waiting tasks when this process suspects itself.
     suspicions: Registry,
 }
 
 #[derive(Default)]
 struct LeaseTable {
     by_id: HashMap<String, Lease>,
-    /// With how many entries those are struck out that have ended.
-    full_at: usize,
+    /// The number of entries at which expired leases are removed.
+    prune_at: usize,
     suspicions: u64,
 }
 
@@ -114,29 +116,29 @@ impl Leases {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A session of that lifetime was opened or renewed by a commit sent at `asked_at`.
-    pub(super) fn write(&self, id: &str, ttl: Duration, asked_at: Mono, alive: Alive) {
+    /// Records that a session with the lifetime `ttl` was opened or renewed by a commit sent at `sent_at`.
+    pub(super) fn write(&self, id: &str, ttl: Duration, sent_at: Mono, alive: Alive) {
         let mut table = self.table();
         if let Some(lease) = table.by_id.get_mut(id) {
-            return lease.renewed(asked_at, Some(alive));
+            return lease.renewed(sent_at, Some(alive));
         }
-        if table.by_id.len() >= table.full_at {
-            table.by_id.retain(|_, lease| asked_at < lease.asked_at.plus(lease.ttl));
-            table.full_at = 2 * table.by_id.len() + 16;
+        if table.by_id.len() >= table.prune_at {
+            table.by_id.retain(|_, lease| sent_at < lease.sent_at.plus(lease.ttl));
+            table.prune_at = 2 * table.by_id.len() + 16;
         }
-        table.by_id.insert(id.to_owned(), Lease::new(ttl, asked_at, alive.expires_at));
+        table.by_id.insert(id.to_owned(), Lease::new(ttl, sent_at, alive.expires_at));
     }
 
-    /// Does something with what is known of a session; `None` where nothing is, or not any more.
-    pub(super) fn with<T>(&self, id: &str, look: impl FnOnce(&mut Lease) -> T) -> Option<T> {
-        self.table().by_id.get_mut(id).map(look)
+    /// Calls `f` with the lease of a session; `None` if this process has none for it.
+    pub(super) fn with<T>(&self, id: &str, f: impl FnOnce(&mut Lease) -> T) -> Option<T> {
+        self.table().by_id.get_mut(id).map(f)
     }
 }
 
 impl Sessions {
-    /// To be called when this process has reason to suspect itself: it was stopped for a while, its clock was set, no other hears
-    /// it. Its sessions, and those that its apps keep through it, have to be confirmed by the store within a fifth of their
-    /// lifetimes; users of one that is not are told to stop.
+    /// Call this when this process has reason to suspect itself: it was paused, its clock jumped, or no other node
+    /// receives its heartbeats. Its sessions, and those that its apps keep through it, then have to be confirmed by the
+    /// store within a fifth of their lifetimes; users of an unconfirmed session are told to stop.
     pub fn suspect(&self) {
         let now = self.space.world().mono();
         let mut table = self.leases.table();
@@ -147,14 +149,14 @@ impl Sessions {
         self.leases.suspicions.notify([(round, &bytes::Bytes::new())], []);
     }
 
-    /// Tells when this process suspects itself, from now on.
+    /// A watch that fires when this process suspects itself.
     pub(crate) fn suspicions(&self) -> Watch {
         self.leases.suspicions.watch(KeyRange::all())
     }
 
-    /// The store, asked at `asked_at`, has said that the session lives.
-    pub(crate) fn confirm(&self, id: &str, asked_at: Mono) {
-        self.leases.with(id, |lease| lease.confirmed(asked_at));
+    /// Records that a read that began at `sent_at` found the session alive.
+    pub(crate) fn confirm(&self, id: &str, sent_at: Mono) {
+        self.leases.with(id, |lease| lease.confirmed(sent_at));
     }
 
     /// Whether the session can be relied on for less than a third of its lifetime.
@@ -163,8 +165,8 @@ impl Sessions {
         self.leases.with(id, |lease| lease.until().since(now) < lease.ttl / 3).unwrap_or(false)
     }
 
-    /// Does `work` as long as `session` can be relied on, as far as this process knows; `None` when it cannot any more. Where it
-    /// could not at the begin either, there is a tenth of the lifetime to find out.
+    /// Runs `work` as long as the local lease of `session` is valid; `None` if the lease ends first. If it had ended
+    /// before the call, `work` gets a tenth of the lifetime.
     pub(crate) async fn while_relied_on<T>(
         &self,
         session: &str,
@@ -175,7 +177,7 @@ impl Sessions {
         let until = || {
             let (now, store) = (world.mono(), self.space.now());
             let last = self.leases.with(session, |lease| {
-                // By the clock that others end it by, too.
+                // Also limited by the store's clock, which ends the session for other processes.
                 let until = lease.until().min(now.plus(lease.expires_at.since(store)));
                 if until > began { until } else { began.plus(lease.ttl / 10) }
             });
@@ -183,7 +185,7 @@ impl Sessions {
         };
         let (mut work, mut suspicions) = (pin!(work), self.suspicions());
         loop {
-            // Not known here: another process tells in time.
+            // No lease here: the process that has the lease enforces it.
             let Some(deadline) = until() else { return Some(work.await) };
             let mut suspected = pin!(suspicions.changed());
             let step = poll_fn(|context| match work.as_mut().poll(context) {
@@ -192,7 +194,7 @@ impl Sessions {
             });
             match within(world, deadline, step).await {
                 Ok(Some(done)) => return Some(done),
-                // Renewed meanwhile, there is more time; suspected, there is less.
+                // Recompute the deadline: a renewal extends it, a suspicion shortens it.
                 Err(_) if until().is_some_and(|until| until.expired(world.mono())) => return None,
                 Ok(None) | Err(_) => {}
             }

@@ -9,51 +9,51 @@ use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Space, StoreFault, TransactError, Tx, Watch};
 use std::time::Duration;
 
-/// How long conflicting writers may keep a change from happening, where the caller has more time.
-const COMMIT_WITHIN: Duration = Duration::from_secs(5);
+/// How long a transaction is retried after conflicts, unless the caller's deadline is earlier.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Digits of an id.
 const ID_BYTES: usize = 32;
 
 /// A session just opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// Its name, never used for another one: 32 hexadecimal digits that cannot be guessed.
+    /// Its id, never reused: 32 hexadecimal digits that cannot be guessed.
     pub id: String,
-    /// The revision of the commit that opened it: greater than that of every session before.
+    /// The revision of the commit that opened it: greater than that of every earlier session.
     pub token: u64,
-    /// When it ends unless it is renewed, in the store's time.
+    /// When it expires unless it is renewed, by the store's clock.
     pub expires_at: Wall,
 }
 
-/// That a session lives.
+/// The token and expiry of a live session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Alive {
     /// As in [`Session::token`].
     pub token: u64,
-    /// When it ends unless it is renewed, in the store's time.
+    /// When it expires unless it is renewed, by the store's clock.
     pub expires_at: Wall,
 }
 
 /// The status of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionStatus {
-    /// What its owner calls it.
+    /// The name that its owner gave it.
     pub name: String,
     /// How long it lives after each renewal.
     pub ttl: Duration,
-    /// Since when, in the store's time.
+    /// When it was opened, by the store's clock.
     pub since: Wall,
-    /// That it lives, and how long still.
+    /// Its token and expiry.
     pub alive: Alive,
 }
 
 type Refused = TransactError<SessionError>;
 
 impl Sessions {
-    /// Opens a session that ends `ttl` after it was last renewed. `name` is for people; several may have the same.
+    /// Opens a session that expires `ttl` after its last renewal. `name` is for display, and need not be unique.
     ///
     /// # Errors
-    /// When the name or the lifetime is none, there are too many sessions, or the store did not take it.
+    /// When the name or the lifetime is invalid, there are too many sessions, or the store fails.
     pub async fn open(
         &self,
         name: &str,
@@ -81,24 +81,25 @@ impl Sessions {
             tx.put(&SESSIONS, &key, &row, Some(expires_at));
             Ok(expires_at)
         };
-        let asked_at = world.mono();
+        let sent_at = world.mono();
         let (expires_at, token) = transact(&self.space, deadline, body).await?;
-        self.leases.write(&id, ttl, asked_at, Alive { token, expires_at });
+        self.leases.write(&id, ttl, sent_at, Alive { token, expires_at });
         Ok(Session { id, token, expires_at })
     }
 
-    /// Lets the session live for its whole lifetime again, from now on. Answers until when; and answers in any case while its
-    /// owner still has time to stop, if it asked in time.
+    /// Extends the session to its whole lifetime from now, and returns the new expiry. If it is called in time, it
+    /// returns, with success or not, while the owner still has time to stop.
     ///
     /// # Errors
-    /// [`SessionError::Gone`] when it is over; else as for [`Sessions::renew_many`].
+    /// [`SessionError::Gone`] if it has ended; else as for [`Sessions::renew_many`].
     pub async fn renew(&self, id: &str, deadline: Deadline) -> Result<Alive, SessionError> {
         let renewed = self.while_relied_on(id, self.renew_many(&[id], deadline)).await;
         let renewed = renewed.unwrap_or(Err(StoreFault::Elapsed.into()))?;
         renewed.into_iter().next().flatten().ok_or(SessionError::Gone)
     }
 
-    /// Renews many sessions, 1,000 by one commit. Answers for each of them, in their order; `None` for one that is over.
+    /// Renews many sessions, 1,000 per commit. Returns a result for each, in order; `None` for a session that has
+    /// ended.
     ///
     /// # Errors
     /// When the store could not be read or written. Some may have been renewed then.
@@ -108,21 +109,22 @@ impl Sessions {
         deadline: Deadline,
     ) -> Result<Vec<Option<Alive>>, SessionError> {
         let mut renewed: Vec<Option<Alive>> = Vec::with_capacity(ids.len());
-        for some in ids.chunks(RENEWED_PER_COMMIT) {
+        for chunk in ids.chunks(RENEWED_PER_COMMIT) {
             let body = async |tx: Tx| {
-                // Small, and all that depends on the sessions would be lost with them: a full store takes it, too.
+                // Allowed even in a full store: the write is small, and everything that depends on the sessions would
+                // be lost.
                 tx.making_room();
-                let mut all = Vec::with_capacity(some.len());
-                for id in some {
+                let mut all = Vec::with_capacity(chunk.len());
+                for id in chunk {
                     all.push(self.renew_one(&tx, id).await?);
                 }
                 Ok(all)
             };
-            let asked_at = self.space.world().mono();
-            for (id, alive) in some.iter().zip(transact(&self.relaxed, deadline, body).await?.0) {
+            let sent_at = self.space.world().mono();
+            for (id, alive) in chunk.iter().zip(transact(&self.relaxed, deadline, body).await?.0) {
                 match alive {
-                    Some((ttl, alive)) => self.leases.write(id, ttl, asked_at, alive),
-                    None => drop(self.leases.with(id, |lease| lease.renewed(asked_at, None))),
+                    Some((ttl, alive)) => self.leases.write(id, ttl, sent_at, alive),
+                    None => drop(self.leases.with(id, |lease| lease.renewed(sent_at, None))),
                 }
                 renewed.push(alive.map(|(_, alive)| alive));
             }
@@ -130,7 +132,7 @@ impl Sessions {
         Ok(renewed)
     }
 
-    /// Answers for how long, too.
+    /// Renews a session in `tx`. Returns its lifetime, token and expiry.
     async fn renew_one(&self, tx: &Tx, id: &str) -> Result<Option<(Duration, Alive)>, Refused> {
         let Some((mut row, Alive { token, .. })) = self.row(tx, id).await? else { return Ok(None) };
         let ttl = Duration::from_millis(row.ttl_ms);
@@ -140,23 +142,23 @@ impl Sessions {
         Ok(Some((ttl, Alive { token, expires_at })))
     }
 
-    /// Ends the session, and with it all that depends on it. Answers whether it lived until then.
+    /// Ends the session, and with it all that depends on it. Returns whether it was still alive.
     ///
     /// # Errors
     /// When the store could not be read or written.
     pub async fn close(&self, id: &str, deadline: Deadline) -> Result<bool, SessionError> {
         let body = async |tx: Tx| {
             tx.making_room();
-            let lived = self.row(&tx, id).await?.is_some();
-            if lived {
+            let was_alive = self.row(&tx, id).await?.is_some();
+            if was_alive {
                 tx.delete(&SESSIONS, &(self.store(), id.to_owned()));
             }
-            Ok(lived)
+            Ok(was_alive)
         };
         Ok(transact(&self.space, deadline, body).await?.0)
     }
 
-    /// The session as it stands; `None` when it is over.
+    /// The status of the session; `None` if it has ended.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -175,8 +177,8 @@ impl Sessions {
         }))
     }
 
-    /// Whether the session lives, asked within a transaction on the same key space, which then commits only if the session
-    /// lives until that very moment. (A renewal in between makes the transaction run again.)
+    /// Reads whether the session is alive, within a transaction on the same key space, which then commits only if the
+    /// session is still alive. (A renewal in between makes the transaction run again.)
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -184,8 +186,8 @@ impl Sessions {
         Ok(self.row(tx, id).await?.map(|(_, alive)| alive))
     }
 
-    /// Tells of every change of the session: its renewals and its end. The end of its lifetime is told with the next commit
-    /// of any process, so callers that wait for it look at the time, too.
+    /// A watch that fires at every change of the session: its renewals and its end. An expiry fires only with the next
+    /// commit of any process, so callers that wait for it need a timer too.
     #[must_use]
     pub fn watch(&self, id: &str) -> Watch {
         self.space.watch(SESSIONS.range(&(self.store(), id.to_owned())))
@@ -203,7 +205,7 @@ impl Sessions {
         let found = tx.get(&SESSIONS, &(self.store(), id.to_owned())).await?;
         Ok(found.and_then(|(row, value)| {
             let token = if row.token == 0 { value.revision } else { row.token };
-            // Until the next commit, what has expired may still be seen.
+            // Expired rows may be visible until the next commit.
             let expires_at = value.expires_at.filter(|at| *at > now)?;
             Some((row, Alive { token, expires_at }))
         }))
@@ -214,7 +216,7 @@ impl Sessions {
     }
 }
 
-/// Runs one transaction on sessions, and answers at which revision.
+/// Runs one transaction on sessions. Returns its result and revision.
 async fn transact<T, F, Fut>(
     space: &Space,
     deadline: Deadline,
@@ -224,8 +226,8 @@ where
     F: FnMut(Tx) -> Fut,
     Fut: Future<Output = Result<T, Refused>>,
 {
-    let own = Deadline::after(&**space.world(), COMMIT_WITHIN);
+    let own = Deadline::after(&**space.world(), COMMIT_TIMEOUT);
     let done = space.transact(deadline.earliest(own), body).await;
-    let (answer, committed) = done.map_err(TransactError::into_error)?;
-    Ok((answer, committed.revision))
+    let (result, committed) = done.map_err(TransactError::into_error)?;
+    Ok((result, committed.revision))
 }

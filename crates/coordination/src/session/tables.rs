@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | `0x0321` | store, id | [`SessionRow`]; expires with the session |
 //!
-//! An id is a random name. The row is the session: a transaction that reads it commits only if the session lives until
-//! then, since its expiry counts as a change like any other.
+//! An id is random. The row is the session: a transaction that reads it commits only if the session is still alive,
+//! since its expiry counts as a change like any other.
 //!
 //! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 
@@ -13,19 +13,19 @@ use outrigger_keyspace::Table;
 
 pub(super) const SESSIONS: Table<(String, String), SessionRow> = Table::new(0x0321);
 
-/// A session that lives.
+/// A live session.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct SessionRow {
-    /// What its owner calls it.
+    /// The name that its owner gave it.
     #[prost(string, tag = "1")]
     pub(super) name: String,
     /// How long it lives after each renewal, in milliseconds.
     #[prost(uint64, tag = "2")]
     pub(super) ttl_ms: u64,
-    /// The revision of the commit that opened it; 0 where that is the one that wrote this row.
+    /// The revision of the commit that opened it; 0 means the revision that wrote this row.
     #[prost(uint64, tag = "3")]
     pub(super) token: u64,
-    /// Since when, in the store's time.
+    /// When it was opened, by the store's clock.
     #[prost(uint64, tag = "4")]
     pub(super) since_ms: u64,
 }
@@ -35,7 +35,7 @@ mod tests {
     use super::SESSIONS;
 
     #[test]
-    fn keys_are_where_they_always_were() {
+    fn key_encoding_is_stable() {
         let key = SESSIONS.key(&("s".to_owned(), "id".to_owned()));
         assert_eq!(&key[..2], [3, 0x21]);
         assert_eq!(SESSIONS.decode_key(&key).unwrap().1, "id");

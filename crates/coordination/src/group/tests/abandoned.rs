@@ -3,7 +3,7 @@
 use super::{Fixture, SECOND, Worker, fixture};
 use crate::group::{
     GroupError, Joining, SLOTS_MAX, STORE_SLOTS_MAX,
-    cleanup::REMEMBERED_FOR,
+    cleanup::RETENTION,
     tables::{GROUPS, GroupRow, MEMBERS, SLOTS, SlotRow},
 };
 use outrigger_kernel::World;
@@ -52,13 +52,13 @@ async fn a_group_is_forgotten_a_day_after_its_last_member() {
 
     // One has a member again in time.
     f.found("old-03").await;
-    f.world.sleep(REMEMBERED_FOR).await;
+    f.world.sleep(RETENTION).await;
     f.work(&mut workers, SECOND).await;
     for name in 0..20 {
         f.found(&format!("newest-{name}")).await;
     }
     let gone = f.groups.status("old-04", f.within(SECOND)).await.unwrap_err();
-    assert_eq!(gone, GroupError::Unfounded("old-04".to_owned()));
+    assert_eq!(gone, GroupError::NotFound("old-04".to_owned()));
     assert_eq!(f.groups.status("old-03", f.within(SECOND)).await.unwrap().slots.len(), 3);
     assert_eq!(f.groups.status("g", f.within(SECOND)).await.unwrap().slots.len(), 5);
     let [groups, members, slots] = f.rows().await;
@@ -94,7 +94,7 @@ async fn a_store_has_only_so_many_slots_and_makes_room_for_those_that_are_used()
     assert_eq!(resized, Err(GroupError::TooManySlots));
     assert_eq!(f.groups.status("small", f.within(SECOND)).await.unwrap().slots.len(), 1);
     let gone = f.groups.status("large", f.within(SECOND)).await.unwrap_err();
-    assert_eq!(gone, GroupError::Unfounded("large".to_owned()));
+    assert_eq!(gone, GroupError::NotFound("large".to_owned()));
 
     // The old ones have no members.
     for _ in 0..3 {

@@ -38,7 +38,7 @@ async fn a_member_is_told_to_stop_while_it_still_is_one() {
     let begun = groups.join(&joining, SECOND, f.within(SECOND)).await.unwrap();
     let running = Running { slot: begun.start[0].slot, epoch: begun.start[0].epoch };
     (joining.session, joining.running) = (Some(begun.session.clone()), vec![running]);
-    let asked_at = f.world.mono();
+    let sent_at = f.world.mono();
     groups.join(&joining, Duration::ZERO, f.within(SECOND)).await.unwrap();
 
     // It works for a while, and asks when there is not much time left.
@@ -46,7 +46,7 @@ async fn a_member_is_told_to_stop_while_it_still_is_one() {
     f.world.sleep(3 * SECOND).await;
     let told = groups.join(&joining, SECOND, f.within(30 * SECOND)).await.unwrap();
     assert_eq!((&told.stop, told.start.len()), (&vec![running], 0));
-    assert_eq!(f.world.mono().since(asked_at), lifetime / 10 * 9);
+    assert_eq!(f.world.mono().since(sent_at), lifetime / 10 * 9);
     assert!(f.is_alive(&begun.session).await, "others could have taken over");
 
     // Who has nothing to lose is told what is wrong.
