@@ -3,7 +3,7 @@
 use crate::{
     limits::Limits,
     ownership,
-    runner::{Nudge, Runner},
+    runner::{Runner, Signal},
     tables::{Instance, Keys, Message, slot_of},
     workers::{WorkStream, Workers},
 };
@@ -33,44 +33,44 @@ pub(crate) struct Hub {
     pub(crate) space: Space,
     pub(crate) app: String,
     pub(crate) workers: Arc<Workers>,
-    /// The slots whose instances are driven here, each with the task that watches it.
+    /// The slots that this process owns, each with the task that watches it.
     pub(crate) owned: Mutex<BTreeMap<u32, TaskHandle>>,
-    /// The instances that are being driven.
-    running: Mutex<BTreeMap<String, mpsc::UnboundedSender<Box<Nudge>>>>,
-    /// Whether this process takes part in driving the app's instances.
+    /// The mailbox of each active runner, by instance id.
+    running: Mutex<BTreeMap<String, mpsc::UnboundedSender<Box<Signal>>>>,
+    /// Whether this process is a member of the group that shares the app's slots.
     pub(crate) member: Mutex<bool>,
-    /// Notified when a worker comes or goes.
+    /// Notified when a worker connects or disconnects.
     pub(crate) workers_changed: Notify,
-    /// Whether a worker came while there was none: what has waited for one is to be looked at.
+    /// Set when a worker connects while there was none, so that the owned slots are scanned again.
     pub(crate) are_workers_back: AtomicBool,
-    /// Whether this process knows which slots it has; `true` also while it takes no part.
-    pub(crate) is_placed: watch::Sender<bool>,
+    /// Whether this process has received its slot assignment; also `true` while it is not a member.
+    pub(crate) is_assigned: watch::Sender<bool>,
     pub(crate) stop: CancellationToken,
     retention: Mutex<Retention>,
     limits: Mutex<Arc<Limits>>,
-    /// Its groups say which process drives what, and under their sessions permits are held.
+    /// Provides the group that assigns slots to processes, and the permits for global concurrency limits.
     pub(crate) locks: Locks,
     session: Mutex<Option<String>>,
     pub(crate) observer: OnceLock<Box<dyn Observer>>,
 }
 
-/// Is told what workflows and activities come to, for metrics and traces.
+/// Receives the outcomes of workflows and activities, for metrics and traces.
 pub trait Observer: Send + Sync + 'static {
     /// An instance has ended.
     fn ended(&self, id: &str, instance: &Instance);
 
-    /// An activity was run; it had been wanted for this long.
-    fn activity_ended(&self, asked: &pb::ActivityRequest, is_done: bool, took: Duration);
+    /// An activity has ended. `took` includes the wait for a permit and a worker.
+    fn activity_ended(&self, request: &pb::ActivityRequest, succeeded: bool, took: Duration);
 }
 
-/// For how long instances are kept after their end; `None` for ever.
+/// How long instances are kept after they end; `None` means forever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// Those that came to a result.
+    /// For completed instances.
     pub completed: Option<Duration>,
-    /// Those that failed.
+    /// For failed instances.
     pub failed: Option<Duration>,
-    /// Those that were terminated.
+    /// For terminated or canceled instances.
     pub terminated: Option<Duration>,
 }
 
@@ -86,7 +86,7 @@ impl Workflows {
             member: Mutex::default(),
             workers_changed: Notify::new(),
             are_workers_back: AtomicBool::new(false),
-            is_placed: watch::Sender::new(true),
+            is_assigned: watch::Sender::new(true),
             stop: CancellationToken::new(),
             retention: Mutex::default(),
             limits: Mutex::default(),
@@ -98,31 +98,32 @@ impl Workflows {
         Self(hub)
     }
 
-    /// Has `observer` told what happens here; the first one counts.
+    /// Sets the observer. Only the first call has an effect.
     pub fn observe(&self, observer: Box<dyn Observer>) {
         drop(self.0.observer.set(observer));
     }
 
-    /// The workflows of `app` in the same store: these, or those of another one.
+    /// The workflows of `app` in the same store; `None` or an empty name means this app.
     #[must_use]
-    pub fn at(&self, app: Option<&str>) -> Self {
+    pub fn for_app(&self, app: Option<&str>) -> Self {
         match app.filter(|app| !app.is_empty() && *app != self.0.app) {
             Some(app) => Self::new(self.0.space.clone(), app),
             None => self.clone(),
         }
     }
 
-    /// The app whose workflows these are.
+    /// The id of the app.
     #[must_use]
     pub fn app(&self) -> &str {
         &self.0.app
     }
 
-    /// Adds a worker with these capabilities for as long as its stream is kept. It has so many turns and activities at once;
-    /// usually [`AT_ONCE`](crate::AT_ONCE).
+    /// Connects a worker with these capabilities until the returned stream is dropped. `concurrency` is the maximum
+    /// number of turns and of activities that it has in flight, usually
+    /// [`WORKER_CONCURRENCY`](crate::WORKER_CONCURRENCY).
     #[must_use]
-    pub fn connect(&self, capabilities: &[i32], at_once: [usize; 2]) -> WorkStream {
-        let mut stream = self.0.workers.connect(capabilities, at_once);
+    pub fn connect(&self, capabilities: &[i32], concurrency: [usize; 2]) -> WorkStream {
+        let mut stream = self.0.workers.connect(capabilities, concurrency);
         if self.0.workers.count() == 1 {
             self.0.are_workers_back.store(true, Relaxed);
         }
@@ -131,12 +132,12 @@ impl Workflows {
             hub.workers_changed.notify_one();
             // A stalled instance may have been offered to this worker only.
             if hub.workers.count() > 0 {
-                hub.nudge_all(|| Nudge::Worker);
+                hub.signal_all(|| Signal::WorkersChanged);
             }
         }));
-        ownership::begin(&self.0);
+        ownership::join(&self.0);
         self.0.workers_changed.notify_one();
-        self.0.nudge_all(|| Nudge::Worker);
+        self.0.signal_all(|| Signal::WorkersChanged);
         stream
     }
 
@@ -146,28 +147,28 @@ impl Workflows {
         self.0.workers.count()
     }
 
-    /// Sets how much work may be done at once from now on.
-    pub fn limit(&self, limits: Limits) {
-        self.0.workers.limit([limits.turns.per_process, limits.activities.per_process]);
+    /// Sets the concurrency limits.
+    pub fn set_limits(&self, limits: Limits) {
+        self.0.workers.set_limits([limits.turns.per_process, limits.activities.per_process]);
         *self.0.limits.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(limits);
     }
 
-    /// Sets for how long instances are kept that end from now on.
-    pub fn keep(&self, retention: Retention) {
+    /// Sets the retention of instances that end from now on.
+    pub fn set_retention(&self, retention: Retention) {
         *self.0.retention.lock().unwrap_or_else(PoisonError::into_inner) = retention;
     }
 
-    /// A worker has run a turn; `false` if nothing waits for that (any more).
-    pub fn turn_done(&self, answer: pb::WorkflowResponse) -> bool {
-        self.0.workers.turn_done(answer)
+    /// Accepts a worker's response to a turn. Returns `false` if no such turn is in flight.
+    pub fn turn_done(&self, response: pb::WorkflowResponse) -> bool {
+        self.0.workers.turn_done(response)
     }
 
-    /// A worker has run an activity; `false` if nothing waits for that (any more).
-    pub fn activity_done(&self, answer: pb::ActivityResponse) -> bool {
-        self.0.workers.activity_done(answer)
+    /// Accepts a worker's response to an activity. Returns `false` if no such activity is in flight.
+    pub fn activity_done(&self, response: pb::ActivityResponse) -> bool {
+        self.0.workers.activity_done(response)
     }
 
-    /// Gives up what is driven here, so that other processes go on with it.
+    /// Releases all slots, so that other processes take over their instances.
     pub fn close(&self) {
         self.0.stop.cancel();
         self.0.release_all();
@@ -183,7 +184,7 @@ impl Hub {
         self.world().wall_us()
     }
 
-    /// An id that nothing else has.
+    /// A new random UUID.
     pub(crate) fn new_id(&self) -> String {
         let world = self.world();
         let (high, low) = (world.random(), world.random());
@@ -195,7 +196,7 @@ impl Hub {
         self.owned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn running(&self) -> MutexGuard<'_, BTreeMap<String, mpsc::UnboundedSender<Box<Nudge>>>> {
+    fn running(&self) -> MutexGuard<'_, BTreeMap<String, mpsc::UnboundedSender<Box<Signal>>>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -203,7 +204,7 @@ impl Hub {
         Arc::clone(&self.limits.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// By what this process takes part in driving the app's instances; `None` while it does not.
+    /// The session of this process in the group; `None` while it is not a member.
     pub(crate) fn session(&self) -> Option<String> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -212,8 +213,8 @@ impl Hub {
         *self.session.lock().unwrap_or_else(PoisonError::into_inner) = session;
     }
 
-    /// For how long an instance is kept that ended this way.
-    pub(crate) fn kept_for(&self, end: OrchestrationStatus) -> Option<Duration> {
+    /// The retention of an instance that ended with this status.
+    pub(crate) fn retention_for(&self, end: OrchestrationStatus) -> Option<Duration> {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
         match end {
             OrchestrationStatus::Completed => retention.completed,
@@ -222,30 +223,30 @@ impl Hub {
         }
     }
 
-    /// Whether the instance is this process's to drive.
+    /// Whether this process owns the instance's slot.
     pub(crate) fn owns(&self, app: &str, instance: &str) -> bool {
         app == self.app && self.owned().contains_key(&slot_of(instance))
     }
 
-    /// Tells the task that drives an instance; starts it if there is none.
-    pub(crate) fn nudge(self: &Arc<Self>, instance: &str, nudge: Nudge) {
+    /// Sends a signal to the instance's runner, starting the runner if there is none.
+    pub(crate) fn signal(self: &Arc<Self>, instance: &str, signal: Signal) {
         let mut running = self.running();
-        let mut nudge = Some(Box::new(nudge));
+        let mut signal = Some(Box::new(signal));
         if let Some(runner) = running.get(instance) {
-            let sent = nudge.take().map(|nudge| runner.send(nudge));
-            // One that panicked is replaced.
-            nudge = sent.and_then(Result::err).map(|refused| refused.0);
+            let sent = signal.take().map(|signal| runner.send(signal));
+            // A runner that panicked is replaced.
+            signal = sent.and_then(Result::err).map(|refused| refused.0);
         }
-        let Some(nudge) = nudge else { return };
+        let Some(signal) = signal else { return };
         let (sender, receiver) = channel();
-        // The receiver is here.
-        let _sent = sender.send(nudge);
+        // Cannot fail: the receiver is still in scope.
+        let _sent = sender.send(signal);
         running.insert(instance.to_owned(), sender);
         let runner = Runner::new(Arc::clone(self), instance, receiver);
         drop(self.world().spawn("workflow", Box::pin(runner.run())));
     }
 
-    /// Tells an instance that one of its activities has ended, wherever it is driven by now.
+    /// Delivers the result of an activity to its instance, whichever process owns that by now.
     pub(crate) async fn deliver(
         self: &Arc<Self>,
         instance: &str,
@@ -253,17 +254,17 @@ impl Hub {
         event: HistoryEvent,
     ) {
         if self.owns(&self.app, instance) || self.running().contains_key(instance) {
-            return self.nudge(instance, Nudge::Done(run, event));
+            return self.signal(instance, Signal::ActivityDone(run, event));
         }
         let event = event.encode_to_vec().into();
         let message = Message { event, run, ..Message::default() };
         if let Err(fault) = self.post(&self.app, instance, &message).await {
-            // Its owner has it run once more.
+            // The instance's owner will run the activity again.
             tracing::warn!(instance, %fault, "the result of an activity is lost");
         }
     }
 
-    /// Writes a message to an instance, and has its owner look at it.
+    /// Writes a message to an instance's inbox and notifies its owner.
     pub(crate) async fn post(
         self: &Arc<Self>,
         app: &str,
@@ -271,38 +272,38 @@ impl Hub {
         message: &Message,
     ) -> Result<(), StoreFault> {
         let keys = Keys::new(app, instance);
-        let mut writes = Vec::from(keys.sent(message));
+        let mut writes = Vec::from(keys.enqueue_writes(message));
         let is_own = self.owns(app, instance);
-        writes.extend((!is_own).then(|| keys.noticed()));
+        writes.extend((!is_own).then(|| keys.notice_write()));
         self.space.write(writes).await?;
         if is_own {
-            self.nudge(instance, Nudge::Look);
+            self.signal(instance, Signal::Wake);
         }
         Ok(())
     }
 
-    /// Ends the task that drives an instance, unless something has come for it; answers whether it ends.
+    /// Unregisters the instance's runner unless signals are queued for it. Returns whether the runner must exit.
     pub(crate) fn retire(
         &self,
         instance: &str,
-        nudges: &mut mpsc::UnboundedReceiver<Box<Nudge>>,
+        signals: &mut mpsc::UnboundedReceiver<Box<Signal>>,
     ) -> bool {
         let mut running = self.running();
-        let ends = nudges.is_empty();
+        let ends = signals.is_empty();
         if ends {
             running.remove(instance);
         }
         ends
     }
 
-    fn nudge_all(&self, nudge: impl Fn() -> Nudge) {
+    fn signal_all(&self, signal: impl Fn() -> Signal) {
         for runner in self.running().values() {
-            // One that has ended needs no word.
-            let _told = runner.send(Box::new(nudge()));
+            // Fails only if the runner has exited.
+            let _sent = runner.send(Box::new(signal()));
         }
     }
 
-    /// The slots in `slots` belong to another process now.
+    /// Releases `slots`, which belong to another process now.
     pub(crate) fn release(&self, slots: &[u32]) {
         for slot in slots {
             if let Some(task) = self.owned().remove(slot) {
@@ -311,7 +312,7 @@ impl Hub {
         }
         let running = self.running();
         for (_, runner) in running.iter().filter(|(id, _)| slots.contains(&slot_of(id))) {
-            let _told = runner.send(Box::new(Nudge::Leave));
+            let _sent = runner.send(Box::new(Signal::Leave));
         }
     }
 
@@ -323,9 +324,9 @@ impl Hub {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "it holds an answer for each activity under way, and words that the store has news"
+    reason = "it holds one result for each activity in flight, and wake-up signals"
 )]
-fn channel() -> (mpsc::UnboundedSender<Box<Nudge>>, mpsc::UnboundedReceiver<Box<Nudge>>) {
+fn channel() -> (mpsc::UnboundedSender<Box<Signal>>, mpsc::UnboundedReceiver<Box<Signal>>) {
     mpsc::unbounded_channel()
 }
 

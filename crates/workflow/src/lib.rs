@@ -6,7 +6,7 @@
 //! ```text
 //!   start, raise, ... --+                                             +-- turn ----> a worker of the app
 //!                       v                                             |
-//!   store: inbox --> Runner (one task per instance that has work) <---+-- answer
+//!   store: inbox --> Runner (one task per instance that has work) <---+-- response
 //!     ^                 |                                             '-- activities --> workers
 //!     |                 v
 //!     '--- one commit per turn: history, record, timers, messages to other instances
@@ -14,19 +14,21 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `tables.rs` | the layout |
+//! | `tables.rs` | the stored tables and records |
 //! | `turn.rs` | the result of a turn: pure |
 //! | `runner/` | the task that drives one instance |
 //! | `workers.rs` | the connected workers, and their work in flight |
 //! | `ownership.rs` | which instances this process drives; timers |
 //! | `operations.rs`, `purge.rs`, `rerun.rs`, `read.rs`, `listing.rs`, `stuck.rs` | client operations |
 //!
-//! **One owner per instance.** The instances of an app are spread over slots of a [group](outrigger_coordination::Groups), which the
-//! processes with workers of the app share. Ownership decides who does the work; that nothing is done by two is up to the
-//! commits: each rests on the instance's record being the one that the turn began with.
+//! **One owner per instance.** The instances of an app are spread over the slots of a
+//! [group](outrigger_coordination::Groups), whose members are the processes with workers of the app. Ownership decides
+//! which process does the work. Commits prevent duplicates: each is conditional on the instance's record being
+//! unchanged since the turn began.
 //!
-//! **Guarantees.** A turn counts once. An activity runs at least once, and each time with the same execution id, by which it
-//! can tell. Nothing leaves a turn (activities, messages, the end) before the turn is on disk.
+//! **Guarantees.** A turn takes effect once. An activity runs at least once, always with the same execution id, which
+//! lets it detect a repetition. No effect of a turn (activities, messages, completion) is visible before the turn is on
+//! disk.
 #![forbid(unsafe_code)]
 
 mod error;
@@ -59,4 +61,4 @@ pub use stuck::{Obstacle, Stuck};
 pub use tables::Instance;
 pub use time::{micros, timestamp};
 pub use wire::{TurnRequest, Work, WorkItem};
-pub use workers::{AT_ONCE, WorkStream};
+pub use workers::{WORKER_CONCURRENCY, WorkStream};

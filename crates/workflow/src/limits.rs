@@ -1,7 +1,7 @@
 //! Concurrency limits for workflows and activities: per process, and across all processes that drive the app's instances.
 //!
-//! The latter are permits in the store, held under the session by which a process drives instances. So those of a process that
-//! ends are free again. An app without such limits pays nothing for them.
+//! Global limits are permits in the store, held under the process's group session, so they are freed when the process
+//! exits. An app without global limits pays nothing for them.
 
 use crate::{hub::Hub, workers::Kind};
 use outrigger_coordination::{LockError, LockRequest, Mode, PERMITS_MAX};
@@ -9,12 +9,12 @@ use outrigger_kernel::Deadline;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// How long one request for a permit waits; another one follows.
-const WAIT: Duration = Duration::from_secs(60);
-/// The pause after the store did not do its part.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The timeout of one request for a permit, which is then repeated.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The delay before a retry after a store error.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// How much may run at once.
+/// Concurrency limits for turns and activities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// Turns of workflows.
@@ -23,14 +23,14 @@ pub struct Limits {
     pub activities: Limit,
 }
 
-/// How much of one kind of work may run at once; none stands for as much as the workers can.
+/// The concurrency limits for one kind of work. Without a limit, only the capacity of the workers applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limit {
-    /// By the workers of this process.
+    /// The limit for the workers of this process.
     pub per_process: Option<usize>,
-    /// By those of all processes, up to 1,000.
+    /// The limit across all processes, at most 1,000.
     pub global: Option<u32>,
-    /// The same for the workflows or activities of one name.
+    /// Limits across all processes, by workflow or activity name.
     pub by_name: BTreeMap<String, u32>,
 }
 
@@ -44,29 +44,29 @@ impl Limits {
 }
 
 impl Hub {
-    /// Waits until work of this kind and name may be done, as far as all processes together are limited. It counts until the
-    /// answer is dropped.
+    /// Acquires the permits that the global limits require for work of this kind and name. They are held until the
+    /// result is dropped.
     pub(crate) async fn permit(self: &Arc<Self>, kind: Kind, name: &str) -> Option<Permit> {
         let limits = self.limits();
         let limit = limits.of(kind);
         let named = limit.by_name.get(name).map(|of| (name, *of));
-        // That of the name first: what waits for it keeps nothing from others.
-        let wanted: Vec<(&str, u32)> =
+        // The per-name permit first, so that waiting for it does not block work with other names.
+        let required: Vec<(&str, u32)> =
             named.into_iter().chain(limit.global.map(|of| ("", of))).collect();
-        if wanted.is_empty() {
+        if required.is_empty() {
             return None;
         }
         let mut permit = Permit { hub: Arc::clone(self), owner: self.new_id(), held: Vec::new() };
-        for (name, of) in wanted {
-            let what = format!("{}\n{}\n{name}", self.app, kind as usize);
-            let resource = format!("{:x}", xxh3_128(what.as_bytes()));
+        for (name, of) in required {
+            let key = format!("{}\n{}\n{name}", self.app, kind as usize);
+            let resource = format!("{:x}", xxh3_128(key.as_bytes()));
             permit.acquire(resource, of.clamp(1, PERMITS_MAX)).await;
         }
         Some(permit)
     }
 }
 
-/// The right to do some work. Given up when it is dropped.
+/// Permits in the store, released on drop.
 pub(crate) struct Permit {
     hub: Arc<Hub>,
     owner: String,
@@ -81,20 +81,25 @@ impl Permit {
             let request = LockRequest {
                 resource: resource.clone(),
                 owner: self.owner.clone(),
-                ttl: WAIT,
+                ttl: LOCK_TIMEOUT,
                 session: session.clone(),
                 mode: Mode::Permit { of },
                 reentrant: false,
             };
-            // Without a session the process is just joining the others, or has lost them.
+            // There is no session while the process joins the group, or after it has lost its membership.
             if session.is_some() {
-                match self.hub.locks.acquire(&request, Deadline::after(&**world, WAIT)).await {
+                match self
+                    .hub
+                    .locks
+                    .acquire(&request, Deadline::after(&**world, LOCK_TIMEOUT))
+                    .await
+                {
                     Ok(_) => return self.held.push(resource),
                     Err(LockError::TimedOut) => continue,
                     Err(error) => tracing::debug!(%error, "no permit for a workflow yet"),
                 }
             }
-            world.sleep(PAUSE).await;
+            world.sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -106,7 +111,7 @@ impl Drop for Permit {
         let world = Arc::clone(hub.world());
         let releasing = async move {
             for resource in held {
-                let deadline = Deadline::after(&**hub.world(), WAIT);
+                let deadline = Deadline::after(&**hub.world(), LOCK_TIMEOUT);
                 if let Err(error) = hub.locks.release(&resource, &owner, None, deadline).await {
                     tracing::debug!(%error, "a permit ends with its process");
                 }

@@ -10,20 +10,20 @@ use outrigger_keyspace::{Direction, Level, Snapshot, Tx};
 use outrigger_proto::workflows::OrchestrationStatus;
 use std::{sync::Arc, time::Duration};
 
-/// Most instances that are listed at once.
+/// The maximum number of instances in a page.
 const PAGE_MAX: usize = 1_000;
-/// How many instances are read at once, and after how many bytes of them a page is full.
-const AT_ONCE: usize = 32;
+/// How many instances one read fetches. A page is also full after `PAGE_BYTES` bytes.
+const BATCH_SIZE: usize = 32;
 const PAGE_BYTES: usize = 4 << 20;
-/// The pause after the store did not do its part.
-const PAUSE: Duration = Duration::from_secs(5);
+/// The delay before a retry after a store error.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Instances with their ids.
 type Page = Vec<(String, Instance)>;
 
 impl Workflows {
-    /// Instances in the order of their ids, from the one after `after`: at most `max`, and whether there are more. Where a
-    /// `status` is asked for, those that have another one may be left out.
+    /// Lists at most `max` instances with ids greater than `after`, in id order, and returns whether there are more.
+    /// `status` is only a hint: the page may contain instances with another status.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -67,8 +67,9 @@ async fn by_status(
     }
     let (mut instances, mut bytes) = (Vec::new(), 0);
     loop {
-        let page =
-            snapshot.scan(&range, AT_ONCE.min(max - instances.len()), Direction::Forward).await?;
+        let page = snapshot
+            .scan(&range, BATCH_SIZE.min(max - instances.len()), Direction::Forward)
+            .await?;
         let Some(last) = page.entries.last() else { return Ok((instances, false)) };
         range = range.after(&last.key);
         let mut ids = Vec::with_capacity(page.entries.len());
@@ -77,7 +78,7 @@ async fn by_status(
         }
         let keys: Vec<_> = ids.iter().map(|id| Keys::new(app, id).record).collect();
         for (id, found) in ids.into_iter().zip(snapshot.get_many(&keys).await?) {
-            // One that an earlier version has removed is listed still.
+            // An earlier release may have purged the instance and left its index entry.
             let Some(value) = found else { continue };
             bytes += value.bytes.len();
             instances.push((id, INSTANCES.decode(value.bytes)?));
@@ -88,19 +89,19 @@ async fn by_status(
     }
 }
 
-/// Lists by status what an earlier version has left, which did not do so.
-pub(crate) async fn complete(hub: Arc<Hub>) {
-    while let Err(error) = list_all(&hub).await {
+/// Builds the status index for instances that were written by a release without that index.
+pub(crate) async fn backfill_index(hub: Arc<Hub>) {
+    while let Err(error) = index_all(&hub).await {
         tracing::debug!(app = hub.app, %error, "workflows are not all listed by status yet");
         tokio::select! {
             biased;
             () = hub.stop.cancelled() => return,
-            () = hub.world().sleep(PAUSE) => {}
+            () = hub.world().sleep(RETRY_DELAY) => {}
         }
     }
 }
 
-async fn list_all(hub: &Arc<Hub>) -> Result<(), WorkflowError> {
+async fn index_all(hub: &Arc<Hub>) -> Result<(), WorkflowError> {
     let done = ALL_BY_STATUS.key(&(hub.app.clone(),));
     if hub.space.snapshot(Level::Linearizable).await?.get(&done).await?.is_some() {
         return Ok(());
@@ -109,14 +110,14 @@ async fn list_all(hub: &Arc<Hub>) -> Result<(), WorkflowError> {
     loop {
         let (page, more) = workflows.list(after.as_deref(), PAGE_MAX, None).await?;
         after = page.last().map(|(id, _)| id.clone());
-        let open = page.iter().filter(|(_, instance)| instance.listed().is_some());
+        let open = page.iter().filter(|(_, instance)| instance.indexed_status().is_some());
         let open: Vec<Keys> = open.map(|(id, _)| Keys::new(&hub.app, id)).collect();
-        for some in open.chunks(AT_ONCE) {
+        for batch in open.chunks(BATCH_SIZE) {
             let body = async |tx: Tx| {
-                for keys in some {
+                for keys in batch {
                     let found = tx.get(&INSTANCES, &keys.pair()).await?;
-                    let status = found.and_then(|(instance, _)| instance.listed());
-                    keys.relisted(None, status).into_iter().for_each(|write| tx.write(write));
+                    let status = found.and_then(|(instance, _)| instance.indexed_status());
+                    keys.index_writes(None, status).into_iter().for_each(|write| tx.write(write));
                 }
                 Ok(())
             };

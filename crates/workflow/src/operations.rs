@@ -4,10 +4,10 @@ use crate::{
     error::{ID_BYTES_MAX, WorkflowError},
     hub::{Hub, Workflows},
     read::record,
-    runner::{Begin, Nudge, children_of},
+    runner::{Signal, StartRequest, children_of},
     tables::{Instance, Keys, Message},
     time::timestamp,
-    turn::news,
+    turn::unnumbered_event,
 };
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::StoreFault;
@@ -23,40 +23,40 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// How long the owner of an instance has before this process does itself what needs no worker.
-const OWNER_WITHIN: Duration = Duration::from_millis(500);
+/// How long to wait for an instance's owner before this process applies a control event itself.
+const OWNER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a start waits until this process knows which instances it drives.
-const PLACED_WITHIN: Duration = Duration::from_secs(1);
+/// How long a start waits for this process's slot assignment.
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An instance that is to be started.
+/// A request to start an instance.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Start {
-    /// Its id; empty for one that is made up.
+    /// The instance id; if empty, one is generated.
     pub id: String,
-    /// Which workflow it runs.
+    /// The workflow name.
     pub name: String,
-    /// Which version of that.
+    /// The workflow version.
     pub version: Option<String>,
-    /// What the workflow is given: JSON, usually.
+    /// The workflow's input, usually JSON.
     pub input: Option<String>,
-    /// Before when it does not begin.
+    /// The earliest start time.
     pub at: Option<Timestamp>,
-    /// What is to be known of it.
+    /// Tags that are stored with the instance.
     pub tags: BTreeMap<String, String>,
-    /// Whether an instance that has ended may not have had the id either.
+    /// Whether to reject the id even if the instance that has it has ended.
     pub is_unique: bool,
-    /// Where in a trace the request stands.
+    /// The trace context of the request.
     pub trace: Option<TraceContext>,
 }
 
 pub(crate) fn check(id: &str) -> Result<(), WorkflowError> {
-    let known = (1..=ID_BYTES_MAX).contains(&id.len());
-    if known { Ok(()) } else { Err(WorkflowError::Id(id.len())) }
+    let is_valid = (1..=ID_BYTES_MAX).contains(&id.len());
+    if is_valid { Ok(()) } else { Err(WorkflowError::Id(id.len())) }
 }
 
 impl Workflows {
-    /// Starts an instance; answers its id once it is on disk, and usually once its first turn is.
+    /// Starts an instance. Returns its id once the instance, and usually its first turn, is on disk.
     ///
     /// # Errors
     /// [`WorkflowError::Exists`] while there is an instance with that id that has not ended; see [`WorkflowError`].
@@ -67,7 +67,7 @@ impl Workflows {
         if start.name.is_empty() {
             return Err(WorkflowError::Unnamed);
         }
-        let begins = pb::ExecutionStartedEvent {
+        let started = pb::ExecutionStartedEvent {
             name: start.name,
             version: start.version,
             input: start.input,
@@ -81,26 +81,33 @@ impl Workflows {
             ..pb::ExecutionStartedEvent::default()
         };
         let router = TaskRouter { source_app_id: hub.app.clone(), ..TaskRouter::default() };
-        let event = news(hub.now_us(), EventType::ExecutionStarted(begins));
+        let event = unnumbered_event(hub.now_us(), EventType::ExecutionStarted(started));
         let event = HistoryEvent { router: Some(router), ..event };
-        // With a worker that has just come, the first turn is not far: it is known soon who runs it.
-        let mut placed = hub.is_placed.subscribe();
-        let soon = Deadline::after(&**hub.world(), PLACED_WITHIN);
-        if within(&**hub.world(), soon, placed.wait_for(|is_placed| *is_placed)).await.is_err() {
+        // If a worker has just connected, the slot assignment is imminent: wait for it, to know who runs the first
+        // turn.
+        let mut assigned = hub.is_assigned.subscribe();
+        let deadline = Deadline::after(&**hub.world(), ASSIGNMENT_TIMEOUT);
+        if within(&**hub.world(), deadline, assigned.wait_for(|is_assigned| *is_assigned))
+            .await
+            .is_err()
+        {
             // Other processes have all the slots.
-            hub.is_placed.send_replace(true);
+            hub.is_assigned.send_replace(true);
         }
-        let (answer, created) = oneshot::channel();
-        let (answer, ancestry) = (Some(answer), bytes::Bytes::new());
+        let (response, created) = oneshot::channel();
+        let (response, ancestry) = (Some(response), bytes::Bytes::new());
         let is_unique = start.is_unique;
-        hub.nudge(&id, Nudge::Begin(Begin { event, is_unique, answer, row: None, ancestry }));
+        hub.signal(
+            &id,
+            Signal::Start(StartRequest { event, is_unique, response, row: None, ancestry }),
+        );
         match created.await {
             Ok(created) => created.map(|()| id),
             Err(_) => Err(StoreFault::Unavailable("this runtime is ending".to_owned()).into()),
         }
     }
 
-    /// Sends an event to an instance, which has it as soon as its code waits for one of that name.
+    /// Raises an event on an instance. The event is buffered until the workflow waits for an event of that name.
     ///
     /// # Errors
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
@@ -111,11 +118,11 @@ impl Workflows {
         input: Option<String>,
     ) -> Result<(), WorkflowError> {
         let raised = pb::EventRaisedEvent { name: name.to_owned(), input };
-        self.0.tell(id, EventType::EventRaised(raised)).await.map(drop)
+        self.0.send_event(id, EventType::EventRaised(raised)).await.map(drop)
     }
 
-    /// Ends an instance with this output, and with `recurse` those that it started; answers once it has ended. One that has
-    /// ended stays as it is.
+    /// Terminates an instance with this output, and with `recurse` its descendants. Returns once the instance has
+    /// ended. An instance that has already ended is not changed.
     ///
     /// # Errors
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
@@ -125,29 +132,29 @@ impl Workflows {
         output: Option<String>,
         recurse: bool,
     ) -> Result<(), WorkflowError> {
-        let told = pb::ExecutionTerminatedEvent { input: output, recurse };
+        let event_type = pb::ExecutionTerminatedEvent { input: output, recurse };
         let ended = |instance: &Instance| instance.has_ended();
-        self.0.have(id, EventType::ExecutionTerminated(told), ended).await
+        self.0.send_and_wait(id, EventType::ExecutionTerminated(event_type), ended).await
     }
 
-    /// Has an instance pause; answers once it does.
+    /// Suspends an instance. Returns once it is suspended or has ended.
     ///
     /// # Errors
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
     pub async fn suspend(&self, id: &str, reason: Option<String>) -> Result<(), WorkflowError> {
-        let told = pb::ExecutionSuspendedEvent { input: reason };
-        let pauses = |instance: &Instance| instance.is_suspended || instance.has_ended();
-        self.0.have(id, EventType::ExecutionSuspended(told), pauses).await
+        let event_type = pb::ExecutionSuspendedEvent { input: reason };
+        let is_paused = |instance: &Instance| instance.is_suspended || instance.has_ended();
+        self.0.send_and_wait(id, EventType::ExecutionSuspended(event_type), is_paused).await
     }
 
-    /// Has it go on; answers once it does.
+    /// Resumes an instance. Returns once it is resumed or has ended.
     ///
     /// # Errors
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
     pub async fn resume(&self, id: &str, reason: Option<String>) -> Result<(), WorkflowError> {
-        let told = pb::ExecutionResumedEvent { input: reason };
-        let goes_on = |instance: &Instance| !instance.is_suspended || instance.has_ended();
-        self.0.have(id, EventType::ExecutionResumed(told), goes_on).await
+        let event_type = pb::ExecutionResumedEvent { input: reason };
+        let is_resumed = |instance: &Instance| !instance.is_suspended || instance.has_ended();
+        self.0.send_and_wait(id, EventType::ExecutionResumed(event_type), is_resumed).await
     }
 
     /// Suspends or resumes an instance, and with `recurse` its descendants, each parent before its children.
@@ -160,7 +167,7 @@ impl Workflows {
         suspended: bool,
         recurse: bool,
     ) -> Result<(), WorkflowError> {
-        // Ids can be reused, so the same one may be its own descendant.
+        // Ids can be reused, so an id may appear among its own descendants.
         let (mut open, mut seen) = (vec![(self.clone(), id.to_owned())], BTreeSet::new());
         while let Some((workflows, id)) = open.pop() {
             if !seen.insert((workflows.app().to_owned(), id.clone())) {
@@ -178,7 +185,9 @@ impl Workflows {
             }
             if recurse {
                 let children = children_of(&workflows.history(&id).await?)?.into_iter();
-                open.extend(children.map(|(app, child)| (workflows.at(app.as_deref()), child)));
+                open.extend(
+                    children.map(|(app, child)| (workflows.for_app(app.as_deref()), child)),
+                );
             }
         }
         Ok(())
@@ -186,13 +195,17 @@ impl Workflows {
 }
 
 impl Hub {
-    /// Sends an event to an instance; answers how that stood.
-    async fn tell(self: &Arc<Self>, id: &str, told: EventType) -> Result<Instance, WorkflowError> {
+    /// Sends an event to an instance. Returns the instance's record from before the event.
+    async fn send_event(
+        self: &Arc<Self>,
+        id: &str,
+        event_type: EventType,
+    ) -> Result<Instance, WorkflowError> {
         check(id)?;
         let instance = record(&self.space, &self.app, id).await?;
         let instance = instance.ok_or_else(|| WorkflowError::NotFound(id.to_owned()))?;
-        if !instance.has_ended() || matches!(told, EventType::ExecutionTerminated(_)) {
-            let event = news(self.now_us(), told);
+        if !instance.has_ended() || matches!(event_type, EventType::ExecutionTerminated(_)) {
+            let event = unnumbered_event(self.now_us(), event_type);
             let timestamp = Some(timestamp(self.now_us()));
             let event = HistoryEvent { timestamp, ..event }.encode_to_vec().into();
             self.post(&self.app, id, &Message { event, ..Message::default() }).await?;
@@ -201,27 +214,27 @@ impl Hub {
     }
 
     /// Sends an event to an instance and waits until it `is_done`.
-    async fn have(
+    async fn send_and_wait(
         self: &Arc<Self>,
         id: &str,
-        told: EventType,
+        event_type: EventType,
         is_done: impl Fn(&Instance) -> bool,
     ) -> Result<(), WorkflowError> {
-        if is_done(&self.tell(id, told).await?) {
+        if is_done(&self.send_event(id, event_type).await?) {
             return Ok(());
         }
-        let mut changes = self.space.watch(Keys::new(&self.app, id).own());
+        let mut changes = self.space.watch(Keys::new(&self.app, id).record_range());
         loop {
             match record(&self.space, &self.app, id).await? {
                 Some(instance) if !is_done(&instance) => {}
-                // Removed meanwhile, it has ended too.
+                // An instance that was purged meanwhile has ended too.
                 _ => return Ok(()),
             }
             tokio::select! {
                 biased;
                 _ = changes.changed() => {}
-                // There may be no process that drives it.
-                () = self.world().sleep(OWNER_WITHIN) => self.nudge(id, Nudge::Look),
+                // The instance may have no owner.
+                () = self.world().sleep(OWNER_TIMEOUT) => self.signal(id, Signal::Wake),
             }
         }
     }

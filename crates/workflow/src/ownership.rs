@@ -6,7 +6,7 @@
 use crate::{
     hub::Hub,
     listing, purge,
-    runner::Nudge,
+    runner::Signal,
     tables::{Due, MARKS, NOTICES, SLOTS, TIMERS},
 };
 use outrigger_coordination::{GroupError, Joining, Owned, Running};
@@ -18,32 +18,32 @@ use std::{
     time::Duration,
 };
 
-/// The name that the groups of workflows have in the store.
+/// The name of the lock store that holds the groups of workflows.
 pub(crate) const STORE: &str = "workflows";
-/// How long a process that falls silent keeps its slots.
+/// How long an unresponsive process keeps its slots.
 const LIFETIME: Duration = Duration::from_secs(4);
-/// How long a process without workers keeps its slots, so that a worker that only reconnects finds all as it was.
-const WITHOUT_WORKERS: Duration = Duration::from_secs(5);
-/// The pause after the store did not do its part.
-const PAUSE: Duration = Duration::from_millis(500);
-/// Most timers that are read at once.
-const TIMERS_AT_ONCE: usize = 1_000;
-/// How often all timers that are due are looked at, also those whose instances were told: in case one was lost.
-const ALL_EVERY: Duration = Duration::from_secs(60);
+/// How long a process without workers keeps its slots, so that a reconnecting worker causes no reassignment.
+const WORKERLESS_GRACE: Duration = Duration::from_secs(5);
+/// The delay before a retry after a store error.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The maximum number of timers in one read.
+const TIMER_PAGE: usize = 1_000;
+/// How often all due timers are scanned, including those already signalled, in case a signal was lost.
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Takes part in driving the app's instances, for as long as there are workers.
-pub(crate) fn begin(hub: &Arc<Hub>) {
+/// Joins the group that shares the app's slots, and stays a member while there are workers.
+pub(crate) fn join(hub: &Arc<Hub>) {
     let mut member = hub.member.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     if !std::mem::replace(&mut *member, true) {
-        hub.is_placed.send_replace(false);
+        hub.is_assigned.send_replace(false);
         let hub = Arc::clone(hub);
         let world = Arc::clone(hub.world());
-        drop(world.spawn("workflow listing", Box::pin(listing::complete(Arc::clone(&hub)))));
-        drop(world.spawn("workflow member", Box::pin(async move { take_part(&hub).await })));
+        drop(world.spawn("workflow listing", Box::pin(listing::backfill_index(Arc::clone(&hub)))));
+        drop(world.spawn("workflow member", Box::pin(async move { run_membership(&hub).await })));
     }
 }
 
-async fn take_part(hub: &Arc<Hub>) {
+async fn run_membership(hub: &Arc<Hub>) {
     let groups = hub.locks.groups();
     let world = Arc::clone(hub.world());
     let mut joining = Joining {
@@ -56,7 +56,7 @@ async fn take_part(hub: &Arc<Hub>) {
     loop {
         let now = world.mono();
         without_since = (hub.workers.count() == 0).then(|| without_since.unwrap_or(now));
-        let is_over = without_since.is_some_and(|since| now.since(since) >= WITHOUT_WORKERS);
+        let is_over = without_since.is_some_and(|since| now.since(since) >= WORKERLESS_GRACE);
         if hub.stop.is_cancelled() || is_over {
             let mut member = hub.member.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             if hub.stop.is_cancelled() || hub.workers.count() == 0 {
@@ -65,8 +65,8 @@ async fn take_part(hub: &Arc<Hub>) {
             }
         }
         if hub.are_workers_back.swap(false, Relaxed) {
-            // What has waited for a worker may have no task by now.
-            joining.running.iter().for_each(|running| own(hub, running.slot));
+            // The runners of instances that waited for a worker may have exited.
+            joining.running.iter().for_each(|running| own_slot(hub, running.slot));
         }
         let joined = groups.join(&joining, LIFETIME, Deadline::after(&*world, LIFETIME));
         let assignment = tokio::select! {
@@ -86,10 +86,10 @@ async fn take_part(hub: &Arc<Hub>) {
                 joining.running.retain(|running| !ended.contains(&running.slot));
                 for Owned { slot, epoch, .. } in assignment.start {
                     joining.running.push(Running { slot, epoch });
-                    own(hub, slot);
+                    own_slot(hub, slot);
                 }
                 if !joining.running.is_empty() {
-                    hub.is_placed.send_replace(true);
+                    hub.is_assigned.send_replace(true);
                 }
             }
             Err(error) => {
@@ -98,12 +98,12 @@ async fn take_part(hub: &Arc<Hub>) {
                 joining.running.clear();
                 joining.session = None;
                 hub.set_session(None);
-                hub.is_placed.send_replace(true);
-                world.sleep(PAUSE).await;
+                hub.is_assigned.send_replace(true);
+                world.sleep(RETRY_DELAY).await;
             }
         }
     }
-    hub.is_placed.send_replace(true);
+    hub.is_assigned.send_replace(true);
     hub.release_all();
     hub.set_session(None);
     if let Some(session) = &joining.session {
@@ -114,19 +114,19 @@ async fn take_part(hub: &Arc<Hub>) {
     }
 }
 
-/// Whether any process takes part, and so has had a worker in the last seconds.
+/// Whether the group has a member, which means that a process has had a worker in the last seconds.
 pub(crate) async fn has_members(hub: &Hub) -> Result<bool, StoreFault> {
     let deadline = Deadline::after(&**hub.world(), LIFETIME);
     match hub.locks.groups().status(&hub.app, deadline).await {
         Ok(status) => Ok(!status.members.is_empty()),
         Err(GroupError::Store(fault)) => Err(fault),
-        // There has never been one.
+        // The group has never existed.
         Err(_) => Ok(false),
     }
 }
 
-/// Drives the instances of a slot from now on.
-fn own(hub: &Arc<Hub>, slot: u32) {
+/// Starts the task that watches a slot.
+fn own_slot(hub: &Arc<Hub>, slot: u32) {
     let watched = Arc::clone(hub);
     let task =
         hub.world().spawn("workflow slot", Box::pin(async move { watch(watched, slot).await }));
@@ -136,42 +136,42 @@ fn own(hub: &Arc<Hub>, slot: u32) {
 }
 
 async fn watch(hub: Arc<Hub>, slot: u32) {
-    let place = (hub.app.clone(), slot);
-    let notices = NOTICES.range(&place);
-    let mut news = hub.space.watch(notices.clone());
-    let mut dues = hub.space.watch(TIMERS.range(&place));
-    while let Err(fault) = take_over(&hub, &MARKS.range(&place)).await {
+    let prefix = (hub.app.clone(), slot);
+    let notices = NOTICES.range(&prefix);
+    let mut notice_changes = hub.space.watch(notices.clone());
+    let mut timer_changes = hub.space.watch(TIMERS.range(&prefix));
+    while let Err(fault) = take_over(&hub, &MARKS.range(&prefix)).await {
         tracing::warn!(app = hub.app, %fault, "workflows wait for their store");
-        hub.world().sleep(PAUSE).await;
+        hub.world().sleep(RETRY_DELAY).await;
     }
-    let mut told = Notified { before_us: 0, all: hub.world().mono() };
+    let mut signalled = Signalled { before_us: 0, full_scan_at: hub.world().mono() };
     let mut has_notices = true;
     loop {
-        let looked = async {
+        let scanned = async {
             if has_notices {
-                attend(&hub, &notices).await?;
+                process_notices(&hub, &notices).await?;
             }
-            fire(&hub, &place, &mut told).await
+            fire(&hub, &prefix, &mut signalled).await
         };
-        let looked = looked.await;
-        has_notices = looked.is_err();
-        let pause = match looked {
-            Ok(next) => next.unwrap_or(ALL_EVERY),
+        let scanned = scanned.await;
+        has_notices = scanned.is_err();
+        let pause = match scanned {
+            Ok(next) => next.unwrap_or(FULL_SCAN_INTERVAL),
             Err(fault) => {
                 tracing::warn!(app = hub.app, %fault, "workflows wait for their store");
-                PAUSE
+                RETRY_DELAY
             }
         };
         tokio::select! {
             biased;
-            _ = news.changed() => has_notices = true,
-            _ = dues.changed() => {}
-            () = hub.world().sleep(pause.min(ALL_EVERY)) => {}
+            _ = notice_changes.changed() => has_notices = true,
+            _ = timer_changes.changed() => {}
+            () = hub.world().sleep(pause.min(FULL_SCAN_INTERVAL)) => {}
         }
     }
 }
 
-/// Goes on with what the slot's last owner left.
+/// Resumes the marked instances that the slot's previous owner left.
 async fn take_over(hub: &Arc<Hub>, marks: &KeyRange) -> Result<(), StoreFault> {
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     let mut range = marks.clone();
@@ -179,7 +179,7 @@ async fn take_over(hub: &Arc<Hub>, marks: &KeyRange) -> Result<(), StoreFault> {
         let page = snapshot.scan(&range, usize::MAX, Direction::Forward).await?;
         for entry in &page.entries {
             let (_, _, instance) = MARKS.decode_key(&entry.key)?;
-            hub.nudge(&instance, Nudge::Look);
+            hub.signal(&instance, Signal::Wake);
         }
         match page.entries.last() {
             Some(last) if page.more => range = range.after(&last.key),
@@ -188,93 +188,93 @@ async fn take_over(hub: &Arc<Hub>, marks: &KeyRange) -> Result<(), StoreFault> {
     }
 }
 
-/// Hears which instances have got something from other processes.
-async fn attend(hub: &Arc<Hub>, notices: &KeyRange) -> Result<(), StoreFault> {
+/// Wakes the instances for which other processes have written notices, and deletes the notices.
+async fn process_notices(hub: &Arc<Hub>, notices: &KeyRange) -> Result<(), StoreFault> {
     loop {
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let page = snapshot.scan(notices, usize::MAX, Direction::Forward).await?;
         let Some(last) = page.entries.last() else { return Ok(()) };
-        let heard =
+        let processed =
             KeyRange { start: notices.start.clone(), end: Some(notices.after(&last.key).start) };
         for entry in &page.entries {
             let notice = NOTICES.decode(entry.value.bytes.clone())?;
-            hub.nudge(&notice.instance, Nudge::Look);
+            hub.signal(&notice.instance, Signal::Wake);
         }
-        // Should this be lost, they are looked at once more.
+        // If this deletion is lost, the instances are merely woken again.
         let relaxed = hub.space.clone().with_durability(Durability::Relaxed);
-        relaxed.write_making_room(vec![Write::DeleteRange { range: heard }]).await?;
+        relaxed.write_making_room(vec![Write::DeleteRange { range: processed }]).await?;
         if !page.more {
             return Ok(());
         }
     }
 }
 
-/// Which timers of a slot were due already when their instances were told.
-struct Notified {
-    /// Those that are due before.
+/// How far the due timers of a slot have been signalled to their runners.
+struct Signalled {
+    /// Timers that are due before this time have been signalled.
     before_us: u64,
-    /// When all were looked at.
-    all: Mono,
+    /// When the last full scan began.
+    full_scan_at: Mono,
 }
 
-/// Tells the instances that have something due since they were told last; answers how long it is until the next.
+/// Signals the instances whose timers became due since the last call. Returns the time until the next timer.
 ///
-/// A timer stays in the store until the turn is committed that it leads to. One that is set when it is due already is seen by the
-/// task that sets it.
+/// A timer stays in the store until the turn that it triggers is committed. A timer that is already due when it is set
+/// is handled by the runner that sets it.
 async fn fire(
     hub: &Arc<Hub>,
-    place: &(String, u32),
-    told: &mut Notified,
+    prefix: &(String, u32),
+    signalled: &mut Signalled,
 ) -> Result<Option<Duration>, StoreFault> {
     let (now_us, now) = (hub.now_us(), hub.world().mono());
     let after_us = now_us.saturating_add(1);
-    // Also when the clock was set back.
-    if after_us < told.before_us || now.since(told.all) >= ALL_EVERY {
-        *told = Notified { before_us: 0, all: now };
+    // Scan from the start periodically, and when the clock was set back.
+    if after_us < signalled.before_us || now.since(signalled.full_scan_at) >= FULL_SCAN_INTERVAL {
+        *signalled = Signalled { before_us: 0, full_scan_at: now };
     }
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-    let from = |us: u64| TIMERS.start_with(&(place.0.clone(), place.1, us));
+    let from = |us: u64| TIMERS.start_with(&(prefix.0.clone(), prefix.1, us));
     let next = async |us: u64| {
-        let range = KeyRange { start: from(us), ..TIMERS.range(place) };
+        let range = KeyRange { start: from(us), ..TIMERS.range(prefix) };
         let page = snapshot.scan(&range, 1, Direction::Forward).await?;
         let Some(first) = page.entries.first() else { return Ok::<_, StoreFault>(None) };
         Ok(Some(TIMERS.decode_key(&first.key)?.2))
     };
-    let mut next_us = next(told.before_us).await?;
+    let mut next_us = next(signalled.before_us).await?;
     if next_us.is_some_and(|due_us| due_us <= now_us) {
-        let due = KeyRange::new(from(told.before_us), from(after_us));
-        tell(hub, &*snapshot, due).await?;
+        let due = KeyRange::new(from(signalled.before_us), from(after_us));
+        signal_due(hub, &*snapshot, due).await?;
         next_us = next(after_us).await?;
     }
-    told.before_us = after_us;
+    signalled.before_us = after_us;
     Ok(next_us.map(|due_us| Duration::from_micros(due_us.saturating_sub(now_us))))
 }
 
-/// Tells the instances whose timers are in `due`, and removes those that are to be removed.
-async fn tell(
+/// Signals the instances whose timers are in `due`, and purges the instances whose retention has expired.
+async fn signal_due(
     hub: &Arc<Hub>,
     snapshot: &dyn Snapshot,
     mut due: KeyRange,
 ) -> Result<(), StoreFault> {
     loop {
-        let page = snapshot.scan(&due, TIMERS_AT_ONCE, Direction::Forward).await?;
-        let (mut named, mut purged, mut rows) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let page = snapshot.scan(&due, TIMER_PAGE, Direction::Forward).await?;
+        let (mut instances, mut purged, mut rows) = (BTreeSet::new(), Vec::new(), Vec::new());
         let last = page.entries.last().map(|last| last.key.clone());
         for entry in page.entries {
             let (.., instance, _) = TIMERS.decode_key(&entry.key)?;
-            if TIMERS.decode(entry.value.bytes)?.what() == Due::Purge {
+            if TIMERS.decode(entry.value.bytes)?.kind() == Due::Purge {
                 purged.push(instance);
                 rows.push(Write::Delete { key: entry.key });
             } else {
-                named.insert(instance);
+                instances.insert(instance);
             }
         }
-        named.iter().for_each(|instance| hub.nudge(instance, Nudge::Due));
-        // One that has begun anew since is none of this timer's business. What fails is done with the next look at all.
+        instances.iter().for_each(|instance| hub.signal(instance, Signal::TimerDue));
+        // An instance that was started again since is not purged. A failed purge is retried by the next full scan.
         if !purged.is_empty() && purge::remove_ended(hub, &purged).await.is_ok() {
             let relaxed = hub.space.clone().with_durability(Durability::Relaxed);
             relaxed.write_making_room(rows).await?;
-            purged.iter().for_each(|instance| hub.nudge(instance, Nudge::Look));
+            purged.iter().for_each(|instance| hub.signal(instance, Signal::Wake));
         }
         match last {
             Some(last) if page.more => due = due.after(&last),

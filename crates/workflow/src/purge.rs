@@ -20,25 +20,25 @@ use std::{
 use tokio::sync::oneshot;
 
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// How many instances are looked at at once, and removed by one commit.
+/// How many instances are listed per page. One commit removes at most `BATCH_SIZE`.
 const PAGE: usize = 1_000;
-const AT_ONCE: usize = 200;
-/// How long the answer waits for the removal of many.
-const ANSWERED_WITHIN: Duration = Duration::from_millis(100);
+const BATCH_SIZE: usize = 200;
+/// How long a bulk purge may delay the response before it continues in the background.
+const RESPOND_WITHIN: Duration = Duration::from_millis(100);
 
-/// Which instances are to be removed.
+/// A filter that selects the instances to purge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Purge {
     /// Created at this time or later, in microseconds since 1970.
     pub from_us: Option<u64>,
     /// Created before this time.
     pub to_us: Option<u64>,
-    /// In one of these states; in any that is an end if there are none.
+    /// With one of these statuses; if empty, with any final status.
     pub states: Vec<OrchestrationStatus>,
 }
 
 impl Purge {
-    fn means(&self, instance: &Instance) -> bool {
+    fn matches(&self, instance: &Instance) -> bool {
         instance.has_ended()
             && self.from_us.is_none_or(|from| instance.created_us >= from)
             && self.to_us.is_none_or(|to| instance.created_us < to)
@@ -47,8 +47,8 @@ impl Purge {
 }
 
 impl Workflows {
-    /// Removes what is kept of an instance that has ended, with `recurse` of those that it started as well, and with `force`
-    /// also where one has not ended; answers how many those were.
+    /// Purges an instance that has ended, and with `recurse` its descendants. With `force`, instances that have not
+    /// ended are purged too. Returns the number of purged instances.
     ///
     /// # Errors
     /// [`WorkflowError::NotFound`], [`WorkflowError::NotEnded`]; when the store cannot be read or written.
@@ -56,32 +56,32 @@ impl Workflows {
         remove(&self.0, &self.0.app, id, recurse, force).await
     }
 
-    /// Removes what is kept of the instances that `purge` means. Answers how many those were so far, and whether they are all:
-    /// many are removed after the answer.
+    /// Purges the instances that match `purge`. Returns the number purged so far and whether the purge is complete: a
+    /// large purge continues in the background.
     ///
     /// # Errors
     /// When the store cannot be read or written.
     pub async fn purge_all(&self, purge: Purge) -> Result<(u32, bool), WorkflowError> {
         let (workflows, count) = (self.clone(), Arc::new(AtomicU32::new(0)));
-        let (answer, mut done) = oneshot::channel();
+        let (response, mut done) = oneshot::channel();
         let counted = Arc::clone(&count);
         let removing = async move {
             let removed = workflows.remove_all(&purge, &counted).await;
-            if let Err(Err(error)) = answer.send(removed) {
+            if let Err(Err(error)) = response.send(removed) {
                 tracing::warn!(app = workflows.app(), %error, "not all workflows were purged");
             }
         };
         let world = self.0.world();
         drop(world.spawn("workflow purge", Box::pin(removing)));
-        let soon = Deadline::after(&**world, ANSWERED_WITHIN);
-        let is_all = match within(&**world, soon, &mut done).await {
+        let deadline = Deadline::after(&**world, RESPOND_WITHIN);
+        let is_complete = match within(&**world, deadline, &mut done).await {
             Ok(Ok(removed)) => removed.map(|()| true)?,
             Ok(Err(_)) => {
                 return Err(StoreFault::Unavailable("this runtime is ending".into()).into());
             }
             Err(_) => false,
         };
-        Ok((count.load(Relaxed), is_all))
+        Ok((count.load(Relaxed), is_complete))
     }
 
     async fn remove_all(&self, purge: &Purge, count: &AtomicU32) -> Result<(), WorkflowError> {
@@ -90,9 +90,9 @@ impl Workflows {
         loop {
             let (instances, more) = self.list(after.as_deref(), PAGE, status).await?;
             after = instances.last().map(|(id, _)| id.clone());
-            let meant = instances.into_iter().filter(|(_, instance)| purge.means(instance));
-            let meant: Vec<String> = meant.map(|(id, _)| id).collect();
-            count.fetch_add(remove_ended(&self.0, &meant).await?, Relaxed);
+            let matching = instances.into_iter().filter(|(_, instance)| purge.matches(instance));
+            let matching: Vec<String> = matching.map(|(id, _)| id).collect();
+            count.fetch_add(remove_ended(&self.0, &matching).await?, Relaxed);
             if !more || after.is_none() {
                 return Ok(());
             }
@@ -114,7 +114,7 @@ fn remove<'a>(
             children = children_of(&history(&*snapshot, app, id).await?)?;
         }
         let keys = Keys::new(app, id);
-        commit(hub, async |tx: Tx| take_away(&tx, &keys, force).await).await?;
+        commit(hub, async |tx: Tx| delete_instance(&tx, &keys, force).await).await?;
         let mut count = 1;
         for (other, child) in &children {
             match remove(hub, other.as_deref().unwrap_or(app), child, recurse, force).await {
@@ -127,16 +127,16 @@ fn remove<'a>(
     })
 }
 
-/// Removes those of these instances that have ended; answers how many.
+/// Purges the instances in `ids` that have ended. Returns their number.
 pub(crate) async fn remove_ended(hub: &Hub, ids: &[String]) -> Result<u32, WorkflowError> {
     let mut removed = 0;
-    for ids in ids.chunks(AT_ONCE) {
+    for ids in ids.chunks(BATCH_SIZE) {
         let body = async |tx: Tx| {
             let mut count = 0;
             for id in ids {
-                match take_away(&tx, &Keys::new(&hub.app, id), false).await {
+                match delete_instance(&tx, &Keys::new(&hub.app, id), false).await {
                     Ok(()) => count += 1,
-                    // It was removed or begun anew meanwhile.
+                    // The instance was purged or started again meanwhile.
                     Err(TransactError::Refused(_)) => {}
                     Err(error) => return Err(error),
                 }
@@ -148,7 +148,11 @@ pub(crate) async fn remove_ended(hub: &Hub, ids: &[String]) -> Result<u32, Workf
     Ok(removed)
 }
 
-async fn take_away(tx: &Tx, keys: &Keys, force: bool) -> Result<(), TransactError<WorkflowError>> {
+async fn delete_instance(
+    tx: &Tx,
+    keys: &Keys,
+    force: bool,
+) -> Result<(), TransactError<WorkflowError>> {
     tx.making_room();
     let id = || keys.instance.clone();
     let Some((instance, _)) = tx.get(&INSTANCES, &keys.pair()).await? else {
@@ -160,7 +164,9 @@ async fn take_away(tx: &Tx, keys: &Keys, force: bool) -> Result<(), TransactErro
     for key in [keys.record.clone(), keys.start(), keys.mark()] {
         tx.write(Write::Delete { key });
     }
-    keys.relisted(instance.listed(), None).into_iter().for_each(|write| tx.write(write));
+    keys.index_writes(instance.indexed_status(), None)
+        .into_iter()
+        .for_each(|write| tx.write(write));
     for timer in &instance.timers {
         tx.write(Write::Delete { key: keys.timer(*timer) });
     }
@@ -175,7 +181,7 @@ where
     Fut: Future<Output = Result<T, TransactError<WorkflowError>>>,
 {
     let deadline = Deadline::after(&**hub.world(), COMMIT_WITHIN);
-    let (answer, _) =
+    let (response, _) =
         hub.space.transact(deadline, body).await.map_err(TransactError::into_error)?;
-    Ok(answer)
+    Ok(response)
 }

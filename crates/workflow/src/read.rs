@@ -13,31 +13,31 @@ use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_even
 use prost::Message as _;
 use std::time::Duration;
 
-/// How long a client may wait for an instance that does not exist: it may be just being started.
-const UNKNOWN_WITHIN: Duration = Duration::from_millis(1_500);
+/// How long a client waits for an instance that does not exist, since its start may be in progress.
+const MISSING_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// An instance, with what it was started with where that was asked for.
+/// An instance, with its input if that was requested.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Found {
     /// The instance.
     pub instance: Instance,
-    /// What its workflow was given.
+    /// The workflow's input.
     pub input: Option<String>,
 }
 
-/// What to wait for.
+/// The condition that a read waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// Nothing.
+    /// Do not wait.
     Now,
-    /// That the instance has had its first turn.
+    /// The instance has had its first turn.
     Started,
-    /// That it has ended.
+    /// The instance has ended.
     Ended,
 }
 
 impl Until {
-    fn is_come(self, instance: &Instance) -> bool {
+    fn is_met(self, instance: &Instance) -> bool {
         match self {
             Self::Now => true,
             Self::Started => instance.state() != OrchestrationStatus::Pending,
@@ -53,11 +53,11 @@ pub(crate) async fn record(
     id: &str,
 ) -> Result<Option<Instance>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
-    stands(&*snapshot, &Keys::new(app, id)).await
+    current_record(&*snapshot, &Keys::new(app, id)).await
 }
 
-/// The instance as it stands. One that another workflow has started exists from then on.
-pub(crate) async fn stands(
+/// The current record of an instance. A child workflow exists as soon as its start message is in its inbox.
+pub(crate) async fn current_record(
     snapshot: &dyn Snapshot,
     keys: &Keys,
 ) -> Result<Option<Instance>, StoreFault> {
@@ -77,7 +77,7 @@ pub(crate) async fn stands(
 }
 
 impl Workflows {
-    /// An instance, as soon as what it is waited for has come; `None` where there is none.
+    /// Returns an instance once `until` holds; `None` if there is no such instance.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -89,43 +89,43 @@ impl Workflows {
     ) -> Result<Option<Found>, WorkflowError> {
         let space = &self.0.space;
         let keys = Keys::new(&self.0.app, id);
-        // Mostly it runs by now.
-        let mut range = keys.news(until, Some(OrchestrationStatus::Running));
+        // In most cases the instance is running already.
+        let mut range = keys.watch_range(until, Some(OrchestrationStatus::Running));
         let mut changes = (until != Until::Now).then(|| space.watch(range.clone()));
-        let mut may_come = until != Until::Now;
+        let mut may_appear = until != Until::Now;
         loop {
             let snapshot = space.snapshot(Level::Linearizable).await?;
-            let found = stands(&*snapshot, &keys).await?;
+            let found = current_record(&*snapshot, &keys).await?;
             let status = found.as_ref().map(Instance::status);
             match found {
-                Some(instance) if until.is_come(&instance) => {
+                Some(instance) if until.is_met(&instance) => {
                     let input = if with_input { input(&*snapshot, &keys).await? } else { None };
                     return Ok(Some(Found { instance, input }));
                 }
-                None if !may_come => return Ok(None),
+                None if !may_appear => return Ok(None),
                 _ => {}
             }
             // The wait may take days, and a snapshot keeps old data alive or a database connection busy.
             drop(snapshot);
             let Some(changes) = &mut changes else { return Ok(None) };
-            let news = keys.news(until, status);
-            if news != range {
-                *changes = space.watch(news.clone());
-                range = news;
+            let next_range = keys.watch_range(until, status);
+            if next_range != range {
+                *changes = space.watch(next_range.clone());
+                range = next_range;
             } else if status.is_some() {
                 changes.changed().await;
             } else {
-                may_come = false;
+                may_appear = false;
                 tokio::select! {
                     biased;
                     _ = changes.changed() => {}
-                    () = self.0.world().sleep(UNKNOWN_WITHIN) => {}
+                    () = self.0.world().sleep(MISSING_TIMEOUT) => {}
                 }
             }
         }
     }
 
-    /// What has happened to an instance: encoded events, in their order.
+    /// The history of an instance: its encoded events, in order.
     ///
     /// # Errors
     /// [`WorkflowError::NotFound`] where there is no such instance; when the store cannot be read.
@@ -138,7 +138,7 @@ impl Workflows {
     }
 }
 
-/// What the present run was given.
+/// The input of the current run.
 async fn input(snapshot: &dyn Snapshot, keys: &Keys) -> Result<Option<String>, StoreFault> {
     let batch = match snapshot.get(&keys.start()).await? {
         Some(start) => Some(start.bytes),
@@ -150,25 +150,25 @@ async fn input(snapshot: &dyn Snapshot, keys: &Keys) -> Result<Option<String>, S
     let batch = batch.map(Batch::decode_record).transpose()?.unwrap_or_default();
     let events = batch.events.into_iter().filter_map(|event| HistoryEvent::decode(event).ok());
     Ok(events.into_iter().find_map(|event| match event.event_type {
-        Some(EventType::ExecutionStarted(begins)) => begins.input,
+        Some(EventType::ExecutionStarted(started)) => started.input,
         _ => None,
     }))
 }
 
 impl Keys {
-    /// The range that has the record and nothing else.
-    pub(crate) fn own(&self) -> KeyRange {
+    /// The range that contains only the instance's record.
+    pub(crate) fn record_range(&self) -> KeyRange {
         KeyRange::prefix(self.record.clone())
     }
 
-    /// What changes when an instance of this status may have come to what it is waited for: its turns are no news to those who wait
-    /// for its end.
-    fn news(&self, until: Until, status: Option<OrchestrationStatus>) -> KeyRange {
+    /// The range to watch for `until`, given the instance's status. A client that waits for the end is not woken by
+    /// every turn.
+    fn watch_range(&self, until: Until, status: Option<OrchestrationStatus>) -> KeyRange {
         match (until, status) {
             (Until::Ended, Some(status @ OrchestrationStatus::Running)) => {
-                KeyRange::prefix(self.listing(i32::from(status).cast_unsigned()))
+                KeyRange::prefix(self.index_key(i32::from(status).cast_unsigned()))
             }
-            _ => self.own(),
+            _ => self.record_range(),
         }
     }
 }

@@ -5,10 +5,10 @@ use crate::{
     error::WorkflowError,
     hub::Workflows,
     operations::check,
-    runner::{Nudge, history},
-    tables::{Batch, INSTANCES, Instance, Keys, Pending, Timer, put},
+    runner::{Signal, history},
+    tables::{Batch, INSTANCES, Instance, Keys, PendingTimer, Timer, put},
     time::due,
-    turn::{Outgoing, Scene, Turn, remote},
+    turn::{Outgoing, Turn, TurnContext, remote},
 };
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Corrupt, Level, StoreFault, TransactError, Tx};
@@ -20,26 +20,26 @@ use std::time::Duration;
 
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
-/// What is to be run again.
+/// A request to rerun an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rerun {
-    /// The instance.
+    /// The id of the source instance.
     pub of: String,
-    /// The number of the activity, the timer or the other workflow that the copy begins with.
+    /// The event number of the activity, timer or child workflow at which the copy starts.
     pub event: u32,
-    /// The id of the copy; empty for one that is made up.
+    /// The id of the copy; if empty, one is generated.
     pub id: String,
-    /// What that is given instead, if something else is.
+    /// If set, replaces the input of that activity or child workflow.
     pub input: Option<Option<String>>,
-    /// Its id, if it is another workflow; otherwise one is made up.
+    /// The new id of that child workflow; generated if not set.
     pub child: Option<String>,
 }
 
 impl Workflows {
-    /// Starts a copy of an instance that has ended, which goes on from one of its events; answers its id.
+    /// Starts a copy of an ended instance, which continues from one of its events. Returns the id of the copy.
     ///
     /// # Errors
-    /// [`WorkflowError::NoEvent`] where the history has nothing to begin with under that number; see [`WorkflowError`].
+    /// [`WorkflowError::NoEvent`] if no activity, timer or child workflow has that event number; see [`WorkflowError`].
     pub async fn rerun(&self, rerun: Rerun) -> Result<String, WorkflowError> {
         let hub = &self.0;
         let id = if rerun.id.is_empty() { hub.new_id() } else { rerun.id.clone() };
@@ -55,14 +55,14 @@ impl Workflows {
         let events = events.into_iter().map(HistoryEvent::decode).collect::<Result<Vec<_>, _>>();
         let events = events.map_err(|_| StoreFault::from(Corrupt("not an event of a workflow")))?;
         let run = hub.new_id();
-        let scene = Scene {
+        let context = TurnContext {
             app: &hub.app,
             instance: &id,
             now_us: hub.now_us(),
             new_id: &|| hub.new_id(),
             past: &[],
         };
-        let Some(turn) = copy(&scene, &source, events, &rerun, &run) else {
+        let Some(turn) = copy(&context, &source, events, &rerun, &run) else {
             return Err(WorkflowError::NoEvent { instance: rerun.of, event: rerun.event });
         };
         let keys = Keys::new(&hub.app, &id);
@@ -73,56 +73,56 @@ impl Workflows {
             let events = turn.events.iter().map(|event| event.encode_to_vec().into()).collect();
             tx.write(put(keys.batch(0), &Batch { events }));
             tx.write(put(keys.record.clone(), &turn.record));
-            let listed = keys.relisted(None, turn.record.listed());
+            let listed = keys.index_writes(None, turn.record.indexed_status());
             listed.into_iter().for_each(|write| tx.write(write));
             for Outgoing { app, instance, message } in &turn.outgoing {
                 let to = Keys::new(app, instance);
-                to.sent(message).into_iter().for_each(|write| tx.write(write));
-                tx.write(to.noticed());
+                to.enqueue_writes(message).into_iter().for_each(|write| tx.write(write));
+                tx.write(to.notice_write());
             }
             for timer in &turn.record.timers {
                 tx.write(put(keys.timer(*timer), &Timer::default()));
             }
-            tx.write(keys.marked());
-            tx.write(keys.noticed());
+            tx.write(keys.mark_write());
+            tx.write(keys.notice_write());
             Ok(())
         };
         let deadline = Deadline::after(&**hub.world(), COMMIT_WITHIN);
         hub.space.transact(deadline, body).await.map_err(TransactError::into_error)?;
-        hub.nudge(&id, Nudge::Look);
+        hub.signal(&id, Signal::Wake);
         Ok(id)
     }
 }
 
-/// The instance as it stood when it had just asked for the event, with its history until then. What it waited for at that time
-/// begins again.
+/// The instance's state and history right after it scheduled the event. The work that was pending at that point is
+/// started again.
 fn copy(
-    scene: &Scene<'_>,
+    context: &TurnContext<'_>,
     source: &Instance,
     events: Vec<HistoryEvent>,
     rerun: &Rerun,
     run: &str,
 ) -> Option<Turn> {
-    let asks = |event: &HistoryEvent| {
+    let schedules = |event: &HistoryEvent| {
         use EventType::{ChildWorkflowInstanceCreated, TaskScheduled, TimerCreated};
         matches!(
             event.event_type,
             Some(TaskScheduled(_) | TimerCreated(_) | ChildWorkflowInstanceCreated(_))
         )
     };
-    let is_meant = |event: &HistoryEvent| u32::try_from(event.event_id) == Ok(rerun.event);
-    let last = events.iter().position(|event| asks(event) && is_meant(event))?;
+    let is_target = |event: &HistoryEvent| u32::try_from(event.event_id) == Ok(rerun.event);
+    let last = events.iter().position(|event| schedules(event) && is_target(event))?;
     let kept = &events[..=last];
     let has_ended = |child: i32| kept.iter().any(|event| ended_child(event) == Some(child));
-    let mut turn = Turn { record: begun(scene, source, run), ..Turn::default() };
+    let mut turn = Turn { record: initial_record(context, source, run), ..Turn::default() };
     for event in kept {
-        let input = rerun.input.clone().filter(|_| is_meant(event));
+        let input = rerun.input.clone().filter(|_| is_target(event));
         match &event.event_type {
             Some(EventType::ChildWorkflowInstanceCreated(child)) if !has_ended(event.event_id) => {
-                let id = rerun.child.clone().filter(|_| is_meant(event));
-                again(scene, &mut turn, event, child, id, input);
+                let id = rerun.child.clone().filter(|_| is_target(event));
+                restart_child(context, &mut turn, event, child, id, input);
             }
-            _ => turn.keep(scene, event.clone(), input, is_meant(event), &rerun.of),
+            _ => turn.copy_event(context, event.clone(), input, is_target(event), &rerun.of),
         }
     }
     let waits = |event: &&HistoryEvent| turn.record.activities.contains(&event.event_id);
@@ -131,21 +131,21 @@ fn copy(
             && let Some(app) = target(scheduled)
         {
             let id = scheduled.event_id;
-            turn.outgoing.push(remote(scene, &turn.record, app, id, scheduled));
+            turn.outgoing.push(remote(context, &turn.record, app, id, scheduled));
         }
     }
     turn.record.events = u32::try_from(turn.events.len()).unwrap_or(u32::MAX);
     Some(turn)
 }
 
-/// The copy before anything has happened to it.
-fn begun(scene: &Scene<'_>, source: &Instance, run: &str) -> Instance {
+/// The initial record of the copy.
+fn initial_record(context: &TurnContext<'_>, source: &Instance, run: &str) -> Instance {
     let mut record = Instance {
         name: source.name.clone(),
         version: source.version.clone(),
-        created_us: scene.now_us,
-        updated_us: scene.now_us,
-        started_us: scene.now_us,
+        created_us: context.now_us,
+        updated_us: context.now_us,
+        started_us: context.now_us,
         run: run.to_owned(),
         tags: source.tags.clone(),
         code_version: source.code_version.clone(),
@@ -156,12 +156,12 @@ fn begun(scene: &Scene<'_>, source: &Instance, run: &str) -> Instance {
     record
 }
 
-/// The app that an activity or a workflow was asked of, if that is another one.
+/// The target app of an activity or child workflow, if that is another app.
 fn target(event: &HistoryEvent) -> Option<String> {
     event.router.as_ref().and_then(|router| router.target_app_id.clone())
 }
 
-/// Which of the workflows that were waited for has ended.
+/// The event number of the child workflow whose end `event` reports.
 fn ended_child(event: &HistoryEvent) -> Option<i32> {
     match &event.event_type {
         Some(EventType::ChildWorkflowInstanceCompleted(done)) => Some(done.task_scheduled_id),
@@ -170,9 +170,9 @@ fn ended_child(event: &HistoryEvent) -> Option<i32> {
     }
 }
 
-/// Starts a workflow for the copy that was started for the source.
-fn again(
-    scene: &Scene<'_>,
+/// Starts a new child workflow for the copy, in place of one that the source had started.
+fn restart_child(
+    context: &TurnContext<'_>,
     turn: &mut Turn,
     event: &HistoryEvent,
     child: &pb::ChildWorkflowInstanceCreatedEvent,
@@ -187,27 +187,27 @@ fn again(
         history_propagation_scope: child.history_propagation_scope,
         retry_parent_instance_info: child.retry_parent_instance_info.clone(),
     };
-    let app = target(event).unwrap_or_else(|| scene.app.to_owned());
+    let app = target(event).unwrap_or_else(|| context.app.to_owned());
     let router = event.router.clone().unwrap_or_default();
-    turn.start_child(scene, app, event.event_id, router, action);
+    turn.start_child(context, app, event.event_id, router, action);
 }
 
 impl Turn {
-    /// Takes over an event of the history of `source`.
-    fn keep(
+    /// Copies an event from the history of `source`.
+    fn copy_event(
         &mut self,
-        scene: &Scene<'_>,
+        context: &TurnContext<'_>,
         mut event: HistoryEvent,
         input: Option<Option<String>>,
-        is_meant: bool,
+        is_target: bool,
         source: &str,
     ) {
         let (record, number) = (&mut self.record, event.event_id);
         match &mut event.event_type {
-            Some(EventType::ExecutionStarted(begins)) => {
-                begins.parent_instance = None;
-                if let Some(instance) = &mut begins.workflow_instance {
-                    instance.instance_id = scene.instance.to_owned();
+            Some(EventType::ExecutionStarted(started)) => {
+                started.parent_instance = None;
+                if let Some(instance) = &mut started.workflow_instance {
+                    instance.instance_id = context.instance.to_owned();
                     instance.execution_id = Some(record.run.clone());
                 }
             }
@@ -220,15 +220,15 @@ impl Turn {
                 if let Some(input) = input {
                     task.input = input;
                 }
-                if is_meant {
-                    // Another execution, as far as the activity can tell.
+                if is_target {
+                    // A new execution id, so that the activity does not treat the run as a repetition.
                     task.task_execution_id = format!("{}-{number}", record.run);
                 }
                 record.activities.push(number);
             }
             Some(EventType::TimerCreated(timer)) => {
                 let due_us = due(timer.fire_at.as_ref());
-                let pending = |due_us| Pending { number: number.cast_unsigned(), due_us };
+                let pending = |due_us| PendingTimer { number: number.cast_unsigned(), due_us };
                 record.timers.extend(due_us.map(pending));
             }
             Some(EventType::ChildWorkflowInstanceCreated(child)) => {
@@ -238,7 +238,7 @@ impl Turn {
                     .get_or_insert(pb::RerunParentInstanceInfo { instance_id });
             }
             _ => {
-                record.take(&event);
+                record.apply_event(&event);
             }
         }
         self.events.push(event);

@@ -4,7 +4,7 @@ use crate::{
     error::WorkflowError,
     hub::Workflows,
     ownership,
-    read::stands,
+    read::current_record,
     tables::{Batch, Keys, MARKS, PURGE_TIMER, SLOTS, TIMERS},
 };
 use outrigger_keyspace::{Direction, Level, Record, Snapshot, StoreFault};
@@ -17,38 +17,38 @@ use std::{
     fmt,
 };
 
-/// Most instances with work, and most timers, that are looked at in each slot.
-const LOOKED_AT_MAX: usize = 32;
-/// Most turns of an instance that are looked at: the last ones.
+/// The maximum number of marked instances, and of timers, that are inspected in each slot.
+const INSPECTED_MAX: usize = 32;
+/// The maximum number of an instance's most recent turns that are inspected.
 const TURNS_MAX: usize = 200;
-/// An activity that has failed once may do better the next time.
+/// A single failure of an activity is not reported, since the retry may succeed.
 const FAILURES_MIN: u32 = 2;
 
 /// An instance that makes no progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stuck {
-    /// Its id.
+    /// The instance id.
     pub id: String,
-    /// Its workflow.
+    /// The workflow name.
     pub name: String,
-    /// What is in its way.
+    /// Why the instance is stuck.
     pub why: Obstacle,
 }
 
-/// What is in the way of an instance.
+/// Why an instance is stuck.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// No process has a worker of the app.
     NoWorker,
-    /// No worker that is there can run it, for this reason.
+    /// No connected worker can run the instance, for this reason.
     Stalled(String),
-    /// An activity fails whenever it is tried.
+    /// An activity fails on every attempt.
     Failing {
-        /// The activity.
+        /// The activity name.
         activity: String,
-        /// How often it failed in a row, in the last 200 turns.
+        /// The number of consecutive failures, within the last 200 turns.
         times: u32,
-        /// What it said the last time.
+        /// The last error message.
         error: String,
     },
 }
@@ -66,19 +66,20 @@ impl fmt::Display for Obstacle {
 }
 
 impl Workflows {
-    /// The instances that are stuck, and whether all were looked at: where many are under way, it is a part of them.
+    /// Returns the stuck instances, and whether all instances were inspected: if many are active, only some are.
     ///
     /// # Errors
     /// When the store cannot be read.
     pub async fn stuck(&self) -> Result<(Vec<Stuck>, bool), WorkflowError> {
         let has_workers = self.workers() > 0 || ownership::has_members(&self.0).await?;
         let snapshot = self.0.space.snapshot(Level::Linearizable).await?;
-        let (under_way, is_all) = under_way(&*snapshot, &self.0.app, self.0.now_us()).await?;
+        let (active, is_complete) =
+            active_instances(&*snapshot, &self.0.app, self.0.now_us()).await?;
         let mut stuck = Vec::new();
-        for (id, has_work) in under_way {
+        for (id, has_work) in active {
             let keys = Keys::new(&self.0.app, &id);
-            // There is none where another app wants an activity of this one.
-            let instance = stands(&*snapshot, &keys).await?.unwrap_or_default();
+            // An activity that another app requested has no record.
+            let instance = current_record(&*snapshot, &keys).await?.unwrap_or_default();
             if instance.has_ended() || instance.is_suspended {
                 continue;
             }
@@ -90,23 +91,23 @@ impl Workflows {
             };
             stuck.extend(why.map(|why| Stuck { id, name: instance.name, why }));
         }
-        Ok((stuck, is_all))
+        Ok((stuck, is_complete))
     }
 }
 
-/// Instances that wait for a worker (`true`) or for a time to come, and whether these are all.
-async fn under_way(
+/// The instances that wait for a worker (`true`) or for a timer (`false`), and whether the list is complete.
+async fn active_instances(
     snapshot: &dyn Snapshot,
     app: &str,
     now_us: u64,
 ) -> Result<(BTreeMap<String, bool>, bool), StoreFault> {
-    let (mut found, mut is_all) = (BTreeMap::new(), true);
+    let (mut found, mut is_complete) = (BTreeMap::new(), true);
     for slot in 0..SLOTS {
-        let place = (app.to_owned(), slot);
-        let (marks, timers) = (MARKS.range(&place), TIMERS.range(&place));
-        let marks = snapshot.scan(&marks, LOOKED_AT_MAX, Direction::Forward).await?;
-        let timers = snapshot.scan(&timers, LOOKED_AT_MAX, Direction::Forward).await?;
-        is_all &= !marks.more && !timers.more;
+        let prefix = (app.to_owned(), slot);
+        let (marks, timers) = (MARKS.range(&prefix), TIMERS.range(&prefix));
+        let marks = snapshot.scan(&marks, INSPECTED_MAX, Direction::Forward).await?;
+        let timers = snapshot.scan(&timers, INSPECTED_MAX, Direction::Forward).await?;
+        is_complete &= !marks.more && !timers.more;
         for entry in marks.entries {
             let (_, _, instance) = MARKS.decode_key(&entry.key)?;
             found.insert(instance, true);
@@ -118,7 +119,7 @@ async fn under_way(
             }
         }
     }
-    Ok((found, is_all))
+    Ok((found, is_complete))
 }
 
 async fn last_events(
@@ -135,61 +136,65 @@ async fn last_events(
 }
 
 fn stalled(events: &[HistoryEvent]) -> Option<Obstacle> {
-    let said = events.iter().rev().find_map(|event| match &event.event_type {
+    let details = events.iter().rev().find_map(|event| match &event.event_type {
         Some(EventType::ExecutionStalled(stalled)) => stalled.description.clone(),
         _ => None,
     });
-    Some(Obstacle::Stalled(said.unwrap_or_default()))
+    Some(Obstacle::Stalled(details.unwrap_or_default()))
 }
 
 #[derive(Default)]
 struct Failures {
     times: u32,
     error: String,
-    /// Whether it is tried again, or will be after a pause.
-    goes_on: bool,
+    /// Whether a retry is in flight or scheduled.
+    is_retried: bool,
 }
 
-/// The activity that has failed most often and is still being tried. Each try is an activity of its own, with the same name and
-/// input.
+/// The activity that has failed most often and is still being retried. Each attempt is a separate activity with the
+/// same name and input.
 pub(crate) fn failing(events: &[HistoryEvent]) -> Option<Obstacle> {
-    let mut tried = HashMap::new();
+    let mut attempts = HashMap::new();
     let mut failures: BTreeMap<_, Failures> = BTreeMap::new();
     let mut just_failed = Vec::new();
     for event in events {
         match &event.event_type {
             Some(EventType::WorkflowStarted(_)) => just_failed.clear(),
             Some(EventType::TaskScheduled(task)) => {
-                let what = (&task.name, &task.input);
-                tried.insert(event.event_id, what);
-                failures.entry(what).and_modify(|failures| failures.goes_on = true);
+                let activity = (&task.name, &task.input);
+                attempts.insert(event.event_id, activity);
+                failures.entry(activity).and_modify(|failures| failures.is_retried = true);
             }
             Some(EventType::TaskCompleted(done)) => {
-                tried.get(&done.task_scheduled_id).map(|what| failures.remove(what));
+                attempts.get(&done.task_scheduled_id).map(|activity| failures.remove(activity));
             }
             Some(EventType::TaskFailed(failed)) => {
-                let Some(what) = tried.get(&failed.task_scheduled_id) else { continue };
-                let failures = failures.entry(*what).or_default();
-                let said = failed.failure_details.as_ref();
-                failures.error = said.map(|it| it.error_message.clone()).unwrap_or_default();
+                let Some(activity) = attempts.get(&failed.task_scheduled_id) else { continue };
+                let failures = failures.entry(*activity).or_default();
+                let details = failed.failure_details.as_ref();
+                failures.error =
+                    details.map(|details| details.error_message.clone()).unwrap_or_default();
                 failures.times += 1;
-                failures.goes_on = false;
-                just_failed.push(*what);
+                failures.is_retried = false;
+                just_failed.push(*activity);
             }
-            Some(EventType::TimerCreated(timer)) if may_be_pause(timer) => {
-                for what in &just_failed {
-                    failures.entry(*what).and_modify(|failures| failures.goes_on = true);
+            Some(EventType::TimerCreated(timer)) if may_be_retry_delay(timer) => {
+                for activity in &just_failed {
+                    failures.entry(*activity).and_modify(|failures| failures.is_retried = true);
                 }
             }
             _ => {}
         }
     }
-    let still = failures.into_iter().filter(|(_, it)| it.goes_on && it.times >= FAILURES_MIN);
-    let ((activity, _), Failures { times, error, .. }) = still.max_by_key(|(_, it)| it.times)?;
+    let still = failures
+        .into_iter()
+        .filter(|(_, failures)| failures.is_retried && failures.times >= FAILURES_MIN);
+    let ((activity, _), Failures { times, error, .. }) =
+        still.max_by_key(|(_, failures)| failures.times)?;
     Some(Obstacle::Failing { activity: activity.clone(), times, error })
 }
 
-/// Whether the timer is the pause before another try. Older SDKs do not say what their timers are for.
-fn may_be_pause(timer: &TimerCreatedEvent) -> bool {
+/// Whether the timer may be the delay before a retry. Older SDKs do not report the purpose of their timers.
+fn may_be_retry_delay(timer: &TimerCreatedEvent) -> bool {
     matches!(timer.origin, None | Some(Origin::ActivityRetry(_)))
 }

@@ -3,15 +3,15 @@
 //!
 //! | number | key | value |
 //! |---|---|---|
-//! | `0x0600` | app, instance | [`Instance`]: all that a turn is decided on |
+//! | `0x0600` | app, instance | [`Instance`]: the state that a turn is computed from |
 //! | `0x0601` | app, instance | [`Batch`]: the events that a run begins with, until its first turn |
 //! | `0x0602` | app, instance, number of the first event | [`Batch`]: the events of one turn |
-//! | `0x0603` | app, instance, stamp | [`Message`]: an event that no turn has had yet |
+//! | `0x0603` | app, instance, stamp | [`Message`]: an event that no turn has processed yet |
 //! | `0x0604` | app, slot, instance | [`Mark`]: the instance needs an owner |
-//! | `0x0605` | app, slot, stamp | [`Notice`]: the owner of the slot is to look at an instance |
-//! | `0x0606` | app, slot, time, instance, number | [`Timer`]: something that is due then |
-//! | `0x0607` | app, status, instance | [`Mark`]: the instance has that status; those that are completed are not here |
-//! | `0x0608` | app | [`Mark`]: all instances of the app that have to be in `0x0607` are |
+//! | `0x0605` | app, slot, stamp | [`Notice`]: asks the owner of the slot to wake an instance |
+//! | `0x0606` | app, slot, time, instance, number | [`Timer`]: a timer that is due at that time |
+//! | `0x0607` | app, status, instance | [`Mark`]: the status index; completed instances are left out |
+//! | `0x0608` | app | [`Mark`]: the status index of the app is complete |
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
@@ -35,7 +35,7 @@ pub(crate) const TIMERS: Table<(String, u32, u64, String, u32), Timer> = Table::
 pub(crate) const BY_STATUS: Table<(String, u32, String), Mark> = Table::new(0x0607);
 pub(crate) const ALL_BY_STATUS: Table<(String,), Mark> = Table::new(0x0608);
 
-/// Over how many slots the instances of an app are spread. Never changes: it is part of keys.
+/// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
 pub(crate) const SLOTS: u32 = 16;
 
 /// The slot of an instance.
@@ -43,16 +43,16 @@ pub(crate) fn slot_of(instance: &str) -> u32 {
     (xxh3_64(instance.as_bytes()) % u64::from(SLOTS)) as u32
 }
 
-/// An instance as it stands. Times are microseconds since 1970; 0 for never.
+/// The stored record of an instance. Times are microseconds since 1970; 0 means not set.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Instance {
-    /// Which workflow it runs.
+    /// The workflow name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The version that its start asked for.
+    /// The workflow version that the start requested.
     #[prost(string, tag = "2")]
     pub version: String,
-    /// Where it is in its life; see [`Instance::status`].
+    /// The lifecycle state; see [`Instance::status`].
     #[prost(enumeration = "OrchestrationStatus", tag = "3")]
     pub state: i32,
     /// When it was created.
@@ -67,78 +67,78 @@ pub struct Instance {
     /// When it ended.
     #[prost(uint64, tag = "7")]
     pub ended_us: u64,
-    /// Before when it does not begin.
+    /// The earliest start time.
     #[prost(uint64, tag = "8")]
     pub scheduled_us: u64,
-    /// The id of the present run: another one after each new beginning.
+    /// The id of the current run. Continue-as-new generates a new one.
     #[prost(string, tag = "9")]
     pub run: String,
-    /// The workflow that waits for it.
+    /// The parent workflow.
     #[prost(message, optional, tag = "10")]
     pub parent: Option<ParentInstanceInfo>,
-    /// What its start said of it.
+    /// The tags from the start request.
     #[prost(btree_map = "string, string", tag = "11")]
     pub tags: BTreeMap<String, String>,
-    /// What its code says of it.
+    /// The custom status that the workflow's code has set.
     #[prost(string, optional, tag = "12")]
     pub custom_status: Option<String>,
-    /// Its result.
+    /// The workflow's output.
     #[prost(string, optional, tag = "13")]
     pub output: Option<String>,
     /// Why it failed.
     #[prost(message, optional, tag = "14")]
     pub failure: Option<TaskFailureDetails>,
-    /// How many events its history has.
+    /// The number of events in the history.
     #[prost(uint32, tag = "15")]
     pub events: u32,
-    /// Activities without a result.
+    /// The event numbers of the activities that have no result yet.
     #[prost(int32, repeated, tag = "16")]
     pub activities: Vec<i32>,
-    /// Workflows that it started and that have not ended.
+    /// The event numbers of the child workflows that have not ended.
     #[prost(int32, repeated, tag = "17")]
     pub children: Vec<i32>,
-    /// Timers that are still to come.
+    /// The timers that have not fired yet.
     #[prost(message, repeated, tag = "18")]
-    pub timers: Vec<Pending>,
-    /// Whether it was told to pause.
+    pub timers: Vec<PendingTimer>,
+    /// Whether the instance is suspended.
     #[prost(bool, tag = "19")]
     pub is_suspended: bool,
-    /// The version of the code that it runs on.
+    /// The version of the workflow's code that the instance runs on.
     #[prost(string, optional, tag = "20")]
     pub code_version: Option<String>,
-    /// The changes of the code that it has taken part in.
+    /// The patches of the workflow's code that the instance has applied.
     #[prost(string, repeated, tag = "21")]
     pub patches: Vec<String>,
-    /// Whether no worker that was there could run it.
+    /// Whether no connected worker could run the instance.
     #[prost(bool, tag = "22")]
     pub is_stalled: bool,
     /// Whether the first turn of the run is still to come.
     #[prost(bool, tag = "23")]
     pub is_new: bool,
-    /// Whether it has ever started another workflow that it could wait for.
+    /// Whether the instance has ever started a child workflow.
     #[prost(bool, tag = "24")]
     pub has_children: bool,
-    /// The place in a trace that its start came from.
+    /// The trace context of the start request.
     #[prost(message, optional, tag = "25")]
     pub trace: Option<TraceContext>,
-    /// What it is shown of those who started it.
+    /// The history that the instance's ancestors have propagated to it.
     #[prost(message, optional, tag = "26")]
     pub ancestry: Option<PropagatedHistory>,
 }
 
-/// A timer of an instance.
+/// A timer of an instance that has not fired yet.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Pending {
-    /// Its number.
+pub struct PendingTimer {
+    /// The event number of the timer.
     #[prost(uint32, tag = "1")]
     pub number: u32,
-    /// When it is due.
+    /// When the timer is due, in microseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub due_us: u64,
 }
 
 impl Instance {
-    /// Where it is in its life.
+    /// The status that clients see: the lifecycle state, or stalled or suspended while that is running.
     #[must_use]
     pub fn status(&self) -> OrchestrationStatus {
         match self.state() {
@@ -148,19 +148,20 @@ impl Instance {
         }
     }
 
-    /// The status under which it is found without a look at all instances. None for those that are completed: they are the many.
-    pub(crate) fn listed(&self) -> Option<u32> {
+    /// The instance's status in the status index. `None` for completed instances, which are the majority and are not
+    /// indexed.
+    pub(crate) fn indexed_status(&self) -> Option<u32> {
         listed(self.status())
     }
 
-    /// Whether it has ended for good.
+    /// Whether the instance has reached a final status.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.ended_us > 0
     }
 }
 
-/// See [`Instance::listed`].
+/// See [`Instance::indexed_status`].
 pub(crate) fn listed(status: OrchestrationStatus) -> Option<u32> {
     let is_listed = status != OrchestrationStatus::Completed;
     is_listed.then_some(i32::from(status).cast_unsigned())
@@ -173,19 +174,19 @@ pub(crate) struct Batch {
     pub(crate) events: Vec<Bytes>,
 }
 
-/// An event on its way to an instance.
+/// An event in an instance's inbox.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Message {
     /// The encoded `HistoryEvent`.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) event: Bytes,
-    /// The run it is for; empty for any.
+    /// The id of the target run; empty for any run.
     #[prost(string, tag = "2")]
     pub(crate) run: String,
-    /// For an activity that another app wants: whose it is.
+    /// For an activity that another app requests: the calling instance.
     #[prost(message, optional, tag = "3")]
-    pub(crate) wanted_by: Option<Caller>,
-    /// For the start of another workflow: what it is shown of those who started it.
+    pub(crate) requested_by: Option<Caller>,
+    /// For the start of a child workflow: the encoded history that its ancestors propagate.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) ancestry: Bytes,
 }
@@ -210,11 +211,11 @@ pub(crate) struct Notice {
     pub(crate) instance: String,
 }
 
-/// What is due. Field 2 was the run it belongs to, which the instance knows.
+/// A row of the timer table. Field 2 is retired: it held the run id, which is in the instance's record.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Timer {
     #[prost(enumeration = "Due", tag = "1")]
-    pub(crate) what: i32,
+    pub(crate) kind: i32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
@@ -222,13 +223,13 @@ pub(crate) struct Timer {
 pub(crate) enum Due {
     /// A timer of the workflow's code.
     Timer = 0,
-    /// The instance is to begin.
+    /// The scheduled start of the instance.
     Start = 1,
-    /// What is kept of the instance is to be removed.
+    /// The end of the instance's retention.
     Purge = 2,
 }
 
-/// The numbers of timers that are not the code's.
+/// Timer numbers that are reserved for the runtime's own timers.
 pub(crate) const START_TIMER: u32 = u32::MAX;
 pub(crate) const PURGE_TIMER: u32 = u32::MAX - 1;
 
@@ -238,7 +239,7 @@ pub(crate) struct Keys {
     pub(crate) app: String,
     pub(crate) instance: String,
     pub(crate) slot: u32,
-    /// Its record.
+    /// The key of the instance's record.
     pub(crate) record: Bytes,
 }
 
@@ -273,41 +274,41 @@ impl Keys {
         MARKS.key(&(self.app.clone(), self.slot, self.instance.clone()))
     }
 
-    pub(crate) fn timer(&self, timer: Pending) -> Bytes {
+    pub(crate) fn timer(&self, timer: PendingTimer) -> Bytes {
         let instance = self.instance.clone();
         TIMERS.key(&(self.app.clone(), self.slot, timer.due_us, instance, timer.number))
     }
 
-    /// Where it is listed while it has this status.
-    pub(crate) fn listing(&self, status: u32) -> Bytes {
+    /// The instance's key in the status index for this status.
+    pub(crate) fn index_key(&self, status: u32) -> Bytes {
         BY_STATUS.key(&(self.app.clone(), status, self.instance.clone()))
     }
 
-    /// Has the instance found under another status.
-    pub(crate) fn relisted(&self, before: Option<u32>, now: Option<u32>) -> Vec<Write> {
+    /// The writes that move the instance to another status in the status index.
+    pub(crate) fn index_writes(&self, before: Option<u32>, now: Option<u32>) -> Vec<Write> {
         if before == now {
             return Vec::new();
         }
-        let removed = before.map(|status| Write::Delete { key: self.listing(status) });
-        let added = now.map(|status| put(self.listing(status), &Mark {}));
+        let removed = before.map(|status| Write::Delete { key: self.index_key(status) });
+        let added = now.map(|status| put(self.index_key(status), &Mark {}));
         removed.into_iter().chain(added).collect()
     }
 
-    /// Marks the instance as one that needs an owner.
-    pub(crate) fn marked(&self) -> Write {
+    /// The write that marks the instance as needing an owner.
+    pub(crate) fn mark_write(&self) -> Write {
         put(self.mark(), &Mark {})
     }
 
-    /// Sends a message.
-    pub(crate) fn sent(&self, message: &Message) -> [Write; 2] {
+    /// The writes that append a message to the inbox and mark the instance.
+    pub(crate) fn enqueue_writes(&self, message: &Message) -> [Write; 2] {
         let value = message.encode_record();
         let prefix = INBOX.start_with(&self.pair());
         let sent = Write::PutStamped { prefix, suffix: Bytes::new(), value, expires_at: None };
-        [sent, self.marked()]
+        [sent, self.mark_write()]
     }
 
-    /// Has the slot's owner look at the instance.
-    pub(crate) fn noticed(&self) -> Write {
+    /// The write that tells the slot's owner to wake the instance.
+    pub(crate) fn notice_write(&self) -> Write {
         let value = Notice { instance: self.instance.clone() }.encode_record();
         let prefix = NOTICES.start_with(&(self.app.clone(), self.slot));
         Write::PutStamped { prefix, suffix: Bytes::new(), value, expires_at: None }
@@ -318,7 +319,7 @@ pub(crate) fn put<R: Record>(key: Bytes, record: &R) -> Write {
     Write::Put { key, value: record.encode_record(), expires_at: None }
 }
 
-/// Why a workflow that was waited for has no result, where it says no more itself.
+/// The default failure event for a child workflow that ended without a result or failure details.
 pub(crate) fn ended_early(id: i32, instance: &str) -> ChildWorkflowInstanceFailedEvent {
     ChildWorkflowInstanceFailedEvent {
         task_scheduled_id: id,

@@ -1,20 +1,20 @@
-//! Workflows on an engine in memory, under a clock that the test owns, with a worker that the test plays.
+//! Workflow tests on the memory engine, with a simulated clock and a fake worker.
 //!
-//! A crash is an engine that answers nothing any more at some commit; what survives is what was committed.
+//! A crash is simulated by an engine that stops responding at some commit; only committed data survives.
 
 mod crashes;
-mod lives;
-mod played;
+mod fake_worker;
+mod lifecycle;
 mod stuck;
 
 use crate::{Start, Until, Workflows};
+use fake_worker::ActivityLog;
 use outrigger_kernel::{BoxFuture, World};
 use outrigger_keyspace::{
     CommitError, Committed, KeyRange, KeySpace, Level, ReadError, Snapshot, Space, Status,
     Transaction, Watch, memory::Memory,
 };
 use outrigger_sim::SimWorld;
-use played::Book;
 use std::{
     future::pending,
     path::Path,
@@ -25,21 +25,21 @@ use std::{
     time::Duration,
 };
 
-/// A world with one engine, and what the activities did in it.
+/// A simulated world with one engine, and a log of the activities that ran.
 struct Setup {
     world: Arc<SimWorld>,
     engine: Arc<Memory>,
-    book: Arc<Book>,
+    log: Arc<ActivityLog>,
 }
 
 impl Setup {
     fn new() -> Self {
         let world = SimWorld::new(1);
         let engine = Memory::new(Arc::clone(&world) as Arc<dyn World>);
-        Self { world, engine, book: Arc::default() }
+        Self { world, engine, log: Arc::default() }
     }
 
-    /// A process with one worker, which ends for good after so many commits.
+    /// A process with one worker, which crashes after this many commits.
     fn process(&self, commits: i64) -> Workflows {
         let workflows = self.without_worker(commits);
         self.add_worker(&workflows);
@@ -48,12 +48,12 @@ impl Setup {
 
     fn add_worker(&self, workflows: &Workflows) {
         let world = Arc::clone(&self.world) as Arc<dyn World>;
-        played::worker(workflows, &world, &self.book);
+        fake_worker::worker(workflows, &world, &self.log);
     }
 
     fn without_worker(&self, commits: i64) -> Workflows {
         let left = AtomicI64::new(commits);
-        let engine = Arc::new(Mortal { engine: Arc::clone(&self.engine), left });
+        let engine = Arc::new(Crashing { engine: Arc::clone(&self.engine), left });
         let space = Space::new(engine, Arc::clone(&self.world) as _);
         Workflows::new(space, "shop")
     }
@@ -78,25 +78,25 @@ async fn end(workflows: &Workflows, id: &str) -> (String, Option<String>) {
     (format!("{:?}", found.status()), found.output)
 }
 
-/// The memory engine as a process sees it that ends after some commits.
-struct Mortal {
+/// A view of the memory engine that stops responding after a number of commits, as if its process had crashed.
+struct Crashing {
     engine: Arc<Memory>,
     left: AtomicI64,
 }
 
-impl Mortal {
+impl Crashing {
     fn is_dead(&self) -> bool {
         self.left.load(Ordering::SeqCst) <= 0
     }
 }
 
-impl KeySpace for Mortal {
+impl KeySpace for Crashing {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
         if self.is_dead() { Box::pin(pending()) } else { self.engine.snapshot(level) }
     }
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        // The last one happens, and is not answered.
+        // The last commit takes effect but gets no response.
         if self.left.fetch_sub(1, Ordering::SeqCst) > 1 {
             return self.engine.commit(transaction);
         }

@@ -2,17 +2,17 @@
 
 use prost_types::Timestamp;
 
-/// From here on a timer is never due: workers set such timers to say "without an end".
+/// A timer at or after this time never fires: workers use such times to mean "no timeout".
 const NEVER_US: u64 = 253_370_764_800_000_000;
 
-/// A time in microseconds since 1970 as it travels.
+/// Converts microseconds since 1970 to a protobuf timestamp.
 #[must_use]
 pub fn timestamp(us: u64) -> Timestamp {
     let seconds = i64::try_from(us / 1_000_000).unwrap_or(i64::MAX);
     Timestamp { seconds, nanos: (us % 1_000_000) as i32 * 1_000 }
 }
 
-/// A time that has travelled in microseconds since 1970, never earlier than it says; before 1970 is 1970.
+/// Converts a protobuf timestamp to microseconds since 1970, rounding up. Negative seconds count as 0.
 #[must_use]
 pub fn micros(time: &Timestamp) -> u64 {
     let seconds = u64::try_from(time.seconds).unwrap_or_default();
@@ -31,7 +31,7 @@ mod tests {
     use prost_types::Timestamp;
 
     #[test]
-    fn a_timer_is_never_early_and_the_last_year_never_comes() {
+    fn times_round_up_and_year_9999_means_never() {
         assert_eq!(micros(&Timestamp { seconds: 1, nanos: 1 }), 1_000_001);
         assert_eq!(micros(&timestamp(1_700_000_000_123_456)), 1_700_000_000_123_456);
         assert_eq!(micros(&Timestamp { seconds: -5, nanos: 0 }), 0);

@@ -3,7 +3,7 @@
 //! Pure: the same inputs always give the same result.
 
 use crate::{
-    tables::{Caller, Instance, Message, PURGE_TIMER, Pending, ended_early},
+    tables::{Caller, Instance, Message, PURGE_TIMER, PendingTimer, ended_early},
     time::{due, timestamp},
 };
 use bytes::Bytes;
@@ -13,15 +13,15 @@ use outrigger_proto::workflows::{
 };
 use prost::Message as _;
 
-/// The number of events that no action asked for.
+/// The event number of events that no action created.
 const UNNUMBERED: i32 = -1;
 
-/// Whose turn it is, and when.
-pub(crate) struct Scene<'a> {
+/// The instance and the time of a turn.
+pub(crate) struct TurnContext<'a> {
     pub(crate) app: &'a str,
     pub(crate) instance: &'a str,
     pub(crate) now_us: u64,
-    /// An id that nothing else has.
+    /// Generates a unique id.
     pub(crate) new_id: &'a (dyn Fn() -> String + Sync),
     /// The history before the turn.
     pub(crate) past: &'a [Bytes],
@@ -35,46 +35,46 @@ pub(crate) struct Outgoing {
     pub(crate) message: Message,
 }
 
-/// What a turn comes to.
+/// The result of a turn.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Turn {
-    /// The instance afterwards.
+    /// The instance's record after the turn.
     pub(crate) record: Instance,
-    /// What its history gets.
+    /// The events to append to the history.
     pub(crate) events: Vec<HistoryEvent>,
-    /// Activities of this app that are to be run: the events that ask for them.
+    /// The events that schedule activities of this app.
     pub(crate) activities: Vec<HistoryEvent>,
     pub(crate) outgoing: Vec<Outgoing>,
-    /// Timers that it set.
-    pub(crate) timers: Vec<Pending>,
-    /// Timers that nothing waits for any more.
-    pub(crate) cleared: Vec<Pending>,
-    /// It begins anew with the first of these events, and has the others still before it.
-    pub(crate) again: Vec<HistoryEvent>,
-    /// It was terminated, and so are those that it started.
+    /// The timers that the turn has set.
+    pub(crate) timers: Vec<PendingTimer>,
+    /// The timers to delete.
+    pub(crate) cleared: Vec<PendingTimer>,
+    /// For continue-as-new: the start event of the next run, followed by the events that are carried over.
+    pub(crate) next_run: Vec<HistoryEvent>,
+    /// The termination to pass on to the child workflows.
     pub(crate) ends_children: Option<pb::ExecutionTerminatedEvent>,
 }
 
-/// An event of this moment.
-pub(crate) fn event(number: i32, now_us: u64, what: EventType) -> HistoryEvent {
+/// A history event with this number and time.
+pub(crate) fn event(number: i32, now_us: u64, event_type: EventType) -> HistoryEvent {
     let timestamp = Some(timestamp(now_us));
-    HistoryEvent { event_id: number, timestamp, event_type: Some(what), router: None }
+    HistoryEvent { event_id: number, timestamp, event_type: Some(event_type), router: None }
 }
 
-/// The same without a number.
-pub(crate) fn news(now_us: u64, what: EventType) -> HistoryEvent {
-    event(UNNUMBERED, now_us, what)
+/// A history event without a number.
+pub(crate) fn unnumbered_event(now_us: u64, event_type: EventType) -> HistoryEvent {
+    event(UNNUMBERED, now_us, event_type)
 }
 
-impl Pending {
-    /// What the instance is told when it is due.
+impl PendingTimer {
+    /// The event that reports that this timer has fired.
     pub(crate) fn fired(&self, now_us: u64) -> HistoryEvent {
         let (fire_at, timer_id) = (Some(timestamp(self.due_us)), self.number.cast_signed());
-        news(now_us, EventType::TimerFired(pb::TimerFiredEvent { fire_at, timer_id }))
+        unnumbered_event(now_us, EventType::TimerFired(pb::TimerFiredEvent { fire_at, timer_id }))
     }
 }
 
-/// Whether no worker is needed to take note of it.
+/// Whether the event is a termination, suspension or resumption, which needs no worker.
 pub(crate) fn is_control(event: &HistoryEvent) -> bool {
     matches!(
         event.event_type,
@@ -86,25 +86,26 @@ pub(crate) fn is_control(event: &HistoryEvent) -> bool {
     )
 }
 
-/// How the instance is told to end, if it is.
+/// The first termination in `events`, if any.
 pub(crate) fn termination(events: &[HistoryEvent]) -> Option<&pb::ExecutionTerminatedEvent> {
     events.iter().find_map(|event| match &event.event_type {
-        Some(EventType::ExecutionTerminated(told)) => Some(told),
+        Some(EventType::ExecutionTerminated(event)) => Some(event),
         _ => None,
     })
 }
 
 impl Instance {
-    /// Takes the timers of its code that are due, in their order.
-    pub(crate) fn fire(&mut self, now_us: u64) -> Vec<Pending> {
-        let is_due = |timer: &mut Pending| timer.due_us <= now_us && timer.number < PURGE_TIMER;
-        let mut due: Vec<Pending> = self.timers.extract_if(.., is_due).collect();
+    /// Removes and returns the workflow's due timers, in due order.
+    pub(crate) fn fire(&mut self, now_us: u64) -> Vec<PendingTimer> {
+        let is_due =
+            |timer: &mut PendingTimer| timer.due_us <= now_us && timer.number < PURGE_TIMER;
+        let mut due: Vec<PendingTimer> = self.timers.extract_if(.., is_due).collect();
         due.sort_by_key(|timer| (timer.due_us, timer.number));
         due
     }
 
-    /// Takes note of what happened; `false` if that is of no use (any more).
-    pub(crate) fn take(&mut self, event: &HistoryEvent) -> bool {
+    /// Applies an event to the record. Returns `false` if the event is stale or redundant.
+    pub(crate) fn apply_event(&mut self, event: &HistoryEvent) -> bool {
         let remove = |from: &mut Vec<i32>, id: i32| {
             let found = from.iter().position(|known| *known == id);
             found.map(|at| from.swap_remove(at)).is_some()
@@ -137,75 +138,82 @@ impl Instance {
     }
 }
 
-/// What a turn comes to in which `events` happened to the instance (the first of them says that the turn began), and to which
-/// a worker gave `answer`; without one, what needs no worker.
+/// Computes the result of a turn from its new `events` (the first is the turn's start event) and the worker's
+/// `response`. Without a response, only the changes that need no worker are made.
 pub(crate) fn conclude(
-    scene: &Scene<'_>,
+    context: &TurnContext<'_>,
     record: Instance,
     mut events: Vec<HistoryEvent>,
-    answer: Option<pb::WorkflowResponse>,
+    response: Option<pb::WorkflowResponse>,
 ) -> Turn {
-    let divergence = answer.as_ref().and_then(divergence);
-    let answer = answer.filter(|_| divergence.is_none());
-    let is_answered = answer.is_some();
-    let answer = answer.unwrap_or_default();
+    let divergence = response.as_ref().and_then(divergence);
+    let response = response.filter(|_| divergence.is_none());
+    let is_answered = response.is_some();
+    let response = response.unwrap_or_default();
     let mut turn = Turn { record, ..Turn::default() };
-    let told_to_end = termination(&events).cloned();
-    let fails = answer.actions.iter().any(|action| {
+    let terminated = termination(&events).cloned();
+    let fails = response.actions.iter().any(|action| {
         matches!(&action.workflow_action_type, Some(WorkflowActionType::CompleteWorkflow(done))
             if done.workflow_status() == OrchestrationStatus::Failed)
     });
-    let version = answer.version.unwrap_or_default();
+    let version = response.version.unwrap_or_default();
     let lacks = |patch: &&String| !version.patches.contains(patch);
     let missing = turn.record.patches.iter().find(lacks).cloned();
     turn.record.is_stalled = false;
-    turn.record.updated_us = scene.now_us;
+    turn.record.updated_us = context.now_us;
     if turn.record.is_new {
         turn.record.is_new = false;
         turn.record.set_state(OrchestrationStatus::Running);
         if turn.record.started_us == 0 {
-            turn.record.started_us = scene.now_us;
+            turn.record.started_us = context.now_us;
         }
     }
-    let mismatch = missing.filter(|_| is_answered && !fails && told_to_end.is_none());
+    let mismatch = missing.filter(|_| is_answered && !fails && terminated.is_none());
     if mismatch.is_none() && is_answered {
         turn.record.code_version = version.name.or(turn.record.code_version.take());
         if version.patches.len() > turn.record.patches.len() {
             turn.record.patches = version.patches;
         }
     }
-    turn.record.custom_status = answer.custom_status.or(turn.record.custom_status.take());
+    turn.record.custom_status = response.custom_status.or(turn.record.custom_status.take());
     if let Some(EventType::WorkflowStarted(started)) =
         events.first_mut().and_then(|event| event.event_type.as_mut())
     {
         started.version = turn.record.version_in_force();
     }
     turn.events = events;
-    if let Some(told) = told_to_end {
-        turn.complete(scene, UNNUMBERED, OrchestrationStatus::Terminated, told.input.clone(), None);
-        turn.ends_children = Some(told).filter(|told| told.recurse && turn.record.has_children);
+    if let Some(event) = terminated {
+        turn.complete(
+            context,
+            UNNUMBERED,
+            OrchestrationStatus::Terminated,
+            event.input.clone(),
+            None,
+        );
+        turn.ends_children = Some(event).filter(|event| event.recurse && turn.record.has_children);
     } else if let Some(why) = divergence {
-        turn.stall(scene, StalledReason::PatchMismatch, why);
+        turn.stall(context, StalledReason::PatchMismatch, why);
     } else if let Some(patch) = mismatch {
         let why = format!("Patch not known to the worker: {patch}");
-        turn.stall(scene, StalledReason::PatchMismatch, why);
+        turn.stall(context, StalledReason::PatchMismatch, why);
     } else {
-        for action in answer.actions {
-            turn.apply(scene, action);
+        for action in response.actions {
+            turn.apply(context, action);
         }
     }
     turn
 }
 
-/// What the worker reports if its code does not match the history. SDKs report it as a failure of the workflow, but the instance
-/// can go on once the code is restored.
-fn divergence(answer: &pb::WorkflowResponse) -> Option<String> {
-    let failure = answer.actions.iter().find_map(|action| match &action.workflow_action_type {
-        Some(WorkflowActionType::CompleteWorkflow(done)) => done.failure_details.as_ref(),
-        _ => None,
-    })?;
+/// The stall reason if the worker reports that its code does not match the history. SDKs report that as a failure of
+/// the workflow, but the instance can continue once the code is restored.
+fn divergence(response: &pb::WorkflowResponse) -> Option<String> {
+    let failure =
+        response.actions.iter().find_map(|action| match &action.workflow_action_type {
+            Some(WorkflowActionType::CompleteWorkflow(done)) => done.failure_details.as_ref(),
+            _ => None,
+        })?;
     let TaskFailureDetails { error_type, error_message, .. } = failure;
-    // The SDK for Go has no type for it.
+    // The Go SDK has no error type for this.
     let diverges = error_type.contains("NonDeterminis")
         || error_message.starts_with("a previous execution called ");
     diverges.then(|| format!("NonDeterminismError: restore the workflow's code, or terminate the instance: {error_message:.1000}"))
@@ -219,79 +227,84 @@ impl Instance {
 }
 
 impl Turn {
-    fn apply(&mut self, scene: &Scene<'_>, action: pb::WorkflowAction) {
-        let pb::WorkflowAction { id, router, workflow_action_type: Some(wanted) } = action else {
+    fn apply(&mut self, context: &TurnContext<'_>, action: pb::WorkflowAction) {
+        let pb::WorkflowAction { id, router, workflow_action_type: Some(action_type) } = action
+        else {
             return;
         };
         let target = router.and_then(|router| router.target_app_id).filter(|app| !app.is_empty());
-        let elsewhere = target.filter(|app| app != scene.app);
-        let app = elsewhere.clone().unwrap_or_else(|| scene.app.to_owned());
+        let other_app = target.filter(|app| app != context.app);
+        let app = other_app.clone().unwrap_or_else(|| context.app.to_owned());
         let router = TaskRouter {
-            source_app_id: scene.app.to_owned(),
-            target_app_id: elsewhere.clone(),
+            source_app_id: context.app.to_owned(),
+            target_app_id: other_app.clone(),
             target_app_namespace: None,
         };
-        let mut record = |what| {
-            let recorded =
-                HistoryEvent { router: Some(router.clone()), ..event(id, scene.now_us, what) };
+        let mut record = |event_type| {
+            let recorded = HistoryEvent {
+                router: Some(router.clone()),
+                ..event(id, context.now_us, event_type)
+            };
             self.events.push(recorded.clone());
             recorded
         };
-        match wanted {
+        match action_type {
             WorkflowActionType::ScheduleTask(task) => {
                 let scheduled = record(scheduled(&self.record, id, task));
                 self.record.activities.push(id);
-                match elsewhere {
+                match other_app {
                     None => self.activities.push(scheduled),
                     Some(app) => {
-                        self.outgoing.push(remote(scene, &self.record, app, id, &scheduled))
+                        self.outgoing.push(remote(context, &self.record, app, id, &scheduled))
                     }
                 }
             }
             WorkflowActionType::CreateTimer(timer) => {
                 let due_us = due(timer.fire_at.as_ref());
                 record(created(timer));
-                let pending = due_us.map(|due_us| Pending { number: id.cast_unsigned(), due_us });
+                let pending =
+                    due_us.map(|due_us| PendingTimer { number: id.cast_unsigned(), due_us });
                 self.record.timers.extend(pending);
                 self.timers.extend(pending);
             }
             WorkflowActionType::CreateChildWorkflow(child) => {
-                self.start_child(scene, app, id, router, child);
+                self.start_child(context, app, id, router, child);
             }
             WorkflowActionType::CreateDetachedWorkflow(new) => {
                 let instance_id = new.instance_id.clone();
                 record(EventType::DetachedWorkflowInstanceCreated(
                     pb::DetachedWorkflowInstanceCreatedEvent { instance_id },
                 ));
-                self.outgoing.push(detached(scene, &self.record, app, new));
+                self.outgoing.push(detached(context, &self.record, app, new));
             }
-            WorkflowActionType::SendEvent(sent) => self.send_event(scene, app, id, router, sent),
+            WorkflowActionType::SendEvent(sent) => self.send_event(context, app, id, router, sent),
             WorkflowActionType::TerminateWorkflow(end) => {
                 let pb::TerminateWorkflowAction { instance_id, reason, recurse } = end;
-                let told = pb::ExecutionTerminatedEvent { input: reason, recurse };
-                let told = news(scene.now_us, EventType::ExecutionTerminated(told));
-                self.send(app, instance_id, told, "");
+                let terminated = pb::ExecutionTerminatedEvent { input: reason, recurse };
+                let terminated =
+                    unnumbered_event(context.now_us, EventType::ExecutionTerminated(terminated));
+                self.send(app, instance_id, terminated, "");
             }
             WorkflowActionType::CompleteWorkflow(done)
                 if done.workflow_status() == OrchestrationStatus::ContinuedAsNew =>
             {
-                self.begin_again(scene, done);
+                self.continue_as_new(context, done);
             }
             WorkflowActionType::CompleteWorkflow(done) => {
                 let status = done.workflow_status();
-                self.complete(scene, id, status, done.result, done.failure_details);
+                self.complete(context, id, status, done.result, done.failure_details);
             }
             WorkflowActionType::WorkflowVersionNotAvailable(_) => {
                 let name = self.record.code_version.as_deref().unwrap_or_default();
                 let why = format!("Version not available: {name}");
-                self.stall(scene, StalledReason::VersionNotAvailable, why);
+                self.stall(context, StalledReason::VersionNotAvailable, why);
             }
         }
     }
 
     fn send_event(
         &mut self,
-        scene: &Scene<'_>,
+        context: &TurnContext<'_>,
         app: String,
         id: i32,
         router: TaskRouter,
@@ -301,9 +314,14 @@ impl Turn {
         let instance_id = instance.unwrap_or_default().instance_id;
         let raised = pb::EventRaisedEvent { name: name.clone(), input: input.clone() };
         let sent = pb::EventSentEvent { instance_id: instance_id.clone(), name, input };
-        let sent = event(id, scene.now_us, EventType::EventSent(sent));
+        let sent = event(id, context.now_us, EventType::EventSent(sent));
         self.events.push(HistoryEvent { router: Some(router), ..sent });
-        self.send(app, instance_id, news(scene.now_us, EventType::EventRaised(raised)), "");
+        self.send(
+            app,
+            instance_id,
+            unnumbered_event(context.now_us, EventType::EventRaised(raised)),
+            "",
+        );
     }
 
     fn send(&mut self, app: String, instance: String, event: HistoryEvent, run: &str) {
@@ -312,10 +330,10 @@ impl Turn {
         self.outgoing.push(Outgoing { app, instance, message });
     }
 
-    /// Has another workflow started that this one waits for.
+    /// Starts a child workflow.
     pub(crate) fn start_child(
         &mut self,
-        scene: &Scene<'_>,
+        context: &TurnContext<'_>,
         app: String,
         id: i32,
         router: TaskRouter,
@@ -323,7 +341,7 @@ impl Turn {
     ) {
         let scope = child.history_propagation_scope;
         let instance = match child.instance_id {
-            given if given.is_empty() => format!("{}:{id:04x}", scene.instance),
+            given if given.is_empty() => format!("{}:{id:04x}", context.instance),
             given => given,
         };
         let parent = pb::ParentInstanceInfo {
@@ -331,19 +349,23 @@ impl Turn {
             name: Some(self.record.name.clone()),
             version: None,
             workflow_instance: Some(pb::WorkflowInstance {
-                instance_id: scene.instance.to_owned(),
+                instance_id: context.instance.to_owned(),
                 execution_id: Some(self.record.run.clone()),
             }),
-            app_id: Some(scene.app.to_owned()),
+            app_id: Some(context.app.to_owned()),
             app_namespace: None,
         };
-        let begins = pb::ExecutionStartedEvent {
+        let start_event = pb::ExecutionStartedEvent {
             name: child.name.clone(),
             version: child.version.clone(),
             input: child.input.clone(),
             parent_instance: Some(parent),
-            parent_trace_context: self.record.trace.as_ref().map(|trace| below(scene, trace)),
-            ..begins(scene, &instance)
+            parent_trace_context: self
+                .record
+                .trace
+                .as_ref()
+                .map(|trace| child_span(context, trace)),
+            ..start_event(context, &instance)
         };
         let created = pb::ChildWorkflowInstanceCreatedEvent {
             instance_id: instance.clone(),
@@ -356,37 +378,45 @@ impl Turn {
             retry_parent_instance_info: child.retry_parent_instance_info,
         };
         let created = EventType::ChildWorkflowInstanceCreated(created);
-        let created = event(id, scene.now_us, created);
+        let created = event(id, context.now_us, created);
         self.events.push(HistoryEvent { router: Some(router.clone()), ..created });
         self.record.children.push(id);
         self.record.has_children = true;
-        let shown = shown(scene.app, scene.instance, &self.record, scope, scene.past, &self.events);
-        let begins = news(scene.now_us, EventType::ExecutionStarted(begins));
-        let begins = HistoryEvent { router: Some(router), ..begins };
+        let ancestry = propagated_history(
+            context.app,
+            context.instance,
+            &self.record,
+            scope,
+            context.past,
+            &self.events,
+        );
+        let start_event =
+            unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event));
+        let start_event = HistoryEvent { router: Some(router), ..start_event };
         let message = Message {
-            event: begins.encode_to_vec().into(),
-            ancestry: shown.map(|shown| shown.encode_to_vec().into()).unwrap_or_default(),
+            event: start_event.encode_to_vec().into(),
+            ancestry: ancestry.map(|history| history.encode_to_vec().into()).unwrap_or_default(),
             ..Message::default()
         };
         self.outgoing.push(Outgoing { app, instance, message });
     }
 
-    /// The workflow's code goes on with a new history.
-    fn begin_again(&mut self, scene: &Scene<'_>, done: pb::CompleteWorkflowAction) {
-        if self.record.has_ended() || !self.again.is_empty() {
+    /// Continues the workflow as a new run with an empty history.
+    fn continue_as_new(&mut self, context: &TurnContext<'_>, done: pb::CompleteWorkflowAction) {
+        if self.record.has_ended() || !self.next_run.is_empty() {
             return;
         }
         let record = &mut self.record;
-        let begins = pb::ExecutionStartedEvent {
+        let start_event = pb::ExecutionStartedEvent {
             name: record.name.clone(),
             version: done.new_version.or_else(|| Some(record.version.clone())),
             input: done.result,
             parent_instance: record.parent.clone(),
             parent_trace_context: record.trace.clone(),
             tags: record.tags.clone(),
-            ..begins(scene, scene.instance)
+            ..start_event(context, context.instance)
         };
-        record.run = run_of(&begins);
+        record.run = run_of(&start_event);
         record.is_new = true;
         record.activities.clear();
         record.children.clear();
@@ -395,23 +425,24 @@ impl Turn {
         self.cleared.append(&mut record.timers);
         self.timers.clear();
         self.activities.clear();
-        let source_app_id = scene.app.to_owned();
+        let source_app_id = context.app.to_owned();
         let router = Some(TaskRouter { source_app_id, ..TaskRouter::default() });
-        let begins = news(scene.now_us, EventType::ExecutionStarted(begins));
-        self.again = vec![HistoryEvent { router, ..begins }];
-        self.again.extend(done.carryover_events);
+        let start_event =
+            unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event));
+        self.next_run = vec![HistoryEvent { router, ..start_event }];
+        self.next_run.extend(done.carryover_events);
     }
 
-    /// The instance has ended. Only the first end counts.
+    /// Ends the instance and notifies its parent. Only the first completion counts.
     fn complete(
         &mut self,
-        scene: &Scene<'_>,
+        context: &TurnContext<'_>,
         id: i32,
         status: OrchestrationStatus,
         output: Option<String>,
         failure: Option<TaskFailureDetails>,
     ) {
-        if self.record.has_ended() || !self.again.is_empty() {
+        if self.record.has_ended() || !self.next_run.is_empty() {
             return;
         }
         let completed = pb::ExecutionCompletedEvent {
@@ -419,16 +450,16 @@ impl Turn {
             result: output.clone(),
             failure_details: failure.clone(),
         };
-        self.events.push(event(id, scene.now_us, EventType::ExecutionCompleted(completed)));
+        self.events.push(event(id, context.now_us, EventType::ExecutionCompleted(completed)));
         if let Some(parent) = self.record.parent.clone() {
             let id = parent.task_scheduled_id;
-            let told = if status == OrchestrationStatus::Completed {
+            let event_type = if status == OrchestrationStatus::Completed {
                 EventType::ChildWorkflowInstanceCompleted(pb::ChildWorkflowInstanceCompletedEvent {
                     task_scheduled_id: id,
                     result: output.clone(),
                 })
             } else {
-                let early = ended_early(id, scene.instance);
+                let early = ended_early(id, context.instance);
                 let failure_details = failure.clone().or(early.failure_details);
                 EventType::ChildWorkflowInstanceFailed(pb::ChildWorkflowInstanceFailedEvent {
                     task_scheduled_id: id,
@@ -436,57 +467,57 @@ impl Turn {
                 })
             };
             let waiting = parent.workflow_instance.unwrap_or_default();
-            let app = parent.app_id.unwrap_or_else(|| scene.app.to_owned());
+            let app = parent.app_id.unwrap_or_else(|| context.app.to_owned());
             let run = waiting.execution_id.unwrap_or_default();
-            self.send(app, waiting.instance_id, news(scene.now_us, told), &run);
+            self.send(app, waiting.instance_id, unnumbered_event(context.now_us, event_type), &run);
         }
         let record = &mut self.record;
         record.set_state(status);
-        record.ended_us = scene.now_us;
+        record.ended_us = context.now_us;
         record.output = output;
         record.failure = failure;
         self.cleared.append(&mut record.timers);
         self.timers.clear();
     }
 
-    /// No worker that is there can go on with it.
-    pub(crate) fn stall(&mut self, scene: &Scene<'_>, reason: StalledReason, why: String) {
+    /// Marks the instance as stalled: no connected worker can continue it.
+    pub(crate) fn stall(&mut self, context: &TurnContext<'_>, reason: StalledReason, why: String) {
         self.record.is_stalled = true;
         let stalled = pb::ExecutionStalledEvent { reason: reason.into(), description: Some(why) };
-        self.events.push(news(scene.now_us, EventType::ExecutionStalled(stalled)));
+        self.events.push(unnumbered_event(context.now_us, EventType::ExecutionStalled(stalled)));
     }
 }
 
-/// The place in a trace of something that is started from the place `trace`.
-fn below(scene: &Scene<'_>, trace: &pb::TraceContext) -> pb::TraceContext {
+/// The trace context of a new child span of `trace`.
+fn child_span(context: &TurnContext<'_>, trace: &pb::TraceContext) -> pb::TraceContext {
     let mut parts: Vec<&str> = trace.trace_parent.split('-').collect();
-    let id = (scene.new_id)().replace('-', "");
+    let id = (context.new_id)().replace('-', "");
     let [_, _, span, _] = parts[..] else { return trace.clone() };
     let (span_id, trace_state) = (span.to_owned(), trace.trace_state.clone());
     parts[2] = &id[..16];
     pb::TraceContext { trace_parent: parts.join("-"), span_id, trace_state }
 }
 
-/// The beginning of a run, with an id of its own.
-pub(crate) fn begins(scene: &Scene<'_>, instance: &str) -> pb::ExecutionStartedEvent {
+/// A start event with a new run id.
+pub(crate) fn start_event(context: &TurnContext<'_>, instance: &str) -> pb::ExecutionStartedEvent {
     pb::ExecutionStartedEvent {
         workflow_instance: Some(pb::WorkflowInstance {
             instance_id: instance.to_owned(),
-            execution_id: Some((scene.new_id)()),
+            execution_id: Some((context.new_id)()),
         }),
         ..pb::ExecutionStartedEvent::default()
     }
 }
 
-/// The id of the run that begins with this.
-pub(crate) fn run_of(begins: &pb::ExecutionStartedEvent) -> String {
-    let instance = begins.workflow_instance.as_ref();
+/// The run id in a start event.
+pub(crate) fn run_of(start_event: &pb::ExecutionStartedEvent) -> String {
+    let instance = start_event.workflow_instance.as_ref();
     instance.and_then(|instance| instance.execution_id.clone()).unwrap_or_default()
 }
 
 fn scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventType {
     let task_execution_id = match task.task_execution_id {
-        // The same each time the turn is run again.
+        // Deterministic, so that it is the same when the turn is repeated.
         given if given.is_empty() => format!("{}-{id}", record.run),
         given => given,
     };
@@ -501,46 +532,48 @@ fn scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventT
     })
 }
 
-/// An activity that another app is to run.
+/// The message that asks another app to run an activity.
 pub(crate) fn remote(
-    scene: &Scene<'_>,
+    context: &TurnContext<'_>,
     record: &Instance,
     app: String,
     id: i32,
     scheduled: &HistoryEvent,
 ) -> Outgoing {
     let caller = Caller {
-        app: scene.app.to_owned(),
-        instance: scene.instance.to_owned(),
+        app: context.app.to_owned(),
+        instance: context.instance.to_owned(),
         run: record.run.clone(),
     };
     let instance = format!("{}/{}/{}/{id}", caller.app, caller.instance, caller.run);
     let event = scheduled.encode_to_vec().into();
-    let message = Message { event, wanted_by: Some(caller), ..Message::default() };
+    let message = Message { event, requested_by: Some(caller), ..Message::default() };
     Outgoing { app, instance, message }
 }
 
 fn detached(
-    scene: &Scene<'_>,
+    context: &TurnContext<'_>,
     record: &Instance,
     app: String,
     new: pb::CreateDetachedWorkflowAction,
 ) -> Outgoing {
-    let mut begins = pb::ExecutionStartedEvent {
+    let mut start_event = pb::ExecutionStartedEvent {
         name: new.name,
         version: new.version,
         input: new.input,
         scheduled_start_timestamp: new.scheduled_start_timestamp,
         parent_trace_context: new.parent_trace_context.or_else(|| record.trace.clone()),
         tags: new.tags,
-        ..begins(scene, &new.instance_id)
+        ..start_event(context, &new.instance_id)
     };
     if let (Some(given), Some(instance)) =
-        (new.execution_id.filter(|id| !id.is_empty()), &mut begins.workflow_instance)
+        (new.execution_id.filter(|id| !id.is_empty()), &mut start_event.workflow_instance)
     {
         instance.execution_id = Some(given);
     }
-    let event = news(scene.now_us, EventType::ExecutionStarted(begins)).encode_to_vec().into();
+    let event = unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event))
+        .encode_to_vec()
+        .into();
     let message = Message { event, ..Message::default() };
     Outgoing { app, instance: new.instance_id, message }
 }
@@ -561,8 +594,8 @@ fn created(timer: pb::CreateTimerAction) -> EventType {
     })
 }
 
-/// What an activity or another workflow is shown of the history, if the one who starts it wants that.
-pub(crate) fn shown(
+/// The history to propagate to an activity or child workflow, if `scope` requests any.
+pub(crate) fn propagated_history(
     app: &str,
     instance: &str,
     record: &Instance,

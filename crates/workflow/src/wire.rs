@@ -1,6 +1,6 @@
 //! Work item messages that carry history events in their stored encoding, so that they are not decoded and encoded again.
 //!
-//! These messages are those of the protocol, byte for byte, but for events, which are bytes here.
+//! The encoding is identical to that of the protocol's messages; only the Rust type of events differs.
 
 use bytes::Bytes;
 use outrigger_proto::workflows as pb;
@@ -11,12 +11,12 @@ pub struct WorkItem {
     /// What to do.
     #[prost(oneof = "Work", tags = "1, 2, 6")]
     pub work: Option<Work>,
-    /// To be given back with the answer.
+    /// The token that the worker returns with its response.
     #[prost(string, tag = "10")]
     pub completion_token: String,
 }
 
-/// What a worker is to do.
+/// The kinds of work item.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Work {
     /// A turn of a workflow.
@@ -25,7 +25,7 @@ pub enum Work {
     /// An activity.
     #[prost(message, tag = "2")]
     Activity(pb::ActivityRequest),
-    /// Nothing: it shows that the stream works.
+    /// A health ping, which shows that the stream works.
     #[prost(message, tag = "6")]
     Ping(pb::HealthPing),
 }
@@ -33,25 +33,25 @@ pub enum Work {
 /// A turn of a workflow: `WorkflowRequest` of the protocol.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TurnRequest {
-    /// The instance.
+    /// The instance id.
     #[prost(string, tag = "1")]
     pub instance_id: String,
-    /// Which run of it.
+    /// The run id.
     #[prost(message, optional, tag = "2")]
     pub execution_id: Option<String>,
-    /// The history up to here, or what of it the worker does not have.
+    /// The history so far, without the part that the worker has cached.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub past_events: Vec<Bytes>,
-    /// What has happened since.
+    /// The events since the last turn.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub new_events: Vec<Bytes>,
-    /// The app it belongs to.
+    /// The app that the instance belongs to.
     #[prost(message, optional, tag = "7")]
     pub router: Option<pb::TaskRouter>,
-    /// What it is shown of those who started it.
+    /// The history that the instance's ancestors have propagated to it.
     #[prost(message, optional, tag = "8")]
     pub propagated_history: Option<pb::PropagatedHistory>,
-    /// How much of the history the worker has.
+    /// How much of the history the worker has cached.
     #[prost(message, optional, tag = "9")]
     pub cached_history: Option<pb::CachedHistory>,
 }

@@ -18,16 +18,16 @@ use std::{
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
-/// How many turns and activities one worker has at once, unless it can do with fewer only.
-pub const AT_ONCE: [usize; 2] = [128, 1_024];
-/// A client of gRPC receives no larger message, unless it is told to. A worker that gets one ends its stream.
-pub(crate) const RECEIVED_MAX: usize = 4 << 20;
-/// After so many ended streams it is the work that is too large.
-pub(crate) const REFUSALS: u32 = 2;
-/// Most instances of which it is known how much of their history a worker has.
-const KNOWN_MAX: usize = 10_000;
-/// How often a worker that wants it is shown that the stream works.
-const PING_EVERY: Duration = Duration::from_secs(30);
+/// The default maximum number of turns and of activities that one worker has in flight.
+pub const WORKER_CONCURRENCY: [usize; 2] = [128, 1_024];
+/// The default message size limit of gRPC clients, in bytes. A worker that gets a larger message closes its stream.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// After this many streams were closed over an oversized work item, the item counts as too large.
+pub(crate) const REFUSALS_MAX: u32 = 2;
+/// The maximum number of instances for which a worker's cached history is tracked.
+const CACHED_MAX: usize = 10_000;
+/// The interval of health pings, for workers that support them.
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The two kinds of work, as an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,19 +40,19 @@ pub(crate) enum Kind {
 pub(crate) struct Workers {
     state: Mutex<State>,
     world: Arc<dyn World>,
-    /// Notified when there may be room for more, by kind.
-    room: [Notify; 2],
+    /// Notified when capacity may have become free, by kind.
+    capacity: [Notify; 2],
 }
 
 #[derive(Default)]
 struct State {
     next: u64,
     workers: Vec<Worker>,
-    asked: BTreeMap<u64, Asked>,
-    /// What is asked, for workers that do not give back the token.
+    in_flight: BTreeMap<u64, InFlight>,
+    /// The tokens of in-flight turns and activities, for workers that do not return the token.
     turns: HashMap<String, u64>,
     activities: HashMap<(String, i32), u64>,
-    /// How much of each kind all of them may have at once; `None` for as much as they can.
+    /// The limit for all workers together, by kind; `None` for no limit.
     limits: [Option<usize>; 2],
 }
 
@@ -60,125 +60,126 @@ struct Worker {
     number: u64,
     items: mpsc::Sender<WorkItem>,
     keeps_history: bool,
-    at_once: [usize; 2],
-    under_way: [usize; 2],
-    /// The run of each instance, and how many events of it the worker has.
-    known: HashMap<String, (String, usize)>,
+    concurrency: [usize; 2],
+    in_flight: [usize; 2],
+    /// For each instance, the run id and the number of events that the worker has cached.
+    cached: HashMap<String, (String, usize)>,
 }
 
-/// Something that a worker is at.
-struct Asked {
+/// A work item that a worker has in flight.
+struct InFlight {
     worker: u64,
-    what: Answerer,
+    responder: Responder,
 }
 
-enum Answerer {
+enum Responder {
     Turn(String, oneshot::Sender<pb::WorkflowResponse>),
     Activity((String, i32), oneshot::Sender<pb::ActivityResponse>),
 }
 
-impl Asked {
+impl InFlight {
     fn kind(&self) -> Kind {
-        match self.what {
-            Answerer::Turn(..) => Kind::Turn,
-            Answerer::Activity(..) => Kind::Activity,
+        match self.responder {
+            Responder::Turn(..) => Kind::Turn,
+            Responder::Activity(..) => Kind::Activity,
         }
     }
 }
 
 impl State {
-    /// The least loaded worker with free capacity; the previous one, if it has any.
+    /// The worker `last` if it has free capacity, otherwise the least loaded worker that has some.
     fn choose(&mut self, kind: Kind, last: Option<u64>) -> Option<&mut Worker> {
         let limit = self.limits[kind as usize];
-        let all: usize = self.workers.iter().map(|worker| worker.under_way[kind as usize]).sum();
+        let all: usize = self.workers.iter().map(|worker| worker.in_flight[kind as usize]).sum();
         if limit.is_some_and(|limit| all >= limit) {
             return None;
         }
-        let open =
-            |worker: &&mut Worker| worker.under_way[kind as usize] < worker.at_once[kind as usize];
+        let open = |worker: &&mut Worker| {
+            worker.in_flight[kind as usize] < worker.concurrency[kind as usize]
+        };
         self.workers.iter_mut().filter(open).min_by_key(|worker| {
-            (Some(worker.number) != last, worker.under_way[kind as usize], worker.number)
+            (Some(worker.number) != last, worker.in_flight[kind as usize], worker.number)
         })
     }
 
-    fn forget(&mut self, token: u64) -> Option<Asked> {
-        let asked = self.asked.remove(&token)?;
-        match &asked.what {
-            Answerer::Turn(instance, _) if self.turns.get(instance) == Some(&token) => {
+    fn forget(&mut self, token: u64) -> Option<InFlight> {
+        let item = self.in_flight.remove(&token)?;
+        match &item.responder {
+            Responder::Turn(instance, _) if self.turns.get(instance) == Some(&token) => {
                 self.turns.remove(instance);
             }
-            Answerer::Activity(task, _) if self.activities.get(task) == Some(&token) => {
+            Responder::Activity(task, _) if self.activities.get(task) == Some(&token) => {
                 self.activities.remove(task);
             }
             _ => {}
         }
-        let kind = asked.kind() as usize;
-        if let Some(worker) = self.workers.iter_mut().find(|one| one.number == asked.worker) {
-            worker.under_way[kind] = worker.under_way[kind].saturating_sub(1);
+        let kind = item.kind() as usize;
+        if let Some(worker) = self.workers.iter_mut().find(|one| one.number == item.worker) {
+            worker.in_flight[kind] = worker.in_flight[kind].saturating_sub(1);
         }
-        Some(asked)
+        Some(item)
     }
 }
 
-/// A turn as every worker could run it.
+/// A turn before it is tailored to a worker's history cache.
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
     pub(crate) request: TurnRequest,
-    /// The whole history; what of it is sent depends on the worker.
+    /// The whole history. Only the part that the worker lacks is sent.
     pub(crate) past: Vec<Bytes>,
 }
 
 impl Workers {
     pub(crate) fn new(world: Arc<dyn World>) -> Self {
-        // Tokens differ from those before a restart, whose answers may still arrive.
+        // Tokens differ from those before a restart, whose responses may still arrive.
         let state = Mutex::new(State { next: world.random() >> 1, ..State::default() });
-        Self { state, world, room: Default::default() }
+        Self { state, world, capacity: Default::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many there are.
+    /// The number of connected workers.
     pub(crate) fn count(&self) -> usize {
         self.state().workers.len()
     }
 
-    pub(crate) fn limit(&self, limits: [Option<usize>; 2]) {
+    pub(crate) fn set_limits(&self, limits: [Option<usize>; 2]) {
         self.state().limits = limits;
-        self.room.iter().for_each(Notify::notify_waiters);
+        self.capacity.iter().for_each(Notify::notify_waiters);
     }
 
-    /// Has a worker run a turn, the one that ran the last one if it has capacity; answers which one did.
+    /// Runs a turn on a worker, preferably on `last`. Returns the worker's number and its response.
     ///
     /// # Errors
-    /// The size of the turn when the worker went before it had answered.
+    /// The size of the turn in bytes, if the worker disconnected before it responded.
     pub(crate) async fn turn(
         &self,
         last: Option<u64>,
         task: &Task,
     ) -> Result<(u64, pb::WorkflowResponse), usize> {
-        let (answered, answer) = oneshot::channel();
-        let what = Answerer::Turn(task.request.instance_id.clone(), answered);
-        let place = self.place(Kind::Turn, last, what, |worker| worker.turn(task)).await;
-        Ok((place.worker, answer.await.map_err(|_| place.bytes)?))
+        let (sender, response) = oneshot::channel();
+        let responder = Responder::Turn(task.request.instance_id.clone(), sender);
+        let assignment = self.assign(Kind::Turn, last, responder, |worker| worker.turn(task)).await;
+        Ok((assignment.worker, response.await.map_err(|_| assignment.bytes)?))
     }
 
-    /// Has a worker run an activity; when it goes before it has answered, another one gets it.
+    /// Runs an activity on a worker. If the worker disconnects before it responds, another one gets the activity.
     pub(crate) async fn activity(&self, request: &pb::ActivityRequest) -> pb::ActivityResponse {
         let mut refusals = 0;
         loop {
             let instance = request.workflow_instance.clone().unwrap_or_default().instance_id;
-            let (answered, answer) = oneshot::channel();
-            let what = Answerer::Activity((instance, request.task_id), answered);
+            let (sender, response) = oneshot::channel();
+            let responder = Responder::Activity((instance, request.task_id), sender);
             let work = |_: &mut Worker| Work::Activity(request.clone());
-            let place = self.place(Kind::Activity, None, what, work).await;
-            if let Ok(answer) = answer.await {
-                return answer;
+            let assignment = self.assign(Kind::Activity, None, responder, work).await;
+            if let Ok(response) = response.await {
+                return response;
             }
-            refusals += u32::from(place.bytes > RECEIVED_MAX);
-            if refusals >= REFUSALS {
-                let error_message = too_large(place.bytes);
+            refusals += u32::from(assignment.bytes > MESSAGE_BYTES_MAX);
+            if refusals >= REFUSALS_MAX {
+                let error_message = too_large(assignment.bytes);
                 let failure = pb::TaskFailureDetails {
                     error_type: "PayloadSizeExceeded".to_owned(),
                     error_message,
@@ -190,63 +191,63 @@ impl Workers {
         }
     }
 
-    /// Gives work to a worker, once one has capacity.
-    async fn place(
+    /// Assigns work to a worker, waiting until one has capacity.
+    async fn assign(
         &self,
         kind: Kind,
         last: Option<u64>,
-        what: Answerer,
+        responder: Responder,
         work: impl Fn(&mut Worker) -> Work,
-    ) -> Place<'_> {
-        let mut what = Some(what);
+    ) -> Assignment<'_> {
+        let mut responder = Some(responder);
         loop {
-            let mut room = std::pin::pin!(self.room[kind as usize].notified());
-            // Listening before the look, so that no place that becomes free in between is missed.
-            room.as_mut().enable();
+            let mut capacity = std::pin::pin!(self.capacity[kind as usize].notified());
+            // Register before the check, so that no capacity that becomes free in between is missed.
+            capacity.as_mut().enable();
             {
                 let mut state = self.state();
                 let token = state.next;
-                let placed = state.choose(kind, last).and_then(|worker| {
+                let assigned = state.choose(kind, last).and_then(|worker| {
                     let completion_token = format!("{token:x}");
                     let item = WorkItem { work: Some(work(worker)), completion_token };
                     let bytes = item.encoded_len();
-                    // It has room for all that a worker may have, so it is full only where it is closed.
+                    // The channel holds the worker's full concurrency, so sending fails only if it is closed.
                     worker.items.try_send(item).ok()?;
-                    worker.under_way[kind as usize] += 1;
+                    worker.in_flight[kind as usize] += 1;
                     Some((worker.number, bytes))
                 });
-                if let (Some((worker, bytes)), Some(what)) =
-                    (placed, what.take_if(|_| placed.is_some()))
+                if let (Some((worker, bytes)), Some(responder)) =
+                    (assigned, responder.take_if(|_| assigned.is_some()))
                 {
                     state.next += 1;
-                    match &what {
-                        Answerer::Turn(instance, _) => {
+                    match &responder {
+                        Responder::Turn(instance, _) => {
                             state.turns.insert(instance.clone(), token);
                         }
-                        Answerer::Activity(task, _) => {
+                        Responder::Activity(task, _) => {
                             state.activities.insert(task.clone(), token);
                         }
                     }
-                    state.asked.insert(token, Asked { worker, what });
-                    return Place { workers: self, token, worker, kind, bytes };
+                    state.in_flight.insert(token, InFlight { worker, responder });
+                    return Assignment { workers: self, token, worker, kind, bytes };
                 }
             }
-            room.await;
+            capacity.await;
         }
     }
 
-    /// A worker has run a turn; `false` if nothing waits for that (any more).
-    pub(crate) fn turn_done(&self, answer: pb::WorkflowResponse) -> bool {
+    /// Accepts a worker's response to a turn. Returns `false` if no such turn is in flight.
+    pub(crate) fn turn_done(&self, response: pb::WorkflowResponse) -> bool {
         let mut state = self.state();
-        let token = match u64::from_str_radix(&answer.completion_token, 16) {
+        let token = match u64::from_str_radix(&response.completion_token, 16) {
             Ok(token) => Some(token),
-            Err(_) => state.turns.get(&answer.instance_id).copied(),
+            Err(_) => state.turns.get(&response.instance_id).copied(),
         };
         let token = token.filter(|token| {
-            matches!(state.asked.get(token), Some(Asked { what: Answerer::Turn(instance, _), .. })
-                if *instance == answer.instance_id)
+            matches!(state.in_flight.get(token), Some(InFlight { responder: Responder::Turn(instance, _), .. })
+                if *instance == response.instance_id)
         });
-        let Some(Asked { worker, what: Answerer::Turn(instance, answered) }) =
+        let Some(InFlight { worker, responder: Responder::Turn(instance, sender) }) =
             token.and_then(|token| state.forget(token))
         else {
             return false;
@@ -255,46 +256,48 @@ impl Workers {
             use pb::workflow_action::WorkflowActionType::CompleteWorkflow;
             matches!(action.workflow_action_type, Some(CompleteWorkflow(_)))
         };
-        // It forgets the history of what has ended.
-        if answer.actions.iter().any(is_end)
+        // A worker drops its cached history when the run ends.
+        if response.actions.iter().any(is_end)
             && let Some(worker) = state.workers.iter_mut().find(|one| one.number == worker)
         {
-            worker.known.remove(&instance);
+            worker.cached.remove(&instance);
         }
         drop(state);
-        self.room[Kind::Turn as usize].notify_one();
-        answered.send(answer).is_ok()
+        self.capacity[Kind::Turn as usize].notify_one();
+        sender.send(response).is_ok()
     }
 
-    /// The same for an activity.
-    pub(crate) fn activity_done(&self, answer: pb::ActivityResponse) -> bool {
+    /// Accepts a worker's response to an activity. Returns `false` if no such activity is in flight.
+    pub(crate) fn activity_done(&self, response: pb::ActivityResponse) -> bool {
         let mut state = self.state();
-        let token = match u64::from_str_radix(&answer.completion_token, 16) {
+        let token = match u64::from_str_radix(&response.completion_token, 16) {
             Ok(token) => Some(token),
-            Err(_) => state.activities.get(&(answer.instance_id.clone(), answer.task_id)).copied(),
+            Err(_) => {
+                state.activities.get(&(response.instance_id.clone(), response.task_id)).copied()
+            }
         };
         let token = token.filter(|token| {
-            matches!(state.asked.get(token), Some(Asked { what: Answerer::Activity((instance, task), _), .. })
-                if (instance, *task) == (&answer.instance_id, answer.task_id))
+            matches!(state.in_flight.get(token), Some(InFlight { responder: Responder::Activity((instance, task), _), .. })
+                if (instance, *task) == (&response.instance_id, response.task_id))
         });
-        let Some(Asked { what: Answerer::Activity(_, answered), .. }) =
+        let Some(InFlight { responder: Responder::Activity(_, sender), .. }) =
             token.and_then(|token| state.forget(token))
         else {
             return false;
         };
         drop(state);
-        self.room[Kind::Activity as usize].notify_one();
-        answered.send(answer).is_ok()
+        self.capacity[Kind::Activity as usize].notify_one();
+        sender.send(response).is_ok()
     }
 
-    /// Adds a worker for as long as its stream is kept.
+    /// Connects a worker until the returned stream is dropped.
     pub(crate) fn connect(
         self: &Arc<Self>,
         capabilities: &[i32],
-        at_once: [usize; 2],
+        concurrency: [usize; 2],
     ) -> WorkStream {
-        let can = |what: pb::WorkerCapability| capabilities.contains(&what.into());
-        let (items, receiver) = mpsc::channel(at_once.iter().sum());
+        let can = |wanted: pb::WorkerCapability| capabilities.contains(&wanted.into());
+        let (items, receiver) = mpsc::channel(concurrency.iter().sum());
         let mut state = self.state();
         let number = state.next;
         state.next += 1;
@@ -302,77 +305,78 @@ impl Workers {
             number,
             items,
             keeps_history: can(pb::WorkerCapability::StatefulHistory),
-            at_once,
-            under_way: [0; 2],
-            known: HashMap::new(),
+            concurrency,
+            in_flight: [0; 2],
+            cached: HashMap::new(),
         });
         drop(state);
-        self.room.iter().for_each(Notify::notify_waiters);
-        let ping = can(pb::WorkerCapability::HealthPing).then(|| self.world.sleep(PING_EVERY));
+        self.capacity.iter().for_each(Notify::notify_waiters);
+        let ping = can(pb::WorkerCapability::HealthPing).then(|| self.world.sleep(PING_INTERVAL));
         WorkStream { workers: Arc::clone(self), number, receiver, ping, on_end: None }
     }
 
     fn disconnect(&self, number: u64) {
         let mut state = self.state();
         state.workers.retain(|worker| worker.number != number);
-        let had = state.asked.iter().filter(|(_, asked)| asked.worker == number);
-        let had: Vec<u64> = had.map(|(token, _)| *token).collect();
-        // A task that waits for an answer learns that there will be none.
-        let lost: Vec<Asked> = had.into_iter().filter_map(|token| state.forget(token)).collect();
+        let tokens = state.in_flight.iter().filter(|(_, item)| item.worker == number);
+        let tokens: Vec<u64> = tokens.map(|(token, _)| *token).collect();
+        // Dropping the senders tells the waiting tasks that no response will come.
+        let lost: Vec<InFlight> =
+            tokens.into_iter().filter_map(|token| state.forget(token)).collect();
         drop((state, lost));
-        // Work may have been kept for it that others can have now.
-        self.room.iter().for_each(Notify::notify_waiters);
+        // The worker's share of the limits is free for the other workers now.
+        self.capacity.iter().for_each(Notify::notify_waiters);
     }
 }
 
 impl Worker {
-    /// The turn with the part of the history that it lacks.
+    /// The turn with the part of the history that this worker has not cached.
     fn turn(&mut self, task: &Task) -> Work {
         let mut request = task.request.clone();
         let run = request.execution_id.clone().unwrap_or_default();
-        let known = self.known.get(&request.instance_id).filter(|(known, _)| *known == run);
-        let known = known.map_or(0, |(_, events)| *events).min(task.past.len());
-        request.past_events = task.past[known..].to_vec();
-        if known > 0 {
-            let event_count = i32::try_from(known).unwrap_or(i32::MAX);
+        let cached = self.cached.get(&request.instance_id).filter(|(cached, _)| *cached == run);
+        let cached = cached.map_or(0, |(_, events)| *events).min(task.past.len());
+        request.past_events = task.past[cached..].to_vec();
+        if cached > 0 {
+            let event_count = i32::try_from(cached).unwrap_or(i32::MAX);
             request.cached_history = Some(pb::CachedHistory { event_count });
         }
         if self.keeps_history {
-            if self.known.len() >= KNOWN_MAX {
-                self.known.clear();
+            if self.cached.len() >= CACHED_MAX {
+                self.cached.clear();
             }
-            self.known.insert(request.instance_id.clone(), (run, task.past.len()));
+            self.cached.insert(request.instance_id.clone(), (run, task.past.len()));
         }
         Work::Turn(request)
     }
 }
 
-/// Why a piece of work is not sent any more.
+/// The error message for a work item that is too large for the workers.
 pub(crate) fn too_large(bytes: usize) -> String {
     format!(
         "it takes a message of {bytes} bytes, and workers end their stream when they get it: have them receive larger ones"
     )
 }
 
-/// Work that a worker has. Given up when it is dropped before it is done.
-struct Place<'a> {
+/// The assignment of a work item to a worker. Dropping it before the response frees the worker's capacity.
+struct Assignment<'a> {
     workers: &'a Workers,
     token: u64,
     worker: u64,
     kind: Kind,
-    /// How large it is.
+    /// The encoded size of the work item.
     bytes: usize,
 }
 
-impl Drop for Place<'_> {
+impl Drop for Assignment<'_> {
     fn drop(&mut self) {
         if self.workers.state().forget(self.token).is_some() {
-            self.workers.room[self.kind as usize].notify_one();
+            self.workers.capacity[self.kind as usize].notify_one();
         }
     }
 }
 
-/// The work of one worker. The worker is there until this is dropped.
+/// The stream of work items for one worker. Dropping it disconnects the worker.
 pub struct WorkStream {
     workers: Arc<Workers>,
     number: u64,
@@ -392,12 +396,12 @@ impl Stream for WorkStream {
         if let Some(ping) = &mut this.ping
             && ping.as_mut().poll(cx).is_ready()
         {
-            this.ping = Some(this.workers.world.sleep(PING_EVERY));
+            this.ping = Some(this.workers.world.sleep(PING_INTERVAL));
             cx.waker().wake_by_ref();
             let work = Some(Work::Ping(pb::HealthPing {}));
             return Poll::Ready(Some(WorkItem { work, completion_token: String::new() }));
         }
-        Poll::Pending
+        Poll::PendingTimer
     }
 }
 

@@ -1,8 +1,8 @@
 //! Loads a workflow instance and its inbox from the key space.
 
-use super::{Begin, Fresh, Runner};
+use super::{NewEvent, Runner, StartRequest};
 use crate::{
-    tables::{Batch, HISTORY, INBOX, INSTANCES, Instance, Message, Pending, START_TIMER},
+    tables::{Batch, HISTORY, INBOX, INSTANCES, Instance, Message, PendingTimer, START_TIMER},
     time::micros,
     turn::run_of,
 };
@@ -13,23 +13,23 @@ use outrigger_proto::workflows::{
 };
 use prost::Message as _;
 
-/// Most messages that are read at once.
+/// The maximum number of inbox messages in one read.
 const INBOX_PAGE: usize = 1_000;
 
 /// An instance in memory.
 pub(crate) struct Loaded {
     pub(crate) record: Instance,
-    /// The revision of the record in the store; 0 where it is not there.
+    /// The revision of the record in the store; 0 if it is not stored yet.
     pub(crate) revision: u64,
-    /// The status under which the store lists it.
+    /// The instance's status in the status index.
     pub(crate) listed: Option<u32>,
-    /// What the run begins with, until its first turn.
+    /// The initial events of the run, until its first turn.
     pub(crate) start: Vec<HistoryEvent>,
-    /// Its history, encoded.
+    /// The history, encoded.
     pub(crate) past: Vec<Bytes>,
-    /// Timers of the run that was there before.
-    pub(crate) leftover: Vec<Pending>,
-    /// The message that it began with, until that is done with.
+    /// The timers of the previous run.
+    pub(crate) leftover: Vec<PendingTimer>,
+    /// The inbox key of the start message, until that is deleted.
     pub(crate) row: Option<Bytes>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn history(
 }
 
 impl Loaded {
-    /// An instance that begins with `event`, which is not in the store yet. `None` if that is no beginning.
+    /// A new instance, not yet stored, that starts with `event`. `None` if `event` is not a start event.
     pub(crate) fn beginning(event: HistoryEvent, ancestry: &Bytes, now_us: u64) -> Option<Self> {
         let Some(EventType::ExecutionStarted(begins)) = &event.event_type else { return None };
         let scheduled_us = begins.scheduled_start_timestamp.as_ref().map(micros);
@@ -83,7 +83,7 @@ impl Loaded {
         };
         record.set_state(OrchestrationStatus::Pending);
         if record.scheduled_us > now_us {
-            record.timers.push(Pending { number: START_TIMER, due_us: record.scheduled_us });
+            record.timers.push(PendingTimer { number: START_TIMER, due_us: record.scheduled_us });
         }
         let (start, past) = (vec![event], Vec::new());
         let (revision, listed, leftover, row) = (0, None, Vec::new(), None);
@@ -92,15 +92,15 @@ impl Loaded {
 }
 
 impl Runner {
-    /// Reads the instance, and starts those of its activities that no worker is running.
+    /// Reads the instance, and starts its pending activities that are not in flight.
     pub(super) async fn load(&mut self) -> Result<(), StoreFault> {
         let keys = [self.keys.record.clone(), self.keys.start(), self.keys.mark()];
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
         let found = snapshot.get_many(&keys).await?;
         let [record, start, mark] = <[_; 3]>::try_from(found).unwrap_or_default();
         self.is_marked = mark.is_some();
-        // Whatever is sent marks it.
-        self.is_unread &= self.is_marked;
+        // Every message marks its instance, so an unmarked instance has an empty inbox.
+        self.has_unread &= self.is_marked;
         let Some(value) = record else {
             self.loaded = Some(None);
             return Ok(());
@@ -113,12 +113,12 @@ impl Runner {
         } else {
             history(&*snapshot, &self.keys.app, &self.keys.instance).await?
         };
-        let lacking = record.activities.iter();
-        let lacking = lacking.filter(|id| !self.under_way.contains(&(record.run.clone(), **id)));
-        let lacking: Vec<i32> = lacking.copied().collect();
+        let missing = record.activities.iter();
+        let missing = missing.filter(|id| !self.in_flight.contains(&(record.run.clone(), **id)));
+        let missing: Vec<i32> = missing.copied().collect();
         let loaded = Loaded {
             revision: value.revision,
-            listed: record.listed(),
+            listed: record.indexed_status(),
             start: start.iter().map(decoded).collect::<Result<_, _>>()?,
             past,
             leftover: Vec::new(),
@@ -126,11 +126,11 @@ impl Runner {
             record,
         };
         let mut scheduled = Vec::new();
-        if !lacking.is_empty() {
+        if !missing.is_empty() {
             for event in &loaded.past {
                 let event = decoded(event)?;
                 let is_task = matches!(event.event_type, Some(EventType::TaskScheduled(_)));
-                if is_task && lacking.contains(&event.event_id) {
+                if is_task && missing.contains(&event.event_id) {
                     scheduled.push(event);
                 }
             }
@@ -140,26 +140,26 @@ impl Runner {
         Ok(())
     }
 
-    /// Reads what has come since.
+    /// Reads the messages that arrived since the last read.
     pub(super) async fn read_inbox(&mut self) -> Result<(), StoreFault> {
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
         let range = INBOX.range_after(&self.keys.pair(), self.read);
         let page = snapshot.scan(&range, INBOX_PAGE, Direction::Forward).await?;
-        self.is_unread |= page.more;
+        self.has_unread |= page.more;
         for entry in page.entries {
             let (_, _, stamp) = INBOX.decode_key(&entry.key)?;
             self.read = stamp;
             let message = Message::decode_record(entry.value.bytes)?;
             let event = decoded(&message.event)?;
             let (row, run) = (entry.key, message.run);
-            if let Some(caller) = message.wanted_by {
+            if let Some(caller) = message.requested_by {
                 self.serve(row, caller, event);
             } else if matches!(event.event_type, Some(EventType::ExecutionStarted(_))) {
                 let ancestry = message.ancestry;
-                let (is_unique, answer, row) = (false, None, Some(row));
-                self.begins.push_back(Begin { event, is_unique, answer, row, ancestry });
+                let (is_unique, response, row) = (false, None, Some(row));
+                self.begins.push_back(StartRequest { event, is_unique, response, row, ancestry });
             } else {
-                self.fresh.push(Fresh { event, run, row: Some(row) });
+                self.unprocessed.push(NewEvent { event, run, row: Some(row) });
             }
         }
         Ok(())

@@ -2,22 +2,22 @@
 //! result.
 //!
 //! ```text
-//!   nudges, inbox --> gathered --> turn by a worker --> conclude (pure) --> one commit --> activities, messages
+//!   signals, inbox --> inputs  --> turn by a worker --> conclude (pure) --> one commit --> activities, messages
 //!        ^                                                                                     |
 //!        '-------------------------------------------------------------------------------------'
 //! ```
 //!
-//! It ends when the instance waits for something that is in the store (a timer, an event, another workflow), and is started
-//! again when that comes. So an instance that waits takes no memory.
+//! The runner exits when the instance waits for something that is in the store (a timer, an event, a child workflow),
+//! and is started again when that arrives. So a waiting instance takes no memory.
 //!
 //! | file | what |
 //! |---|---|
-//! | `mod.rs` | what to do next |
+//! | `mod.rs` | the main loop |
 //! | `load.rs` | reading an instance and its inbox |
-//! | `ask.rs` | having a worker run the turn |
-//! | `save.rs` | what is committed, and what follows from it |
+//! | `dispatch.rs` | sending turns and activities to workers |
+//! | `save.rs` | committing a turn, and starting its effects |
 
-mod ask;
+mod dispatch;
 mod load;
 mod save;
 
@@ -27,9 +27,9 @@ pub(crate) use save::children_of;
 use crate::{
     error::WorkflowError,
     hub::Hub,
-    tables::{Caller, Instance, Keys, Pending},
+    tables::{Caller, Instance, Keys, PendingTimer},
     turn::{is_control, termination},
-    workers::REFUSALS,
+    workers::REFUSALS_MAX,
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, within};
@@ -42,51 +42,51 @@ use std::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// For how long an instance that waits is kept in memory.
+/// How long a waiting instance stays in memory.
 const LINGER: Duration = Duration::from_secs(1);
-/// A worker that ended its stream since it could not receive a turn is back by then.
+/// A worker that closed its stream over an oversized turn is expected to reconnect within this time.
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(30);
-/// The pause after the store did not do its part.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The delay before a retry after a store error.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// What the task of an instance is told.
+/// A signal to the runner of an instance.
 #[derive(Debug)]
-pub(crate) enum Nudge {
-    /// The store has something for it.
-    Look,
-    /// Something is due.
-    Due,
-    /// An activity has ended.
-    Done(String, HistoryEvent),
-    /// An activity that another app wanted has ended.
-    Served(Bytes, Caller, HistoryEvent),
-    /// It is to begin.
-    Begin(Begin),
+pub(crate) enum Signal {
+    /// The store has changes for the instance, such as new messages.
+    Wake,
+    /// A timer is due.
+    TimerDue,
+    /// An activity of the given run has ended.
+    ActivityDone(String, HistoryEvent),
+    /// An activity that another app requested has ended.
+    RemoteActivityDone(Bytes, Caller, HistoryEvent),
+    /// Start the instance.
+    Start(StartRequest),
     /// The set of workers has changed.
-    Worker,
-    /// Another process drives it from now on.
+    WorkersChanged,
+    /// Another process owns the instance from now on.
     Leave,
 }
 
-/// The beginning of an instance.
+/// A request to a runner to start its instance.
 #[derive(Debug)]
-pub(crate) struct Begin {
+pub(crate) struct StartRequest {
     pub(crate) event: HistoryEvent,
-    /// Whether an instance that has ended may not have had the id either.
+    /// Whether to reject the id even if the instance that has it has ended.
     pub(crate) is_unique: bool,
-    pub(crate) answer: Option<oneshot::Sender<Result<(), WorkflowError>>>,
-    /// Where it is in the inbox, if that is how it came.
+    pub(crate) response: Option<oneshot::Sender<Result<(), WorkflowError>>>,
+    /// The inbox key, if the request came through the inbox.
     pub(crate) row: Option<Bytes>,
     pub(crate) ancestry: Bytes,
 }
 
-/// An event that no turn has had.
+/// An event that no turn has processed yet.
 #[derive(Debug)]
-struct Fresh {
+struct NewEvent {
     event: HistoryEvent,
-    /// The run it is for; empty for any.
+    /// The id of the target run; empty for any run.
     run: String,
-    /// Where it is in the inbox, if it is there.
+    /// The inbox key, if the event came through the inbox.
     row: Option<Bytes>,
 }
 
@@ -94,37 +94,37 @@ struct Fresh {
 enum Next {
     /// There may be more to do.
     Again,
-    /// There is nothing to do until something comes.
+    /// There is nothing to do until a signal arrives.
     Wait,
-    /// It is another process's now.
+    /// Another process owns the instance now.
     Leave,
 }
 
 pub(crate) struct Runner {
     hub: Arc<Hub>,
     keys: Keys,
-    nudges: mpsc::UnboundedReceiver<Box<Nudge>>,
-    /// The instance, if it was read; in it `None` where there is none.
+    signals: mpsc::UnboundedReceiver<Box<Signal>>,
+    /// `None` until the instance is read; `Some(None)` if it does not exist.
     loaded: Option<Option<Loaded>>,
-    begins: VecDeque<Begin>,
-    fresh: Vec<Fresh>,
-    /// Activities that other apps want: done, and under way.
+    begins: VecDeque<StartRequest>,
+    unprocessed: Vec<NewEvent>,
+    /// Activities that other apps requested: finished (`served`) and in flight (`serving`).
     served: Vec<(Bytes, Caller, HistoryEvent)>,
     serving: HashSet<Bytes>,
-    /// Up to where the inbox was read, and whether there may be more.
+    /// The last inbox stamp that was read. `has_unread` says whether more messages may follow.
     read: Stamp,
-    is_unread: bool,
-    /// Activities of this instance that are under way, each with its run.
-    under_way: HashSet<(String, i32)>,
+    has_unread: bool,
+    /// The activities of this instance that are in flight, as run id and event number.
+    in_flight: HashSet<(String, i32)>,
     last_worker: Option<u64>,
-    /// Who waits for the instance to exist.
+    /// The client that waits for the instance to be created.
     creating: Option<oneshot::Sender<Result<(), WorkflowError>>>,
     is_leaving: bool,
-    /// Whether the store says that the instance needs an owner.
+    /// Whether the instance is marked in the store as needing an owner.
     is_marked: bool,
-    /// Whether a worker came since the instance stalled.
+    /// Whether a worker has connected since the instance stalled.
     has_new_worker: bool,
-    /// How often in a row a worker could not receive its turn, and when that was.
+    /// How many times in a row a worker could not receive the turn, and when that last happened.
     refusals: (u32, Mono),
 }
 
@@ -132,21 +132,21 @@ impl Runner {
     pub(crate) fn new(
         hub: Arc<Hub>,
         id: &str,
-        nudges: mpsc::UnboundedReceiver<Box<Nudge>>,
+        signals: mpsc::UnboundedReceiver<Box<Signal>>,
     ) -> Self {
         Self {
             refusals: (0, hub.world().mono()),
             keys: Keys::new(&hub.app, id),
             hub,
-            nudges,
+            signals,
             loaded: None,
             begins: VecDeque::new(),
-            fresh: Vec::new(),
+            unprocessed: Vec::new(),
             served: Vec::new(),
             serving: HashSet::new(),
             read: Stamp::default(),
-            is_unread: true,
-            under_way: HashSet::new(),
+            has_unread: true,
+            in_flight: HashSet::new(),
             last_worker: None,
             creating: None,
             is_leaving: false,
@@ -157,8 +157,8 @@ impl Runner {
 
     pub(crate) async fn run(mut self) {
         loop {
-            while let Ok(nudge) = self.nudges.try_recv() {
-                self.hear(*nudge);
+            while let Ok(signal) = self.signals.try_recv() {
+                self.handle(*signal);
             }
             let next = if self.is_leaving { Ok(Next::Leave) } else { self.step().await };
             match next {
@@ -178,75 +178,77 @@ impl Runner {
         }
     }
 
-    fn hear(&mut self, nudge: Nudge) {
-        match nudge {
-            Nudge::Look => self.is_unread = true,
-            // Its record says what.
-            Nudge::Due => {}
-            Nudge::Done(run, event) => {
+    fn handle(&mut self, signal: Signal) {
+        match signal {
+            Signal::Wake => self.has_unread = true,
+            // The next step finds the due timers in the record.
+            Signal::TimerDue => {}
+            Signal::ActivityDone(run, event) => {
                 if let Some(id) = activity_of(&event) {
-                    self.under_way.remove(&(run.clone(), id));
+                    self.in_flight.remove(&(run.clone(), id));
                 }
-                self.fresh.push(Fresh { event, run, row: None });
+                self.unprocessed.push(NewEvent { event, run, row: None });
             }
-            Nudge::Served(row, caller, event) => self.served.push((row, caller, event)),
-            Nudge::Begin(begin) => self.begins.push_back(begin),
-            Nudge::Worker => {
+            Signal::RemoteActivityDone(row, caller, event) => {
+                self.served.push((row, caller, event))
+            }
+            Signal::Start(begin) => self.begins.push_back(begin),
+            Signal::WorkersChanged => {
                 let (times, at) = self.refusals;
                 let is_same = times > 0 && self.hub.world().mono().since(at) < RECONNECTED_WITHIN;
                 self.has_new_worker |= !is_same;
             }
-            Nudge::Leave => self.is_leaving = true,
+            Signal::Leave => self.is_leaving = true,
         }
     }
 
-    /// Waits for something to do; answers whether the task is over.
+    /// Waits for a signal. Returns whether the runner must exit.
     async fn wait(&mut self) -> bool {
         let world = Arc::clone(self.hub.world());
-        let is_busy = !self.under_way.is_empty() || !self.serving.is_empty();
+        let is_busy = !self.in_flight.is_empty() || !self.serving.is_empty();
         let is_stalled = self.record().is_some_and(|record| record.is_stalled);
         if !is_busy && self.record().is_some_and(Instance::has_ended) {
-            return self.hub.retire(&self.keys.instance, &mut self.nudges);
+            return self.hub.retire(&self.keys.instance, &mut self.signals);
         }
         let until = Deadline::after(&*world, LINGER);
-        match within(&*world, until, self.nudges.recv()).await {
-            Ok(Some(nudge)) => self.hear(*nudge),
+        match within(&*world, until, self.signals.recv()).await {
+            Ok(Some(signal)) => self.handle(*signal),
             Ok(None) => return true,
             Err(_) if is_busy || is_stalled => {
-                // What it has in memory can be read again.
+                // Free the memory; the instance can be read again.
                 self.loaded = None;
-                match self.nudges.recv().await {
-                    Some(nudge) => self.hear(*nudge),
+                match self.signals.recv().await {
+                    Some(signal) => self.handle(*signal),
                     None => return true,
                 }
             }
-            Err(_) => return self.hub.retire(&self.keys.instance, &mut self.nudges),
+            Err(_) => return self.hub.retire(&self.keys.instance, &mut self.signals),
         }
         false
     }
 
-    /// After the store did not do its part: nothing that is known of the instance is certain.
+    /// Recovers from a store error, after which the state in memory cannot be trusted.
     async fn recover(&mut self, fault: StoreFault) {
         if let Some(creating) = self.creating.take() {
-            // The client may have gone.
-            let _told = creating.send(Err(fault.into()));
+            // The client may have disconnected.
+            let _sent = creating.send(Err(fault.into()));
         } else {
             tracing::warn!(instance = self.keys.instance, error = %fault, "a workflow waits for its store");
-            self.hub.world().sleep(PAUSE).await;
+            self.hub.world().sleep(RETRY_DELAY).await;
         }
-        self.forget();
+        self.invalidate();
     }
 
-    /// Reads everything anew.
-    fn forget(&mut self) {
+    /// Discards the state that was read from the store, so that the next step reads it again.
+    fn invalidate(&mut self) {
         self.loaded = None;
-        self.fresh.retain(|fresh| fresh.row.is_none());
+        self.unprocessed.retain(|new| new.row.is_none());
         self.begins.retain(|begin| begin.row.is_none());
         self.read = Stamp::default();
-        self.is_unread = true;
+        self.has_unread = true;
     }
 
-    /// Whether turns are run here.
+    /// Whether this process runs the instance's turns.
     fn drives(&self) -> bool {
         self.hub.workers.count() > 0 && self.hub.owns(&self.keys.app, &self.keys.instance)
     }
@@ -259,57 +261,57 @@ impl Runner {
         if self.loaded.is_none() {
             self.load().await?;
         }
-        if std::mem::take(&mut self.is_unread) {
+        if std::mem::take(&mut self.has_unread) {
             self.read_inbox().await?;
         }
         if !self.served.is_empty() {
-            self.answer_others().await?;
+            self.send_remote_results().await?;
         }
         if let Some(begin) = self.begins.pop_front() {
             return self.begin(begin).await;
         }
         let Some(Some(loaded)) = &self.loaded else { return self.tidy().await };
         if loaded.record.has_ended() {
-            return self.after_the_end().await;
+            return self.after_end().await;
         }
         let mut record = loaded.record.clone();
-        let is_too_large = self.refusals.0 >= REFUSALS && !self.has_new_worker;
+        let is_too_large = self.refusals.0 >= REFUSALS_MAX && !self.has_new_worker;
         let has_workers = self.drives() && !is_too_large;
         let is_due = record.scheduled_us <= self.hub.now_us();
         let (mut events, mut rows, mut rest) = (Vec::new(), Vec::new(), Vec::new());
-        for fresh in std::mem::take(&mut self.fresh) {
-            // Without a worker, or before its time, only that is done which needs none.
+        for unprocessed in std::mem::take(&mut self.unprocessed) {
+            // Without a worker only control events are processed, and before the start time only a termination.
             let can_be_done = if record.is_new && !is_due {
-                termination(std::slice::from_ref(&fresh.event)).is_some()
+                termination(std::slice::from_ref(&unprocessed.event)).is_some()
             } else {
-                has_workers || is_control(&fresh.event)
+                has_workers || is_control(&unprocessed.event)
             };
             if !can_be_done {
-                rest.push(fresh);
+                rest.push(unprocessed);
                 continue;
             }
-            let is_meant = fresh.run.is_empty() || fresh.run == record.run;
-            rows.extend(fresh.row.clone());
-            if is_meant && record.take(&fresh.event) {
-                events.push(fresh);
+            let is_for_run = unprocessed.run.is_empty() || unprocessed.run == record.run;
+            rows.extend(unprocessed.row.clone());
+            if is_for_run && record.apply_event(&unprocessed.event) {
+                events.push(unprocessed);
             }
         }
-        self.fresh = rest;
+        self.unprocessed = rest;
         let fired = if has_workers { record.fire(self.hub.now_us()) } else { Vec::new() };
         let begins = record.is_new && is_due && has_workers;
-        let tries_again = record.is_stalled && has_workers && self.has_new_worker;
-        if !events.is_empty() || !fired.is_empty() || begins || tries_again {
+        let retries = record.is_stalled && has_workers && self.has_new_worker;
+        if !events.is_empty() || !fired.is_empty() || begins || retries {
             self.has_new_worker = false;
-            return self.turn(Gathered { record, has_workers, events, fired, rows }).await;
+            return self.turn(TurnInput { record, has_workers, events, fired, rows }).await;
         }
         if !rows.is_empty() {
             return self.remove(rows).await;
         }
-        if self.fresh.is_empty() { self.tidy().await } else { Ok(Next::Wait) }
+        if self.unprocessed.is_empty() { self.tidy().await } else { Ok(Next::Wait) }
     }
 
-    /// An instance is to begin. Where there is one that has not ended, it is refused.
-    async fn begin(&mut self, begin: Begin) -> Result<Next, StoreFault> {
+    /// Starts the instance. The request is refused if an instance with this id has not ended.
+    async fn begin(&mut self, begin: StartRequest) -> Result<Next, StoreFault> {
         let known = self.loaded.take().flatten();
         let is_free = known.as_ref().is_none_or(|known| {
             known.record.has_ended() && !begin.is_unique && known.record.activities.is_empty()
@@ -318,7 +320,7 @@ impl Runner {
             self.loaded = Some(known);
             return self.refuse(begin).await;
         }
-        let Begin { event, answer, row, ancestry, .. } = begin;
+        let StartRequest { event, response, row, ancestry, .. } = begin;
         let Some(mut new) = Loaded::beginning(event, &ancestry, self.hub.now_us()) else {
             return Ok(Next::Again);
         };
@@ -327,10 +329,10 @@ impl Runner {
             new.leftover = known.record.timers;
         }
         new.row = row;
-        // The client that names a time does not wait for the first turn.
+        // A client that schedules a start time does not wait for the first turn.
         let waits = new.record.scheduled_us > 0 || !self.drives();
         self.loaded = Some(Some(new));
-        self.creating = answer;
+        self.creating = response;
         if waits && self.create().await? {
             self.created(Ok(()));
         }
@@ -338,20 +340,20 @@ impl Runner {
     }
 }
 
-/// What a turn is about.
-struct Gathered {
-    /// The instance once it has taken note of the events.
+/// The inputs that were collected for a turn.
+struct TurnInput {
+    /// The record after the events were applied to it.
     record: Instance,
-    /// Whether a worker is to run it; else it is what needs none.
+    /// Whether a worker runs the turn; otherwise it has only control events.
     has_workers: bool,
-    events: Vec<Fresh>,
+    events: Vec<NewEvent>,
     /// Timers that are due.
-    fired: Vec<Pending>,
-    /// Rows of the inbox that are done with.
+    fired: Vec<PendingTimer>,
+    /// The inbox keys that the turn consumes.
     rows: Vec<Bytes>,
 }
 
-/// Which activity has ended.
+/// The event number of the activity whose end `event` reports.
 fn activity_of(event: &HistoryEvent) -> Option<i32> {
     match &event.event_type {
         Some(EventType::TaskCompleted(done)) => Some(done.task_scheduled_id),

@@ -1,13 +1,13 @@
 //! Commits the result of a turn, and then starts its activities and passes on its messages.
 
-use super::{Begin, Loaded, Next, Nudge, Runner, ask::Done, load};
+use super::{Loaded, Next, Runner, Signal, StartRequest, dispatch::Consumed, load};
 use crate::{
     error::WorkflowError,
     tables::{
-        Batch, Due, Instance, Keys, Message, PURGE_TIMER, Pending, START_TIMER, Timer, ended_early,
-        put,
+        Batch, Due, Instance, Keys, Message, PURGE_TIMER, PendingTimer, START_TIMER, Timer,
+        ended_early, put,
     },
-    turn::{Outgoing, Turn, news},
+    turn::{Outgoing, Turn, unnumbered_event},
 };
 use bytes::Bytes;
 use outrigger_kernel::Deadline;
@@ -16,21 +16,21 @@ use outrigger_proto::workflows::{self as pb, HistoryEvent, history_event::EventT
 use prost::Message as _;
 use std::time::Duration;
 
-/// How long conflicting writers may keep a turn from being committed.
+/// How long a commit is retried on conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
-/// The instance is not what it was when the change was decided on.
+/// The instance's record has changed since it was read.
 #[derive(Debug)]
 struct Changed;
 
-/// Whether an instance has to be driven, so that a new owner begins with it.
+/// Whether the instance has pending work, so that a new owner of its slot must resume it.
 fn needs_owner(record: &Instance, now_us: u64) -> bool {
-    let begins = record.is_new && record.scheduled_us <= now_us;
-    begins || record.is_stalled || !record.activities.is_empty()
+    let starts = record.is_new && record.scheduled_us <= now_us;
+    starts || record.is_stalled || !record.activities.is_empty()
 }
 
-/// The workflows that an instance has started: whose they are, and their ids. Those that the instance it is a copy of had started are
-/// not its own.
+/// The child workflows in a history, as target app and id. Children that a rerun inherited from its source are left
+/// out.
 pub(crate) fn children_of(events: &[Bytes]) -> Result<Vec<(Option<String>, String)>, StoreFault> {
     let mut children = Vec::new();
     for event in events {
@@ -46,8 +46,8 @@ pub(crate) fn children_of(events: &[Bytes]) -> Result<Vec<(Option<String>, Strin
 }
 
 impl Runner {
-    /// Commits `writes` and that `rows` of the inbox are done with, if the instance is still what it was read as; answers the
-    /// revision. Otherwise it is read anew.
+    /// Commits `writes` and deletes the inbox `rows`, if the record is unchanged since it was read. Returns the
+    /// revision, or `None` if the record has changed and must be read again.
     async fn commit(
         &mut self,
         writes: Vec<Write>,
@@ -70,7 +70,7 @@ impl Runner {
             writes.iter().cloned().for_each(|write| tx.write(write));
             rows.iter().for_each(|row| tx.write(Write::Delete { key: row.clone() }));
             match (was_marked, stays_marked || has_more) {
-                (false, true) => tx.write(keys.marked()),
+                (false, true) => tx.write(keys.mark_write()),
                 (true, false) => tx.write(Write::Delete { key: keys.mark() }),
                 _ => {}
             }
@@ -80,11 +80,11 @@ impl Runner {
         match space.transact(deadline, body).await {
             Ok((has_more, committed)) => {
                 self.is_marked = stays_marked || has_more;
-                self.is_unread |= has_more;
+                self.has_unread |= has_more;
                 Ok(Some(committed.revision))
             }
             Err(TransactError::Refused(Changed)) => {
-                self.forget();
+                self.invalidate();
                 Ok(None)
             }
             Err(TransactError::Read(error)) => Err(error.into()),
@@ -95,38 +95,42 @@ impl Runner {
         }
     }
 
-    /// What sends messages, with the instances that are to be told here once it is committed.
-    fn sending(&self, outgoing: &[Outgoing]) -> (Vec<Write>, Vec<String>) {
+    /// The writes that send these messages, and the instances of this process to wake after the commit.
+    fn message_writes(&self, outgoing: &[Outgoing]) -> (Vec<Write>, Vec<String>) {
         let (mut writes, mut own) = (Vec::with_capacity(outgoing.len() * 2), Vec::new());
         for Outgoing { app, instance, message } in outgoing {
             let keys = Keys::new(app, instance);
-            writes.extend(keys.sent(message));
+            writes.extend(keys.enqueue_writes(message));
             if self.hub.owns(app, instance) {
                 own.push(instance.clone());
             } else {
-                writes.push(keys.noticed());
+                writes.push(keys.notice_write());
             }
         }
         (writes, own)
     }
 
-    fn told(&self, own: &[String]) {
-        own.iter().for_each(|instance| self.hub.nudge(instance, Nudge::Look));
+    fn wake(&self, own: &[String]) {
+        own.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
     }
 
-    /// Commits a turn; `false` if the instance had changed meanwhile.
-    pub(super) async fn save(&mut self, mut turn: Turn, done: &Done) -> Result<bool, StoreFault> {
+    /// Commits a turn. Returns `false` if the instance had changed meanwhile.
+    pub(super) async fn save(
+        &mut self,
+        mut turn: Turn,
+        done: &Consumed,
+    ) -> Result<bool, StoreFault> {
         let Some(Some(loaded)) = &self.loaded else { return Ok(false) };
-        // It begins with what happened; only the first event says more by now.
+        // The turn starts with the new events, whose encoding is reused; only the first one has been changed.
         let encoded =
-            turn.events.iter().enumerate().map(|(at, event)| match done.happened.get(at) {
+            turn.events.iter().enumerate().map(|(at, event)| match done.new_events.get(at) {
                 Some(encoded) if at > 0 => encoded.clone(),
                 _ => event.encode_to_vec().into(),
             });
         let encoded: Vec<Bytes> = encoded.collect();
-        if let Some(told) = turn.ends_children.take() {
+        if let Some(termination) = turn.ends_children.take() {
             let all: Vec<Bytes> = loaded.past.iter().chain(&encoded).cloned().collect();
-            turn.outgoing.extend(self.ending(&children_of(&all)?, &told));
+            turn.outgoing.extend(self.terminations(&children_of(&all)?, &termination));
         }
         let now_us = turn.record.updated_us;
         let mut record = turn.record;
@@ -134,20 +138,20 @@ impl Runner {
         let mut writes = loaded.replacing(&self.keys);
         let rows: Vec<Bytes> = done.rows.iter().cloned().chain(loaded.row.clone()).collect();
         let first = u32::try_from(loaded.past.len()).unwrap_or(u32::MAX);
-        if turn.again.is_empty() {
+        if turn.next_run.is_empty() {
             record.events = first.saturating_add(u32::try_from(encoded.len()).unwrap_or(u32::MAX));
             writes.push(put(self.keys.batch(first), &Batch { events: encoded.clone() }));
         } else {
             record.events = 0;
-            let events = turn.again.iter().map(|event| event.encode_to_vec().into()).collect();
+            let events = turn.next_run.iter().map(|event| event.encode_to_vec().into()).collect();
             writes.push(Write::DeleteRange { range: self.keys.history() });
             writes.push(put(self.keys.start(), &Batch { events }));
         }
         if record.has_ended()
-            && let Some(kept) = self.hub.kept_for(record.state())
+            && let Some(kept) = self.hub.retention_for(record.state())
         {
             let due_us = record.ended_us.saturating_add(kept.as_micros() as u64);
-            let purge = Pending { number: PURGE_TIMER, due_us };
+            let purge = PendingTimer { number: PURGE_TIMER, due_us };
             record.timers.push(purge);
             turn.timers.push(purge);
         }
@@ -158,8 +162,8 @@ impl Runner {
             writes.push(put(self.keys.timer(*timer), &due(*timer)));
         }
         writes.push(put(self.keys.record.clone(), &record));
-        writes.extend(self.keys.relisted(loaded.listed, record.listed()));
-        let (sent, own) = self.sending(&turn.outgoing);
+        writes.extend(self.keys.index_writes(loaded.listed, record.indexed_status()));
+        let (sent, own) = self.message_writes(&turn.outgoing);
         writes.extend(sent);
         let to_itself = turn.outgoing.iter().any(|out| out.instance == self.keys.instance);
         let stays_marked = to_itself || needs_owner(&record, now_us);
@@ -167,7 +171,7 @@ impl Runner {
             return Ok(false);
         };
         if let Some(Some(loaded)) = &mut self.loaded {
-            loaded.saved(record, revision, encoded, turn.again);
+            loaded.saved(record, revision, encoded, turn.next_run);
         }
         if let (Some(observer), Some(record)) = (self.hub.observer.get(), self.record())
             && record.has_ended()
@@ -175,20 +179,20 @@ impl Runner {
             observer.ended(&self.keys.instance, record);
         }
         self.created(Ok(()));
-        self.told(&own);
+        self.wake(&own);
         turn.activities.iter().for_each(|scheduled| self.dispatch(scheduled));
         Ok(true)
     }
 
-    /// Tells who waits for the instance to exist.
-    pub(super) fn created(&mut self, answer: Result<(), WorkflowError>) {
+    /// Responds to the client that waits for the instance to be created.
+    pub(super) fn created(&mut self, response: Result<(), WorkflowError>) {
         if let Some(creating) = self.creating.take() {
-            // The client may have gone.
-            let _told = creating.send(answer);
+            // The client may have disconnected.
+            let _sent = creating.send(response);
         }
     }
 
-    /// Writes down an instance that has not had a turn yet; `false` if there is another one with its id.
+    /// Commits an instance that has not had a turn yet. Returns `false` if its id is taken.
     pub(super) async fn create(&mut self) -> Result<bool, StoreFault> {
         let Some(Some(loaded)) = &self.loaded else { return Ok(false) };
         let record = loaded.record.clone();
@@ -199,9 +203,9 @@ impl Runner {
             writes.push(put(self.keys.timer(*timer), &due(*timer)));
         }
         writes.push(put(self.keys.record.clone(), &record));
-        writes.extend(self.keys.relisted(loaded.listed, record.listed()));
+        writes.extend(self.keys.index_writes(loaded.listed, record.indexed_status()));
         if !self.hub.owns(&self.keys.app, &self.keys.instance) {
-            writes.push(self.keys.noticed());
+            writes.push(self.keys.notice_write());
         }
         let rows: Vec<Bytes> = loaded.row.clone().into_iter().collect();
         let stays_marked = needs_owner(&record, record.updated_us);
@@ -211,23 +215,23 @@ impl Runner {
         };
         if let Some(Some(loaded)) = &mut self.loaded {
             (loaded.revision, loaded.row) = (revision, None);
-            loaded.listed = record.listed();
+            loaded.listed = record.indexed_status();
             loaded.leftover.clear();
         }
         Ok(true)
     }
 
-    /// An instance cannot begin, because its id is taken.
-    pub(super) async fn refuse(&mut self, begin: Begin) -> Result<Next, StoreFault> {
-        let Begin { event, answer, row, .. } = begin;
-        if let Some(answer) = answer {
-            // The client may have gone.
-            let _told = answer.send(Err(WorkflowError::Exists(self.keys.instance.clone())));
+    /// Refuses a start because the id is taken, and notifies the client or the parent workflow.
+    pub(super) async fn refuse(&mut self, begin: StartRequest) -> Result<Next, StoreFault> {
+        let StartRequest { event, response, row, .. } = begin;
+        if let Some(response) = response {
+            // The client may have disconnected.
+            let _sent = response.send(Err(WorkflowError::Exists(self.keys.instance.clone())));
         }
         let Some(row) = row else { return Ok(Next::Again) };
         let mut outgoing = Vec::new();
-        if let Some(EventType::ExecutionStarted(begins)) = event.event_type
-            && let Some(parent) = begins.parent_instance
+        if let Some(EventType::ExecutionStarted(starts)) = event.event_type
+            && let Some(parent) = starts.parent_instance
         {
             let waiting = parent.workflow_instance.unwrap_or_default();
             let mut failed = ended_early(parent.task_scheduled_id, &self.keys.instance);
@@ -237,7 +241,7 @@ impl Runner {
                     WorkflowError::Exists(self.keys.instance.clone()).to_string();
             }
             let failed = EventType::ChildWorkflowInstanceFailed(failed);
-            let event = news(self.hub.now_us(), failed).encode_to_vec().into();
+            let event = unnumbered_event(self.hub.now_us(), failed).encode_to_vec().into();
             let run = waiting.execution_id.unwrap_or_default();
             outgoing.push(Outgoing {
                 app: parent.app_id.unwrap_or_else(|| self.hub.app.clone()),
@@ -248,16 +252,16 @@ impl Runner {
         self.send(outgoing, vec![row]).await
     }
 
-    /// Sends messages, and is done with `rows`.
+    /// Sends messages and deletes the inbox `rows`, in one commit.
     async fn send(
         &mut self,
         outgoing: Vec<Outgoing>,
         rows: Vec<Bytes>,
     ) -> Result<Next, StoreFault> {
-        let (writes, own) = self.sending(&outgoing);
+        let (writes, own) = self.message_writes(&outgoing);
         let stays = self.needs_owner();
         if self.commit(writes, &rows, stays).await?.is_some() {
-            self.told(&own);
+            self.wake(&own);
         }
         Ok(Next::Again)
     }
@@ -266,45 +270,46 @@ impl Runner {
         self.record().is_some_and(|record| needs_owner(record, self.hub.now_us()))
     }
 
-    /// Is done with messages that change nothing.
+    /// Deletes inbox messages that have no effect.
     pub(super) async fn remove(&mut self, rows: Vec<Bytes>) -> Result<Next, StoreFault> {
         self.send(Vec::new(), rows).await
     }
 
-    /// There is nothing to do: says so in the store, if that says otherwise.
+    /// Deletes the leftover messages of an idle instance, and its mark if that is no longer needed.
     pub(super) async fn tidy(&mut self) -> Result<Next, StoreFault> {
-        let rows: Vec<Bytes> = self.fresh.drain(..).filter_map(|fresh| fresh.row).collect();
+        let rows: Vec<Bytes> = self.unprocessed.drain(..).filter_map(|new| new.row).collect();
         let is_busy = self.needs_owner() || !self.serving.is_empty();
         if !rows.is_empty() || (self.is_marked && !is_busy) {
             return Ok(match self.commit(Vec::new(), &rows, is_busy).await? {
-                Some(_) if !self.is_unread => Next::Wait,
+                Some(_) if !self.has_unread => Next::Wait,
                 _ => Next::Again,
             });
         }
         Ok(Next::Wait)
     }
 
-    /// What comes after the end changes nothing any more, but that those it started are to end too.
-    pub(super) async fn after_the_end(&mut self) -> Result<Next, StoreFault> {
+    /// Handles events for an ended instance: records late activity results, and passes a recursive termination on to
+    /// its children.
+    pub(super) async fn after_end(&mut self) -> Result<Next, StoreFault> {
         let Some(Some(loaded)) = &self.loaded else { return Ok(Next::Again) };
         let (mut record, before) = (loaded.record.clone(), loaded.record.activities.len());
-        let (mut rows, mut told) = (Vec::new(), None);
-        for fresh in std::mem::take(&mut self.fresh) {
-            rows.extend(fresh.row);
-            match fresh.event.event_type {
-                Some(EventType::ExecutionTerminated(end)) if end.recurse => told = Some(end),
+        let (mut rows, mut termination) = (Vec::new(), None);
+        for unprocessed in std::mem::take(&mut self.unprocessed) {
+            rows.extend(unprocessed.row);
+            match unprocessed.event.event_type {
+                Some(EventType::ExecutionTerminated(end)) if end.recurse => termination = Some(end),
                 Some(EventType::TaskCompleted(_) | EventType::TaskFailed(_)) => {
-                    record.take(&fresh.event);
+                    record.apply_event(&unprocessed.event);
                 }
                 _ => {}
             }
         }
         let mut outgoing = Vec::new();
-        if let Some(told) = told.filter(|_| record.has_children) {
+        if let Some(termination) = termination.filter(|_| record.has_children) {
             let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
             let (app, instance) = (&self.keys.app, &self.keys.instance);
             let past = load::history(&*snapshot, app, instance).await?;
-            outgoing = self.ending(&children_of(&past)?, &told);
+            outgoing = self.terminations(&children_of(&past)?, &termination);
         }
         if record.activities.len() == before {
             if rows.is_empty() && outgoing.is_empty() {
@@ -312,25 +317,28 @@ impl Runner {
             }
             return self.send(outgoing, rows).await;
         }
-        let (mut writes, own) = self.sending(&outgoing);
+        let (mut writes, own) = self.message_writes(&outgoing);
         writes.push(put(self.keys.record.clone(), &record));
         let stays = needs_owner(&record, self.hub.now_us());
         if let Some(revision) = self.commit(writes, &rows, stays).await? {
             if let Some(Some(loaded)) = &mut self.loaded {
                 (loaded.record, loaded.revision) = (record, revision);
             }
-            self.told(&own);
+            self.wake(&own);
         }
         Ok(Next::Again)
     }
 
-    /// Tells workflows that they are to end, and so are those that they started.
-    fn ending(
+    /// The messages that recursively terminate these child workflows.
+    fn terminations(
         &self,
         children: &[(Option<String>, String)],
-        told: &pb::ExecutionTerminatedEvent,
+        termination: &pb::ExecutionTerminatedEvent,
     ) -> Vec<Outgoing> {
-        let event = news(self.hub.now_us(), EventType::ExecutionTerminated(told.clone()));
+        let event = unnumbered_event(
+            self.hub.now_us(),
+            EventType::ExecutionTerminated(termination.clone()),
+        );
         let event = Bytes::from(event.encode_to_vec());
         let end = |(app, instance): &(Option<String>, String)| Outgoing {
             app: app.clone().unwrap_or_else(|| self.hub.app.clone()),
@@ -340,15 +348,15 @@ impl Runner {
         children.iter().map(end).collect()
     }
 
-    /// Tells other apps what came of the activities that they wanted.
-    pub(super) async fn answer_others(&mut self) -> Result<(), StoreFault> {
+    /// Sends other apps the results of the activities that they requested.
+    pub(super) async fn send_remote_results(&mut self) -> Result<(), StoreFault> {
         let served = std::mem::take(&mut self.served);
-        let answer = |(_, caller, event): &(Bytes, crate::tables::Caller, HistoryEvent)| {
+        let response = |(_, caller, event): &(Bytes, crate::tables::Caller, HistoryEvent)| {
             let event = event.encode_to_vec().into();
             let message = Message { event, run: caller.run.clone(), ..Message::default() };
             Outgoing { app: caller.app.clone(), instance: caller.instance.clone(), message }
         };
-        let outgoing = served.iter().map(answer).collect();
+        let outgoing = served.iter().map(response).collect();
         let rows: Vec<Bytes> = served.iter().map(|(row, ..)| row.clone()).collect();
         let sent = self.send(outgoing, rows.clone()).await;
         match sent {
@@ -358,12 +366,13 @@ impl Runner {
         sent.map(drop)
     }
 
-    /// Another process goes on: leaves it what is only known here. Answers whether the task is over.
+    /// Hands the instance over to another process: writes the events that are only in memory to the inbox. Returns
+    /// whether the runner must exit.
     pub(super) async fn leave(&mut self) -> bool {
-        for fresh in std::mem::take(&mut self.fresh) {
-            if fresh.row.is_none() {
-                let event = fresh.event.encode_to_vec().into();
-                let message = Message { event, run: fresh.run, ..Message::default() };
+        for unprocessed in std::mem::take(&mut self.unprocessed) {
+            if unprocessed.row.is_none() {
+                let event = unprocessed.event.encode_to_vec().into();
+                let message = Message { event, run: unprocessed.run, ..Message::default() };
                 let (app, instance) = (&self.keys.app, &self.keys.instance);
                 if let Err(fault) = self.hub.post(app, instance, &message).await {
                     tracing::warn!(instance, %fault, "the result of an activity is lost");
@@ -372,13 +381,13 @@ impl Runner {
         }
         self.created(Err(StoreFault::Unavailable("this runtime is ending".to_owned()).into()));
         self.is_leaving = false;
-        self.forget();
-        self.hub.retire(&self.keys.instance, &mut self.nudges)
+        self.invalidate();
+        self.hub.retire(&self.keys.instance, &mut self.signals)
     }
 }
 
 impl Loaded {
-    /// What makes room for a run that begins, where there was another one before.
+    /// The writes that delete the previous run before a new run starts.
     fn replacing(&self, keys: &Keys) -> Vec<Write> {
         if !self.record.is_new || self.revision == 0 {
             return Vec::new();
@@ -389,7 +398,7 @@ impl Loaded {
         [start, history].into_iter().chain(timers).collect()
     }
 
-    /// The instance is what was committed.
+    /// Updates the state in memory after a commit.
     fn saved(
         &mut self,
         record: Instance,
@@ -402,18 +411,18 @@ impl Loaded {
             self.past = Vec::new();
         }
         self.start = again;
-        self.listed = record.listed();
+        self.listed = record.indexed_status();
         (self.record, self.revision, self.row) = (record, revision, None);
         self.leftover.clear();
     }
 }
 
-/// What is due when a timer is.
-fn due(timer: Pending) -> Timer {
-    let what = match timer.number {
+/// The row in the timer table for a pending timer.
+fn due(timer: PendingTimer) -> Timer {
+    let kind = match timer.number {
         START_TIMER => Due::Start,
         PURGE_TIMER => Due::Purge,
         _ => Due::Timer,
     };
-    Timer { what: what.into() }
+    Timer { kind: kind.into() }
 }

@@ -1,8 +1,8 @@
-//! Whenever a process ends, another one brings its workflows to the same end.
+//! After a process crashes at any commit, another process finishes its workflows with the same result.
 
 use super::{Setup, end, start};
 use crate::WorkflowError;
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{Deadline, within};
 use std::time::Duration;
 
 const ALL: [(&str, &str); 7] = [
@@ -15,8 +15,8 @@ const ALL: [(&str, &str); 7] = [
     ("again", "4"),
 ];
 
-/// Runs a workflow on a process that ends after so many commits, and then on another one. Answers whether the first one
-/// came to its end.
+/// Runs a workflow on a process that crashes after this many commits, and then on a second one. Returns whether the
+/// first process finished the workflow.
 async fn crash_after(name: &str, output: &str, commits: i64) -> bool {
     let setup = Setup::new();
     let world = &*setup.world;
@@ -30,7 +30,7 @@ async fn crash_after(name: &str, output: &str, commits: i64) -> bool {
         Ok::<_, WorkflowError>(end(&first, "a").await)
     };
     let survived = within(world, soon(30), run).await.is_ok();
-    // Its clients do again what was not answered.
+    // Clients retry the requests that got no response.
     let second = setup.process(i64::MAX);
     match second.start(start("a", name, "1")).await {
         Ok(_) | Err(WorkflowError::Exists(_)) => {}
@@ -42,7 +42,7 @@ async fn crash_after(name: &str, output: &str, commits: i64) -> bool {
     let ended = within(world, soon(120), end(&second, "a")).await;
     let ended = ended.unwrap_or_else(|_| panic!("{name} after {commits} commits never ends"));
     assert_eq!(ended, ("Completed".to_owned(), Some(output.to_owned())), "{name}, {commits}");
-    let _ = world.mono();
+
     survived
 }
 

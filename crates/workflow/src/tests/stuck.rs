@@ -1,4 +1,4 @@
-//! What is found to be in the way of instances.
+//! The diagnosis of stuck instances.
 
 use super::{Setup, end, start};
 use crate::{Obstacle, stuck::failing};
@@ -9,10 +9,10 @@ use outrigger_proto::workflows::{
 };
 
 #[tokio::test(start_paused = true)]
-async fn a_version_that_no_worker_knows_and_then_no_worker_at_all() {
+async fn an_unknown_version_and_a_missing_worker_are_diagnosed() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
-    let mut items = workflows.connect(&[], crate::AT_ONCE);
+    let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
     let refuse = async {
         let item = items.next().await.unwrap();
         let unknown = Action::WorkflowVersionNotAvailable(Default::default());
@@ -33,13 +33,13 @@ async fn a_version_that_no_worker_knows_and_then_no_worker_at_all() {
     let stalled = Obstacle::Stalled("Version not available: v2".to_owned());
     assert_eq!(found().await, Some(("a".to_owned(), stalled)));
     drop(items);
-    // Until others would have taken over.
+    // Long enough for the process to leave the group.
     setup.pass(10).await;
     assert_eq!(found().await, Some(("a".to_owned(), Obstacle::NoWorker)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_only_waits_is_not_stuck() {
+async fn waiting_instances_are_not_stuck() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     for name in ["event", "timer", "empty"] {
@@ -48,8 +48,8 @@ async fn what_only_waits_is_not_stuck() {
     assert_eq!(workflows.stuck().await, Ok((Vec::new(), true)));
 }
 
-/// A history of one activity: `|` begins a turn, `s` asks for it, `f` and `c` are its failure and result, `p` is the pause before
-/// another try, `t` another timer.
+/// A history of one activity: `|` starts a turn, `s` schedules the activity, `f` and `c` are its failure and result,
+/// `p` is the delay before a retry, `t` another timer.
 fn history(steps: &str) -> Vec<HistoryEvent> {
     let timer = |origin| pb::TimerCreatedEvent { origin: Some(origin), ..Default::default() };
     let details = pb::TaskFailureDetails { error_message: "no".to_owned(), ..Default::default() };
@@ -67,8 +67,8 @@ fn history(steps: &str) -> Vec<HistoryEvent> {
         'p' => EventType::TimerCreated(timer(Origin::ActivityRetry(Default::default()))),
         _ => EventType::TimerCreated(timer(Origin::CreateTimer(Default::default()))),
     };
-    let told = |step| HistoryEvent { event_type: Some(event(step)), ..Default::default() };
-    steps.chars().map(told).collect()
+    let event_of = |step| HistoryEvent { event_type: Some(event(step)), ..Default::default() };
+    steps.chars().map(event_of).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -76,10 +76,10 @@ async fn a_turn_that_workers_cannot_receive_holds_back_its_instance_only() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
     let input = "1".repeat(5 << 20);
-    // As the client for Go does: it ends its stream, and is back at once.
+    // Like the Go client: it closes its stream and reconnects at once.
     let refuse = async {
         for refused in 0.. {
-            let mut items = workflows.connect(&[], crate::AT_ONCE);
+            let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
             tokio::select! {
                 biased;
                 _ = items.next() => {}
@@ -101,7 +101,7 @@ async fn a_turn_that_workers_cannot_receive_holds_back_its_instance_only() {
 }
 
 #[test]
-fn an_activity_keeps_failing_while_it_is_tried_again() {
+fn an_activity_counts_as_failing_while_it_is_retried() {
     let times = |steps| match failing(&history(steps)) {
         Some(Obstacle::Failing { times, activity, error }) => {
             assert_eq!((activity.as_str(), error.as_str()), ("pay", "no"));
@@ -111,7 +111,7 @@ fn an_activity_keeps_failing_while_it_is_tried_again() {
     };
     assert_eq!(times("|s|fp|s|fp"), 2);
     assert_eq!(times("|s|fp|s|fp|s"), 2);
-    // Once; with a result in the end; given up.
+    // Not stuck: a single failure; success in the end; retries given up.
     assert_eq!(["|s|fp", "|s|fp|s|fp|s|c", "|s|fp|s|ft"].map(times), [0; 3]);
 }
 
@@ -119,7 +119,7 @@ fn an_activity_keeps_failing_while_it_is_tried_again() {
 async fn changed_code_stalls_an_instance_until_that_worker_is_replaced() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
-    let mut items = workflows.connect(&[], crate::AT_ONCE);
+    let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
     let mut diverge = async || {
         let error_type = "NonDeterminismError".to_owned();
         let failed = Action::CompleteWorkflow(pb::CompleteWorkflowAction {
@@ -139,7 +139,7 @@ async fn changed_code_stalls_an_instance_until_that_worker_is_replaced() {
         });
     };
     tokio::join!(workflows.start(start("a", "sequence", "1")), diverge()).0.unwrap();
-    // A rolling update: the new worker comes before the old one goes.
+    // A rolling update: the new worker connects before the old one disconnects.
     setup.add_worker(&workflows);
     diverge().await;
     setup.pass(5).await;
@@ -152,16 +152,17 @@ async fn changed_code_stalls_an_instance_until_that_worker_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_that_are_wrong_or_from_before_a_restart_are_ignored() {
+async fn mismatched_and_stale_responses_are_ignored() {
     let setup = Setup::new();
     setup.without_worker(i64::MAX).start(start("a", "empty", "1")).await.unwrap();
     let before = setup.without_worker(i64::MAX);
-    let stale = before.connect(&[], crate::AT_ONCE).next().await.unwrap().completion_token;
+    let stale =
+        before.connect(&[], crate::WORKER_CONCURRENCY).next().await.unwrap().completion_token;
     before.close();
     let workflows = setup.without_worker(i64::MAX);
-    let mut items = workflows.connect(&[], crate::AT_ONCE);
+    let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
     let token = items.next().await.unwrap().completion_token;
-    let answer = |id: &str, token: &str| {
+    let response = |id: &str, token: &str| {
         let (instance_id, completion_token) = (id.to_owned(), token.to_owned());
         workflows.turn_done(pb::WorkflowResponse {
             instance_id,
@@ -169,9 +170,9 @@ async fn answers_that_are_wrong_or_from_before_a_restart_are_ignored() {
             ..Default::default()
         })
     };
-    assert!(!answer("a", &stale) && !answer("b", &token));
+    assert!(!response("a", &stale) && !response("b", &token));
     let other_kind = pb::ActivityResponse { completion_token: token.clone(), ..Default::default() };
     assert!(!workflows.activity_done(other_kind));
     assert!(workflows.history("a").await.unwrap().is_empty());
-    assert!(answer("a", &token) && !answer("a", &token));
+    assert!(response("a", &token) && !response("a", &token));
 }

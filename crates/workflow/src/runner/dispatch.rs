@@ -1,12 +1,12 @@
 //! Sends a turn or an activity to a worker, and waits for the result.
 
-use super::{Fresh, Gathered, Next, Nudge, Runner, load::decoded};
+use super::{NewEvent, Next, Runner, Signal, TurnInput, load::decoded};
 use crate::{
     hub::Hub,
-    tables::{Instance, Pending},
-    turn::{Scene, conclude, news, shown, termination},
+    tables::{Instance, PendingTimer},
+    turn::{TurnContext, conclude, propagated_history, termination, unnumbered_event},
     wire::TurnRequest,
-    workers::{Kind, RECEIVED_MAX, REFUSALS, Task, too_large},
+    workers::{Kind, MESSAGE_BYTES_MAX, REFUSALS_MAX, Task, too_large},
 };
 use bytes::Bytes;
 use outrigger_kernel::BoxFuture;
@@ -18,36 +18,36 @@ use outrigger_proto::workflows::{
 use prost::Message;
 use std::{future::pending, sync::Arc, time::Duration};
 
-/// How long the commit that creates an instance waits for its first turn, to be one with its.
-const HOLD: Duration = Duration::from_millis(30);
-/// For how long a client that starts an instance is kept until its first turn is done.
-const BEGUN_WITHIN: Duration = Duration::from_secs(5);
-/// How long a worker may take to answer an instance that is told to end.
+/// How long the creation of an instance is delayed, so that it can share a commit with the first turn.
+const CREATE_DELAY: Duration = Duration::from_millis(30);
+/// How long a start request waits for the instance's first turn.
+const FIRST_TURN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a worker may take to respond to the turn of an instance that is being terminated.
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a turn is done with once it is committed.
-pub(super) struct Done {
-    /// What happened, encoded.
-    pub(super) happened: Vec<Bytes>,
-    fired: Vec<Pending>,
+/// The inputs of a turn, which its commit consumes.
+pub(super) struct Consumed {
+    /// The new events, encoded.
+    pub(super) new_events: Vec<Bytes>,
+    fired: Vec<PendingTimer>,
     /// Rows of the inbox.
     pub(super) rows: Vec<Bytes>,
 }
 
-/// What came of asking a worker.
-enum Answer {
-    By(u64, pb::WorkflowResponse),
-    /// The instance is to end, and the worker does not answer.
-    Late,
-    /// The worker has gone, or the instance is another one than before.
+/// The outcome of sending a turn to a worker.
+enum TurnOutcome {
+    Response(u64, pb::WorkflowResponse),
+    /// The instance is being terminated, and the worker did not respond in time.
+    TimedOut,
+    /// The worker has disconnected, or the instance was replaced.
     Lost,
-    /// The worker has gone because it cannot receive a turn of this size, as it seems.
-    Refused(usize),
-    /// It has become another process's.
+    /// The worker has disconnected, apparently because it cannot receive a turn of this size in bytes.
+    TooLarge(usize),
+    /// Another process owns the instance now.
     Leave,
 }
 
-async fn up(timer: &mut Option<BoxFuture<'static, ()>>) {
+async fn elapsed(timer: &mut Option<BoxFuture<'static, ()>>) {
     match timer {
         Some(timer) => timer.await,
         None => pending().await,
@@ -55,111 +55,116 @@ async fn up(timer: &mut Option<BoxFuture<'static, ()>>) {
 }
 
 impl Runner {
-    /// Has a worker run a turn, and commits what it comes to.
-    pub(super) async fn turn(&mut self, gathered: Gathered) -> Result<Next, StoreFault> {
-        let Gathered { record, has_workers, events, fired, rows } = gathered;
+    /// Runs a turn on a worker and commits the result.
+    pub(super) async fn turn(&mut self, input: TurnInput) -> Result<Next, StoreFault> {
+        let TurnInput { record, has_workers, events, fired, rows } = input;
         let Some(Some(loaded)) = &self.loaded else { return Ok(Next::Again) };
         let began = EventType::WorkflowStarted(pb::WorkflowStartedEvent { version: None });
-        let mut happened = vec![news(self.hub.now_us(), began)];
+        let mut new_events = vec![unnumbered_event(self.hub.now_us(), began)];
         if record.is_new {
-            happened.extend(loaded.start.iter().cloned());
+            new_events.extend(loaded.start.iter().cloned());
         }
-        happened.extend(events.iter().map(|fresh| fresh.event.clone()));
-        happened.extend(fired.iter().map(|timer| timer.fired(self.hub.now_us())));
-        let ends = termination(&happened).is_some();
-        let encoded = happened.iter().map(|event| event.encode_to_vec().into()).collect();
-        let done = Done { happened: encoded, fired, rows };
-        let mut stalls = None;
-        let answer = if !has_workers {
+        new_events.extend(events.iter().map(|new| new.event.clone()));
+        new_events.extend(fired.iter().map(|timer| timer.fired(self.hub.now_us())));
+        let terminates = termination(&new_events).is_some();
+        let encoded = new_events.iter().map(|event| event.encode_to_vec().into()).collect();
+        let done = Consumed { new_events: encoded, fired, rows };
+        let mut stall_reason = None;
+        let response = if !has_workers {
             None
         } else {
-            match self.ask(&done.happened, ends).await? {
-                Answer::By(worker, answer) => {
+            match self.request_turn(&done.new_events, terminates).await? {
+                TurnOutcome::Response(worker, response) => {
                     self.last_worker = Some(worker);
                     self.refusals.0 = 0;
-                    Some(answer)
+                    Some(response)
                 }
-                Answer::Late | Answer::Refused(_) if ends => None,
-                Answer::Refused(bytes) if self.refusals.0 + 1 >= REFUSALS => {
-                    self.refusals = (REFUSALS, self.hub.world().mono());
-                    stalls = Some(too_large(bytes));
+                TurnOutcome::TimedOut | TurnOutcome::TooLarge(_) if terminates => None,
+                TurnOutcome::TooLarge(bytes) if self.refusals.0 + 1 >= REFUSALS_MAX => {
+                    self.refusals = (REFUSALS_MAX, self.hub.world().mono());
+                    stall_reason = Some(too_large(bytes));
                     None
                 }
-                Answer::Refused(_) => {
+                TurnOutcome::TooLarge(_) => {
                     self.refusals = (self.refusals.0 + 1, self.hub.world().mono());
-                    self.give_back(events);
+                    self.requeue(events);
                     return Ok(Next::Again);
                 }
-                Answer::Late | Answer::Lost => {
-                    self.give_back(events);
+                TurnOutcome::TimedOut | TurnOutcome::Lost => {
+                    self.requeue(events);
                     return Ok(Next::Again);
                 }
-                Answer::Leave => {
-                    self.give_back(events);
+                TurnOutcome::Leave => {
+                    self.requeue(events);
                     return Ok(Next::Leave);
                 }
             }
         };
-        let concluded = (record.clone(), happened, answer);
-        let saved = self.conclude_and_save(concluded, stalls, &done).await;
+        let concluded = (record.clone(), new_events, response);
+        let saved = self.conclude_and_save(concluded, stall_reason, &done).await;
         let saved = match saved {
             Err(StoreFault::Refused(error)) => {
-                // It would be refused again and again.
+                // The store would refuse every retry, so the workflow fails.
                 let failed = failure(&format!("what the turn came to cannot be kept: {error}"));
-                let happened = done.happened.iter().map(decoded).collect::<Result<_, _>>()?;
-                self.conclude_and_save((record, happened, Some(failed)), None, &done).await
+                let new_events = done.new_events.iter().map(decoded).collect::<Result<_, _>>()?;
+                self.conclude_and_save((record, new_events, Some(failed)), None, &done).await
             }
             saved => saved,
         };
         if !matches!(saved, Ok(true)) {
-            self.give_back(events);
+            self.requeue(events);
         }
         saved.map(|_| Next::Again)
     }
 
-    /// What was gathered for a turn that did not come about is there for the next one.
-    fn give_back(&mut self, events: Vec<Fresh>) {
-        // What is in the inbox is read there again.
+    /// Returns the events of an aborted turn to the queue for the next turn.
+    fn requeue(&mut self, events: Vec<NewEvent>) {
+        // Events from the inbox are read from there again.
         let (kept, mut own): (Vec<_>, Vec<_>) =
             events.into_iter().partition(|one| one.row.is_some());
         if !kept.is_empty() {
-            self.forget();
+            self.invalidate();
         }
-        own.append(&mut self.fresh);
-        self.fresh = own;
+        own.append(&mut self.unprocessed);
+        self.unprocessed = own;
     }
 
     async fn conclude_and_save(
         &mut self,
-        (record, happened, answer): (Instance, Vec<HistoryEvent>, Option<pb::WorkflowResponse>),
-        stalls: Option<String>,
-        done: &Done,
+        (record, new_events, response): (Instance, Vec<HistoryEvent>, Option<pb::WorkflowResponse>),
+        stall_reason: Option<String>,
+        done: &Consumed,
     ) -> Result<bool, StoreFault> {
         let Some(Some(loaded)) = &self.loaded else { return Ok(false) };
         let hub = Arc::clone(&self.hub);
-        let scene = Scene {
+        let context = TurnContext {
             app: &hub.app,
             instance: &self.keys.instance,
             now_us: hub.now_us(),
             new_id: &|| hub.new_id(),
             past: &loaded.past,
         };
-        let mut turn = conclude(&scene, record, happened, answer);
-        if let Some(why) = stalls {
-            turn.stall(&scene, StalledReason::PayloadSizeExceeded, why);
+        let mut turn = conclude(&context, record, new_events, response);
+        if let Some(why) = stall_reason {
+            turn.stall(&context, StalledReason::PayloadSizeExceeded, why);
         }
         turn.cleared.extend(&done.fired);
         self.save(turn, done).await
     }
 
-    /// Meanwhile collects new events, and creates the instance if that takes its time.
-    async fn ask(&mut self, happened: &[Bytes], ends: bool) -> Result<Answer, StoreFault> {
-        let Some(Some(loaded)) = &self.loaded else { return Ok(Answer::Lost) };
+    /// Sends the turn to a worker. While waiting, collects new events, and commits a new instance if its first turn is
+    /// slow.
+    async fn request_turn(
+        &mut self,
+        new_events: &[Bytes],
+        terminates: bool,
+    ) -> Result<TurnOutcome, StoreFault> {
+        let Some(Some(loaded)) = &self.loaded else { return Ok(TurnOutcome::Lost) };
         let source_app_id = self.hub.app.clone();
         let request = TurnRequest {
             instance_id: self.keys.instance.clone(),
             execution_id: Some(loaded.record.run.clone()),
-            new_events: happened.to_vec(),
+            new_events: new_events.to_vec(),
             router: Some(TaskRouter { source_app_id, ..TaskRouter::default() }),
             propagated_history: loaded.record.ancestry.clone(),
             ..TurnRequest::default()
@@ -167,44 +172,44 @@ impl Runner {
         let task = Task { request, past: loaded.past.clone() };
         let (hub, last, name) =
             (Arc::clone(&self.hub), self.last_worker, loaded.record.name.clone());
-        let mut asking = Box::pin(async move {
+        let mut response_future = Box::pin(async move {
             let _permit = hub.permit(Kind::Turn, &name).await;
             hub.workers.turn(last, &task).await
         });
         let world = Arc::clone(self.hub.world());
-        let mut hold = self.creating.is_some().then(|| world.sleep(HOLD));
+        let mut hold = self.creating.is_some().then(|| world.sleep(CREATE_DELAY));
         let mut is_held = true;
-        let mut terminate_timer = ends.then(|| world.sleep(TERMINATE_TIMEOUT));
+        let mut terminate_timer = terminates.then(|| world.sleep(TERMINATE_TIMEOUT));
         loop {
             tokio::select! {
                 biased;
-                answer = &mut asking => return Ok(match answer {
-                    Ok((worker, answer)) => Answer::By(worker, answer),
-                    Err(bytes) if bytes > RECEIVED_MAX => Answer::Refused(bytes),
-                    Err(_) => Answer::Lost,
+                response = &mut response_future => return Ok(match response {
+                    Ok((worker, response)) => TurnOutcome::Response(worker, response),
+                    Err(bytes) if bytes > MESSAGE_BYTES_MAX => TurnOutcome::TooLarge(bytes),
+                    Err(_) => TurnOutcome::Lost,
                 }),
-                () = up(&mut hold) => {
+                () = elapsed(&mut hold) => {
                     if is_held && !self.create().await? {
-                        return Ok(Answer::Lost);
+                        return Ok(TurnOutcome::Lost);
                     }
                     if !std::mem::take(&mut is_held) {
                         self.created(Ok(()));
                     }
-                    hold = self.creating.is_some().then(|| world.sleep(BEGUN_WITHIN));
+                    hold = self.creating.is_some().then(|| world.sleep(FIRST_TURN_TIMEOUT));
                 }
-                () = up(&mut terminate_timer) => return Ok(Answer::Late),
-                nudge = self.nudges.recv() => {
-                    let looks = matches!(nudge.as_deref(), Some(Nudge::Look));
-                    nudge.into_iter().for_each(|nudge| self.hear(*nudge));
+                () = elapsed(&mut terminate_timer) => return Ok(TurnOutcome::TimedOut),
+                signal = self.signals.recv() => {
+                    let is_wake = matches!(signal.as_deref(), Some(Signal::Wake));
+                    signal.into_iter().for_each(|signal| self.handle(*signal));
                     if self.is_leaving && self.hub.workers.count() == 0 {
-                        return Ok(Answer::Leave);
+                        return Ok(TurnOutcome::Leave);
                     }
-                    if looks && std::mem::take(&mut self.is_unread) {
+                    if is_wake && std::mem::take(&mut self.has_unread) {
                         self.read_inbox().await?;
-                        let told = self.fresh.iter().any(|fresh| {
-                            termination(std::slice::from_ref(&fresh.event)).is_some()
+                        let is_terminated = self.unprocessed.iter().any(|unprocessed| {
+                            termination(std::slice::from_ref(&unprocessed.event)).is_some()
                         });
-                        if told && terminate_timer.is_none() {
+                        if is_terminated && terminate_timer.is_none() {
                             terminate_timer = Some(world.sleep(TERMINATE_TIMEOUT));
                         }
                     }
@@ -213,18 +218,18 @@ impl Runner {
         }
     }
 
-    /// Has an activity run that the instance wants, unless that is under way.
+    /// Starts an activity of this instance, unless it is in flight already or targets another app.
     pub(super) fn dispatch(&mut self, scheduled: &HistoryEvent) {
         let Some(Some(loaded)) = &self.loaded else { return };
         let target = scheduled.router.as_ref().and_then(|router| router.target_app_id.as_deref());
         let Some(EventType::TaskScheduled(task)) = &scheduled.event_type else { return };
         let run = loaded.record.run.clone();
-        if target.is_some() || !self.under_way.insert((run.clone(), scheduled.event_id)) {
+        if target.is_some() || !self.in_flight.insert((run.clone(), scheduled.event_id)) {
             return;
         }
         let scope = task.history_propagation_scope;
         let (app, instance) = (&self.hub.app, &self.keys.instance);
-        let history = shown(app, instance, &loaded.record, scope, &loaded.past, &[]);
+        let history = propagated_history(app, instance, &loaded.record, scope, &loaded.past, &[]);
         let request = request(instance, &run, scheduled.event_id, task, history);
         let (hub, instance) = (Arc::clone(&self.hub), instance.clone());
         let running = async move {
@@ -234,7 +239,7 @@ impl Runner {
         drop(self.hub.world().spawn("activity", Box::pin(running)));
     }
 
-    /// Has an activity run that another app wants.
+    /// Starts an activity that another app has requested.
     pub(super) fn serve(&mut self, row: Bytes, caller: crate::tables::Caller, event: HistoryEvent) {
         let Some(EventType::TaskScheduled(task)) = &event.event_type else { return };
         if !self.serving.insert(row.clone()) {
@@ -244,23 +249,23 @@ impl Runner {
         let (hub, instance) = (Arc::clone(&self.hub), self.keys.instance.clone());
         let running = async move {
             let event = run_activity(&hub, request).await;
-            hub.nudge(&instance, Nudge::Served(row, caller, event));
+            hub.signal(&instance, Signal::RemoteActivityDone(row, caller, event));
         };
         drop(self.hub.world().spawn("activity", Box::pin(running)));
     }
 }
 
-/// Has a worker run an activity; answers what its workflow is told.
+/// Runs an activity on a worker. Returns the result event for its workflow.
 async fn run_activity(hub: &Arc<Hub>, request: pb::ActivityRequest) -> HistoryEvent {
-    let wanted = hub.world().mono();
+    let requested_at = hub.world().mono();
     let permit = hub.permit(Kind::Activity, &request.name).await;
-    let answer = hub.workers.activity(&request).await;
+    let response = hub.workers.activity(&request).await;
     drop(permit);
     if let Some(observer) = hub.observer.get() {
-        let took = hub.world().mono().since(wanted);
-        observer.activity_ended(&request, answer.failure_details.is_none(), took);
+        let took = hub.world().mono().since(requested_at);
+        observer.activity_ended(&request, response.failure_details.is_none(), took);
     }
-    outcome(hub.now_us(), request, answer)
+    outcome(hub.now_us(), request, response)
 }
 
 fn request(
@@ -285,10 +290,14 @@ fn request(
     }
 }
 
-/// What came of an activity, as its workflow is told.
-fn outcome(now_us: u64, asked: pb::ActivityRequest, answer: pb::ActivityResponse) -> HistoryEvent {
-    let (task_scheduled_id, task_execution_id) = (asked.task_id, asked.task_execution_id);
-    let told = match answer.failure_details {
+/// Converts an activity's response into the event for its workflow.
+fn outcome(
+    now_us: u64,
+    request: pb::ActivityRequest,
+    response: pb::ActivityResponse,
+) -> HistoryEvent {
+    let (task_scheduled_id, task_execution_id) = (request.task_id, request.task_execution_id);
+    let event_type = match response.failure_details {
         Some(failure) => EventType::TaskFailed(pb::TaskFailedEvent {
             task_scheduled_id,
             failure_details: Some(failure),
@@ -296,14 +305,14 @@ fn outcome(now_us: u64, asked: pb::ActivityRequest, answer: pb::ActivityResponse
         }),
         None => EventType::TaskCompleted(pb::TaskCompletedEvent {
             task_scheduled_id,
-            result: answer.result,
+            result: response.result,
             task_execution_id,
         }),
     };
-    news(now_us, told)
+    unnumbered_event(now_us, event_type)
 }
 
-/// The answer of a turn that failed.
+/// A turn response that fails the workflow.
 fn failure(why: &str) -> pb::WorkflowResponse {
     let completed = pb::CompleteWorkflowAction {
         workflow_status: OrchestrationStatus::Failed.into(),

@@ -1,9 +1,9 @@
-//! What an instance goes through while nothing fails.
+//! The lifecycle of an instance without failures.
 
 use super::{Setup, end, start};
 use crate::{
     Limit, Limits, Purge, Rerun, Retention, Until, WorkflowError,
-    tables::{ALL_BY_STATUS, BY_STATUS, Message, Pending},
+    tables::{ALL_BY_STATUS, BY_STATUS, Message, PendingTimer},
 };
 use outrigger_keyspace::Write;
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
@@ -11,7 +11,7 @@ use prost::Message as _;
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 #[tokio::test(start_paused = true)]
-async fn every_form_of_workflow_comes_to_its_result() {
+async fn every_kind_of_workflow_completes() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     for (name, output) in [
@@ -25,12 +25,12 @@ async fn every_form_of_workflow_comes_to_its_result() {
         assert_eq!(workflows.start(start(name, name, "1")).await.unwrap(), name);
         assert_eq!(end(&workflows, name).await, ("Completed".to_owned(), Some(output.to_owned())));
     }
-    let run_as_often_as_applied = setup.book.applied.lock().unwrap().len();
-    assert_eq!(*setup.book.runs.lock().unwrap(), run_as_often_as_applied);
+    let run_as_often_as_applied = setup.log.applied.lock().unwrap().len();
+    assert_eq!(*setup.log.runs.lock().unwrap(), run_as_often_as_applied);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_turn_is_one_commit() {
+async fn a_turn_takes_one_commit() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     // Until the process has its slots.
@@ -48,7 +48,7 @@ async fn a_timer_that_an_earlier_version_has_sent_fires_once() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "timer", "1")).await.unwrap();
-    let event = Pending { number: 0, due_us: 0 }.fired(0).encode_to_vec().into();
+    let event = PendingTimer { number: 0, due_us: 0 }.fired(0).encode_to_vec().into();
     let message = Message { event, ..Message::default() };
     workflows.0.post("shop", "a", &message).await.unwrap();
     assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("2"));
@@ -62,13 +62,13 @@ async fn a_timer_that_an_earlier_version_has_sent_fires_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_left_without_a_worker_is_done_by_the_next() {
+async fn a_new_worker_runs_the_work_that_the_last_one_left() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
-    let silent = workflows.connect(&[], crate::AT_ONCE);
+    let silent = workflows.connect(&[], crate::WORKER_CONCURRENCY);
     workflows.start(start("a", "empty", "1")).await.unwrap();
     drop(silent);
-    // Until nothing of the instance is in memory, and before the process gives its slots up.
+    // Long enough to evict the instance from memory, but not for the process to release its slots.
     setup.pass(3).await;
     setup.add_worker(&workflows);
     setup.pass(1).await;
@@ -77,7 +77,7 @@ async fn what_was_left_without_a_worker_is_done_by_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_are_kept_until_they_are_wanted_and_pauses_hold_everything() {
+async fn a_suspended_instance_resumes_and_receives_an_event() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "event", "1")).await.unwrap();
@@ -91,13 +91,13 @@ async fn events_are_kept_until_they_are_wanted_and_pauses_hold_everything() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_end_from_outside_reaches_all_that_were_started() {
+async fn terminate_is_idempotent_and_rejects_unknown_ids() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "deaf", "1")).await.unwrap();
     workflows.terminate("a", Some("enough".to_owned()), true).await.unwrap();
     assert_eq!(end(&workflows, "a").await, ("Terminated".to_owned(), Some("enough".to_owned())));
-    // Once more changes nothing, and an unknown one is told apart.
+    // A second termination changes nothing, and an unknown id is an error.
     workflows.terminate("a", None, true).await.unwrap();
     assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("enough"));
     let unknown = workflows.terminate("b", None, true).await;
@@ -122,7 +122,7 @@ async fn ids_can_be_used_again_only_after_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_kept_goes_when_it_is_to_go() {
+async fn purge_and_retention_remove_instances() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     workflows.start(start("e", "event", "1")).await.unwrap();
@@ -131,7 +131,7 @@ async fn what_is_kept_goes_when_it_is_to_go() {
     assert_eq!(workflows.purge("e", false, true).await, Ok(1));
     workflows.start(start("a", "family", "1")).await.unwrap();
     end(&workflows, "a").await;
-    // With the two that it started.
+    // The instance and its two children.
     assert_eq!(workflows.purge("a", true, false).await, Ok(3));
     assert_eq!(workflows.get("a", Until::Now, false).await, Ok(None));
     assert_eq!(
@@ -140,7 +140,7 @@ async fn what_is_kept_goes_when_it_is_to_go() {
     );
 
     let kept = Retention { completed: Some(Duration::from_secs(60)), ..Retention::default() };
-    workflows.keep(kept);
+    workflows.set_retention(kept);
     for id in ["b", "c"] {
         workflows.start(start(id, "empty", "1")).await.unwrap();
     }
@@ -154,17 +154,17 @@ async fn what_is_kept_goes_when_it_is_to_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_goes_on_from_where_it_is_told() {
+async fn a_rerun_continues_from_the_given_event() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "sequence", "1")).await.unwrap();
     end(&workflows, "a").await;
-    let before = *setup.book.runs.lock().unwrap();
+    let before = *setup.log.runs.lock().unwrap();
     let input = Some(Some("10".to_owned()));
     let rerun = Rerun { of: "a".to_owned(), event: 1, id: "b".to_owned(), input, child: None };
     assert_eq!(workflows.rerun(rerun.clone()).await.unwrap(), "b");
     assert_eq!(end(&workflows, "b").await.1.as_deref(), Some("12"));
-    assert_eq!(*setup.book.runs.lock().unwrap() - before, 2);
+    assert_eq!(*setup.log.runs.lock().unwrap() - before, 2);
     let long = workflows.rerun(Rerun { id: "c".repeat(10_240), ..rerun.clone() }).await;
     assert_eq!(long, Err(WorkflowError::Id(10_240)));
     let none = workflows.rerun(Rerun { event: 9, id: "c".to_owned(), ..rerun }).await;
@@ -172,12 +172,12 @@ async fn a_copy_goes_on_from_where_it_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_starts_workflows_of_its_own_and_keeps_the_results_of_others() {
+async fn a_rerun_restarts_pending_children_and_keeps_finished_results() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "family", "1")).await.unwrap();
     end(&workflows, "a").await;
-    let before = *setup.book.runs.lock().unwrap();
+    let before = *setup.log.runs.lock().unwrap();
     let rerun = |id: &str, event, input: Option<&str>| Rerun {
         of: "a".to_owned(),
         event,
@@ -187,11 +187,11 @@ async fn a_copy_starts_workflows_of_its_own_and_keeps_the_results_of_others() {
     };
     workflows.rerun(rerun("b", 1, Some("7"))).await.unwrap();
     assert_eq!(end(&workflows, "b").await.1.as_deref(), Some("8"));
-    assert_eq!(*setup.book.runs.lock().unwrap() - before, 1);
+    assert_eq!(*setup.log.runs.lock().unwrap() - before, 1);
     workflows.rerun(rerun("c", 0, None)).await.unwrap();
     assert_eq!(end(&workflows, "c").await.1.as_deref(), Some("5"));
     assert_eq!(end(&workflows, "c-child").await.1.as_deref(), Some("4"));
-    // What the source had started stays its own.
+    // The source's children are not purged with its copies.
     assert_eq!(workflows.purge("b", true, false).await, Ok(2));
     assert_eq!(workflows.purge("a", true, false).await, Ok(3));
     assert_eq!(workflows.purge("c", true, false).await, Ok(3));
@@ -221,7 +221,7 @@ async fn instances_are_found_by_status_also_those_of_earlier_versions() {
     let ranges = [BY_STATUS.range(&app), ALL_BY_STATUS.range(&app)];
     let writes = ranges.map(|range| Write::DeleteRange { range });
     workflows.0.space.write(writes.to_vec()).await.unwrap();
-    // All are looked at.
+    // Without the index, all instances are listed.
     assert_eq!(found().await, ["abcd", "abcd", "abcd"]);
     let _next = setup.process(i64::MAX);
     setup.pass(1).await;
@@ -254,29 +254,29 @@ async fn a_limit_by_name_holds_for_all_processes_and_outlives_one() {
     let by_name = BTreeMap::from([("add".to_owned(), 1)]);
     for workflows in &processes {
         let activities = Limit { by_name: by_name.clone(), ..Limit::default() };
-        workflows.limit(Limits { activities, ..Limits::default() });
+        workflows.set_limits(Limits { activities, ..Limits::default() });
     }
-    setup.book.takes.store(100, Ordering::SeqCst);
+    setup.log.duration_ms.store(100, Ordering::SeqCst);
     setup.pass(10).await;
     let ids: Vec<String> = (0..8).map(|number| format!("w{number}")).collect();
     for (number, id) in ids.iter().enumerate() {
         processes[number % 2].start(start(id, "parallel", "1")).await.unwrap();
     }
     setup.pass(1).await;
-    // What it holds is free again soon.
+    // The permits of the closed process are freed soon.
     processes[0].close();
     for id in &ids {
         assert_eq!(end(&processes[1], id).await.1.as_deref(), Some("6"));
     }
-    assert_eq!(setup.book.most.load(Ordering::SeqCst), 1);
+    assert_eq!(setup.log.peak.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn history_tells_each_turn_and_limits_hold_back_work() {
+async fn history_records_each_turn_under_a_concurrency_limit() {
     let setup = Setup::new();
     let workflows = setup.process(i64::MAX);
     let one = Limit { per_process: Some(1), ..Limit::default() };
-    workflows.limit(Limits { turns: one.clone(), activities: one });
+    workflows.set_limits(Limits { turns: one.clone(), activities: one });
     workflows.start(start("a", "sequence", "1")).await.unwrap();
     end(&workflows, "a").await;
     let events = workflows.history("a").await.unwrap();

@@ -1,4 +1,4 @@
-//! A worker as small as one can be: workflows as functions that say, from the history, what they want next.
+//! A minimal fake worker, whose workflows are functions from the history to the next actions.
 
 use crate::{TurnRequest, Work, Workflows};
 use bytes::Bytes;
@@ -18,21 +18,21 @@ use std::{
     time::Duration,
 };
 
-/// What activities did, by their execution ids: each once, however often it was run.
+/// The results of activities by execution id, each applied once however often it ran.
 #[derive(Default)]
-pub(super) struct Book {
+pub(super) struct ActivityLog {
     pub(super) applied: Mutex<BTreeMap<String, String>>,
     pub(super) runs: Mutex<usize>,
-    /// How many milliseconds one takes; how many are under way, and how many ever were.
-    pub(super) takes: AtomicU64,
-    under_way: AtomicUsize,
-    pub(super) most: AtomicUsize,
+    /// The duration of an activity in milliseconds, then the current and the peak number in flight.
+    pub(super) duration_ms: AtomicU64,
+    in_flight: AtomicUsize,
+    pub(super) peak: AtomicUsize,
 }
 
 /// A workflow's view of its history.
 pub(super) struct Replay {
     events: Vec<HistoryEvent>,
-    wanted: Vec<pb::WorkflowAction>,
+    actions: Vec<pb::WorkflowAction>,
     pub(super) input: String,
 }
 
@@ -42,17 +42,17 @@ impl Replay {
             Some(EventType::ExecutionStarted(begins)) => begins.input.clone(),
             _ => None,
         });
-        Self { events, wanted: Vec::new(), input: input.unwrap_or_default() }
+        Self { events, actions: Vec::new(), input: input.unwrap_or_default() }
     }
 
-    fn want(&mut self, id: i32, action: Action) {
+    fn schedule(&mut self, id: i32, action: Action) {
         let asked = |event: &HistoryEvent| {
             event.event_id == id
                 && !matches!(event.event_type, Some(EventType::ExecutionCompleted(_)))
         };
         if !self.events.iter().any(asked) {
             let workflow_action_type = Some(action);
-            self.wanted.push(pb::WorkflowAction { id, router: None, workflow_action_type });
+            self.actions.push(pb::WorkflowAction { id, router: None, workflow_action_type });
         }
     }
 
@@ -64,7 +64,7 @@ impl Replay {
     pub(super) fn activity(&mut self, id: i32, input: &str) -> Option<String> {
         let (name, input) = ("add".to_owned(), Some(input.to_owned()));
         let task = pb::ScheduleTaskAction { name, input, ..pb::ScheduleTaskAction::default() };
-        self.want(id, Action::ScheduleTask(task));
+        self.schedule(id, Action::ScheduleTask(task));
         self.found(|event| match event {
             EventType::TaskCompleted(done) if done.task_scheduled_id == id => done.result.clone(),
             _ => None,
@@ -76,7 +76,7 @@ impl Replay {
         let mut fire_at = began.unwrap_or_default();
         fire_at.seconds += after.as_secs() as i64;
         let timer = pb::CreateTimerAction { fire_at: Some(fire_at), ..Default::default() };
-        self.want(id, Action::CreateTimer(timer));
+        self.schedule(id, Action::CreateTimer(timer));
         self.found(|event| match event {
             EventType::TimerFired(fired) if fired.timer_id == id => Some(String::new()),
             _ => None,
@@ -86,7 +86,7 @@ impl Replay {
     pub(super) fn child(&mut self, id: i32, name: &str, input: &str) -> Option<String> {
         let (name, input) = (name.to_owned(), Some(input.to_owned()));
         let child = pb::CreateChildWorkflowAction { name, input, ..Default::default() };
-        self.want(id, Action::CreateChildWorkflow(child));
+        self.schedule(id, Action::CreateChildWorkflow(child));
         self.found(|event| match event {
             EventType::ChildWorkflowInstanceCompleted(done) if done.task_scheduled_id == id => {
                 done.result.clone()
@@ -110,7 +110,7 @@ fn add(text: &str, more: i64) -> String {
     (text.parse::<i64>().unwrap_or(-1_000) + more).to_string()
 }
 
-/// The output, or with `Err` the input of a new beginning; nothing while it waits.
+/// The workflow's output, or as `Err` the input for continue-as-new; `None` while it waits.
 fn run(name: &str, replay: &mut Replay) -> Option<Result<String, String>> {
     let input = replay.input.clone();
     match name {
@@ -148,30 +148,30 @@ fn run(name: &str, replay: &mut Replay) -> Option<Result<String, String>> {
     }
 }
 
-/// Runs turns and activities of `workflows` until they end.
-pub(super) fn worker(workflows: &Workflows, world: &Arc<dyn World>, book: &Arc<Book>) {
+/// Spawns a worker that runs the turns and activities of `workflows`.
+pub(super) fn worker(workflows: &Workflows, world: &Arc<dyn World>, log: &Arc<ActivityLog>) {
     let capabilities = [pb::WorkerCapability::StatefulHistory as i32];
-    let mut items = workflows.connect(&capabilities, crate::AT_ONCE);
-    let (workflows, book, clock) = (workflows.clone(), Arc::clone(book), Arc::clone(world));
+    let mut items = workflows.connect(&capabilities, crate::WORKER_CONCURRENCY);
+    let (workflows, log, clock) = (workflows.clone(), Arc::clone(log), Arc::clone(world));
     let working = async move {
         let mut known: HashMap<String, Vec<Bytes>> = HashMap::new();
         while let Some(item) = items.next().await {
             match item.work {
                 Some(Work::Turn(request)) => {
-                    let answer = turn(&mut known, request, item.completion_token);
-                    workflows.turn_done(answer);
+                    let response = turn(&mut known, request, item.completion_token);
+                    workflows.turn_done(response);
                 }
                 Some(Work::Activity(request)) => {
-                    *book.runs.lock().unwrap() += 1;
-                    let takes = Duration::from_millis(book.takes.load(Ordering::SeqCst));
-                    if !takes.is_zero() {
-                        let now = book.under_way.fetch_add(1, Ordering::SeqCst) + 1;
-                        book.most.fetch_max(now, Ordering::SeqCst);
-                        clock.sleep(takes).await;
-                        book.under_way.fetch_sub(1, Ordering::SeqCst);
+                    *log.runs.lock().unwrap() += 1;
+                    let duration_ms = Duration::from_millis(log.duration_ms.load(Ordering::SeqCst));
+                    if !duration_ms.is_zero() {
+                        let now = log.in_flight.fetch_add(1, Ordering::SeqCst) + 1;
+                        log.peak.fetch_max(now, Ordering::SeqCst);
+                        clock.sleep(duration_ms).await;
+                        log.in_flight.fetch_sub(1, Ordering::SeqCst);
                     }
                     let result = add(request.input.as_deref().unwrap_or_default(), 1);
-                    let mut applied = book.applied.lock().unwrap();
+                    let mut applied = log.applied.lock().unwrap();
                     let id = request.task_execution_id;
                     let result = applied.entry(id).or_insert(result).clone();
                     drop(applied);
@@ -219,13 +219,13 @@ fn turn(
         let workflow_action_type = Some(Action::CompleteWorkflow(done));
         pb::WorkflowAction { id: 1_000, router: None, workflow_action_type }
     };
-    replay.wanted.extend(ended.map(|ended| match ended {
+    replay.actions.extend(ended.map(|ended| match ended {
         Ok(output) => complete(OrchestrationStatus::Completed, output),
         Err(input) => complete(OrchestrationStatus::ContinuedAsNew, input),
     }));
     pb::WorkflowResponse {
         instance_id: request.instance_id,
-        actions: replay.wanted,
+        actions: replay.actions,
         completion_token,
         ..Default::default()
     }
