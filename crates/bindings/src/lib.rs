@@ -16,7 +16,7 @@ use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Metadata.
+/// Key-value metadata of a request, response or event.
 pub type Metadata = BTreeMap<String, String>;
 
 /// A request to an output binding.
@@ -35,26 +35,26 @@ pub struct Request {
 pub struct Response {
     /// The result, if there is one.
     pub data: Option<Bytes>,
-    /// Metadata.
+    /// The response metadata.
     pub metadata: Metadata,
 }
 
 /// Why an operation was not carried out, in a message without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BindingError {
-    /// The request cannot be carried out as it is.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The system certainly did nothing, and trying again may help.
+    /// The operation certainly had no effect, and a retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// The system refused, or whether it did it is not known.
+    /// The external system refused the operation, or its outcome is unknown.
     #[error("{0}")]
     Failed(String),
     /// The system refused, and returned metadata with the reason.
     #[error("{reason}")]
     Refused {
-        /// Why.
+        /// The reason for the refusal.
         reason: String,
         /// Response metadata for the app.
         metadata: Metadata,
@@ -63,10 +63,10 @@ pub enum BindingError {
 
 /// An output binding: an external system that the app calls.
 pub trait Output: Send + Sync + 'static {
-    /// The operations it has, such as `create`.
+    /// The supported operations, such as `create`.
     fn operations(&self) -> Vec<&'static str>;
 
-    /// Carries out an operation by `due`.
+    /// Performs an operation, with the deadline `due`.
     ///
     /// # Errors
     /// See [`BindingError`].
@@ -82,30 +82,30 @@ pub trait Output: Send + Sync + 'static {
 pub struct Event {
     /// The payload.
     pub data: Bytes,
-    /// Metadata.
+    /// The event's metadata.
     pub metadata: Metadata,
 }
 
-/// A topic, and what is published there.
+/// A topic to publish events to, and their content type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topic {
     /// The pub/sub component.
     pub pubsub: String,
-    /// The topic's name there.
+    /// The topic name.
     pub name: String,
     /// The content type of the payload.
     pub content_type: String,
 }
 
-/// Hands events to the app.
+/// Delivers events to the app.
 pub trait Handler: Send + Sync + 'static {
-    /// Has the app handle `event`. What it answers goes back to where the event came from, where that can use it.
+    /// Delivers `event` to the app. Returns the app's response, which the source of the event may use.
     ///
     /// # Errors
-    /// Why the app did not handle it: the event is to come again, as far as its source can repeat it.
+    /// Why the app did not handle the event. The source redelivers it, if it can.
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>>;
 
-    /// Publishes `event` as if the app had done it, instead of having the app handle it.
+    /// Publishes `event` on behalf of the app, instead of delivering it.
     ///
     /// # Errors
     /// Why it was not published.
@@ -144,7 +144,7 @@ impl std::fmt::Debug for Binding {
 }
 
 impl Request {
-    /// The entry `name` of the metadata.
+    /// The metadata value for `name`, ignoring case.
     #[must_use]
     pub fn entry(&self, name: &str) -> Option<&str> {
         let found = self.metadata.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));

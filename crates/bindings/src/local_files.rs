@@ -25,21 +25,21 @@ use std::{
     sync::Arc,
 };
 
-/// Folders that hold no files of apps.
+/// System folders that cannot be used as the root.
 const FORBIDDEN: [&str; 5] = ["/proc", "/sys", "/boot", "/run/secrets", "/var/run/secrets"];
-/// Largest file that is read.
+/// The maximum size of a file that is read.
 const FILE_BYTES_MAX: u64 = 100 * 1024 * 1024;
-/// Most files that are listed.
+/// The maximum number of files in a listing.
 const FILES_MAX: usize = 100_000;
-/// Most links on the way to one file.
+/// The maximum number of symbolic links in one path.
 const LINKS_MAX: u32 = 40;
-/// Folders are opened for what is in them, and never through a link.
+/// The flags for opening a folder, which never follow a symbolic link.
 const FOLDER: OFlag =
     OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
-/// Files neither, and a pipe is not waited for.
+/// The flags for opening a file, which never follow a symbolic link or block on a pipe.
 const ENTRY: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_CLOEXEC).union(OFlag::O_NONBLOCK);
 
-/// The folder.
+/// An output binding for the files in one folder.
 pub struct LocalFiles {
     root: Arc<Root>,
     world: Arc<dyn World>,
@@ -50,22 +50,22 @@ struct Root {
     folder: OwnedFd,
 }
 
-/// Something below the root: the folder it is in, its name there, and the whole way.
+/// A path below the root: its open parent folder, its file name, and its path relative to the root.
 struct ResolvedPath {
     folder: OwnedFd,
     name: OsString,
-    way: PathBuf,
+    relative: PathBuf,
 }
 
 impl LocalFiles {
-    /// The files in `path`, which is made if it is not there.
+    /// Opens the folder `path`, creating it if needed.
     ///
     /// # Errors
     /// Why the folder cannot be used.
     pub fn open(path: &Path, world: Arc<dyn World>) -> Result<Self, String> {
         let path = std::path::absolute(path).map_err(|error| error.to_string())?;
-        let there = path.ancestors().find_map(|part| Some((part, part.canonicalize().ok()?)));
-        let (part, real) = there.ok_or("no part of it can be opened")?;
+        let existing = path.ancestors().find_map(|part| Some((part, part.canonicalize().ok()?)));
+        let (part, real) = existing.ok_or("no part of it can be opened")?;
         let path = real.join(path.strip_prefix(part).unwrap_or(Path::new("")));
         if FORBIDDEN.iter().any(|forbidden| path.starts_with(forbidden)) {
             return Err(format!("{} is a folder of the system", path.display()));
@@ -87,7 +87,7 @@ impl LocalFiles {
             _ => return Err(BindingError::Invalid("the metadata has no fileName".to_owned())),
         };
         let root = Arc::clone(&self.root);
-        // Disks may be slow, and some are elsewhere.
+        // File I/O may block for long, especially on network disks.
         let working = tokio::task::spawn_blocking(move || root.work(&name, &request));
         working.await.unwrap_or_else(|error| Err(BindingError::Failed(error.to_string())))
     }
@@ -123,12 +123,12 @@ impl Root {
     }
 
     fn create(&self, name: &str, data: &Bytes) -> io::Result<Bytes> {
-        let place = self.locate(name, true)?;
+        let resolved = self.locate(name, true)?;
         let flags = ENTRY | OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_TRUNC;
-        let mut file = place.open(flags)?;
+        let mut file = resolved.open(flags)?;
         file.write_all(&content(data))?;
-        let way = place.way.to_string_lossy();
-        Ok(serde_json::json!({ "fileName": way }).to_string().into())
+        let relative = resolved.relative.to_string_lossy();
+        Ok(serde_json::json!({ "fileName": relative }).to_string().into())
     }
 
     fn read(&self, name: &str) -> io::Result<Bytes> {
@@ -143,20 +143,20 @@ impl Root {
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
-        let place = self.locate(name, false)?;
-        let remove = |how| unlinkat(&place.folder, place.name.as_os_str(), how);
+        let resolved = self.locate(name, false)?;
+        let remove = |how| unlinkat(&resolved.folder, resolved.name.as_os_str(), how);
         match remove(UnlinkatFlags::NoRemoveDir) {
-            // An empty folder goes too.
+            // An empty folder can be deleted too.
             Err(Errno::EISDIR | Errno::EPERM) => Ok(remove(UnlinkatFlags::RemoveDir)?),
             done => Ok(done?),
         }
     }
 
-    /// Every file below a folder, by its path on this machine.
+    /// The absolute paths of all files below a folder, as a JSON array.
     fn list(&self, name: &str) -> io::Result<Bytes> {
         let (mut files, mut folders) = (Vec::new(), vec![PathBuf::from(name)]);
         while let Some(folder) = folders.pop() {
-            let ResolvedPath { folder: parent, name, way } =
+            let ResolvedPath { folder: parent, name, relative } =
                 self.locate(&folder.to_string_lossy(), false)?;
             let opened = openat(&parent, name.as_os_str(), FOLDER, Mode::empty())?;
             for entry in Dir::from_fd(opened)?.iter() {
@@ -170,9 +170,9 @@ impl Root {
                     return Err(io::Error::other(limit));
                 }
                 if entry.file_type() == Some(Type::Directory) {
-                    folders.push(way.join(name));
+                    folders.push(relative.join(name));
                 } else {
-                    files.push(self.path.join(&way).join(name).to_string_lossy().into_owned());
+                    files.push(self.path.join(&relative).join(name).to_string_lossy().into_owned());
                 }
             }
         }
@@ -180,18 +180,18 @@ impl Root {
         Ok(serde_json::to_vec(&files)?.into())
     }
 
-    /// Follows `name` from the root; with `make`, folders on the way that are not there are made.
+    /// Resolves `name` from the root. With `make`, missing parent folders are created.
     fn locate(&self, name: &str, make: bool) -> io::Result<ResolvedPath> {
         let mut left: VecDeque<OsString> = parts(Path::new(name)).collect();
-        let (mut open, mut way, mut links) = (Vec::<OwnedFd>::new(), PathBuf::new(), 0);
+        let (mut open, mut relative, mut links) = (Vec::<OwnedFd>::new(), PathBuf::new(), 0);
         while let Some(part) = left.pop_front() {
             if part == ".." {
                 open.pop();
-                way.pop();
+                relative.pop();
                 continue;
             }
-            let here = open.last().unwrap_or(&self.folder);
-            match readlinkat(here, part.as_os_str()) {
+            let current = open.last().unwrap_or(&self.folder);
+            match readlinkat(current, part.as_os_str()) {
                 Ok(target) => {
                     links += 1;
                     if links > LINKS_MAX {
@@ -200,7 +200,7 @@ impl Root {
                     let target = Path::new(&target);
                     if target.is_absolute() {
                         open.clear();
-                        way.clear();
+                        relative.clear();
                     }
                     parts(target).collect::<Vec<_>>().into_iter().rev().for_each(|part| {
                         left.push_front(part);
@@ -210,26 +210,27 @@ impl Root {
                 Err(Errno::EINVAL | Errno::ENOENT) => {}
                 Err(error) => return Err(error.into()),
             }
-            way.push(&part);
+            relative.push(&part);
             if left.is_empty() {
-                return Ok(ResolvedPath { folder: here.try_clone()?, name: part, way });
+                return Ok(ResolvedPath { folder: current.try_clone()?, name: part, relative });
             }
             if make
-                && let Err(error) = mkdirat(here, part.as_os_str(), Mode::from_bits_truncate(0o777))
+                && let Err(error) =
+                    mkdirat(current, part.as_os_str(), Mode::from_bits_truncate(0o777))
                 && error != Errno::EEXIST
             {
                 return Err(error.into());
             }
-            let next = openat(here, part.as_os_str(), FOLDER, Mode::empty())?;
+            let next = openat(current, part.as_os_str(), FOLDER, Mode::empty())?;
             open.push(next);
         }
         let folder = open.pop().map_or_else(|| self.folder.try_clone(), Ok)?;
-        Ok(ResolvedPath { folder, name: ".".into(), way })
+        Ok(ResolvedPath { folder, name: ".".into(), relative })
     }
 }
 
 impl ResolvedPath {
-    /// Opens the file, which is neither a folder nor a device.
+    /// Opens the file. Fails unless it is a regular file.
     fn open(&self, flags: OFlag) -> io::Result<File> {
         let mode = Mode::from_bits_truncate(0o666);
         let file = File::from(openat(&self.folder, self.name.as_os_str(), flags, mode)?);
@@ -237,7 +238,7 @@ impl ResolvedPath {
     }
 }
 
-/// The parts of a path that mean something.
+/// The components of a path, without the root and `.`.
 fn parts(path: &Path) -> impl Iterator<Item = OsString> {
     path.components().filter_map(|part| match part {
         Component::Normal(name) => Some(name.to_owned()),
@@ -246,7 +247,7 @@ fn parts(path: &Path) -> impl Iterator<Item = OsString> {
     })
 }
 
-/// What a file gets: of a JSON string the text, and of base64 what it stands for, so that JSON can carry any bytes.
+/// The bytes to write: a JSON string is unquoted, and base64 is decoded, so that JSON can carry any bytes.
 fn content(data: &Bytes) -> Bytes {
     let text = serde_json::from_slice::<String>(data).map(Bytes::from);
     let data = text.unwrap_or_else(|_| data.clone());
@@ -285,8 +286,13 @@ mod tests {
             self.1.path()
         }
 
-        async fn call(&self, what: &str, name: &str, data: &str) -> Result<String, BindingError> {
-            let mut request = Request { operation: what.into(), ..Request::default() };
+        async fn call(
+            &self,
+            operation: &str,
+            name: &str,
+            data: &str,
+        ) -> Result<String, BindingError> {
+            let mut request = Request { operation: operation.into(), ..Request::default() };
             request.data = data.to_owned().into();
             if !name.is_empty() {
                 request.metadata.insert("fileName".into(), name.into());
@@ -297,26 +303,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_come_and_go() {
+    async fn files_are_created_read_listed_and_deleted() {
         let files = Files::new();
-        let made = files.call("create", "a/b.txt", "\"hello, you\"").await.unwrap();
-        assert_eq!(made, r#"{"fileName":"a/b.txt"}"#);
+        let created = files.call("create", "a/b.txt", "\"hello, you\"").await.unwrap();
+        assert_eq!(created, r#"{"fileName":"a/b.txt"}"#);
         assert_eq!(files.call("get", "a/b.txt", "").await.unwrap(), "hello, you");
         files.call("create", "c", "\"aGVsbG8=\"").await.unwrap();
         assert_eq!(files.call("get", "c", "").await.unwrap(), "hello");
-        let made: serde_json::Value =
+        let created: serde_json::Value =
             serde_json::from_str(&files.call("create", "", "{}").await.unwrap()).unwrap();
-        let made = made["fileName"].as_str().unwrap().to_owned();
-        assert_eq!(files.call("get", &made, "").await.unwrap(), "{}");
-        files.call("delete", &made, "").await.unwrap();
+        let created = created["fileName"].as_str().unwrap().to_owned();
+        assert_eq!(files.call("get", &created, "").await.unwrap(), "{}");
+        files.call("delete", &created, "").await.unwrap();
         let list = files.call("list", "", "").await.unwrap();
         let list: Vec<String> = serde_json::from_str(&list).unwrap();
         let path = |name: &str| files.root().path.join(name).display().to_string();
         assert_eq!(list, [path("a/b.txt"), path("c")]);
-        for (what, name) in
+        for (operation, name) in
             [("get", "none"), ("get", "a"), ("delete", ""), ("get", ""), ("list", "c")]
         {
-            assert!(files.call(what, name, "").await.is_err(), "{what} {name}");
+            assert!(files.call(operation, name, "").await.is_err(), "{operation} {name}");
         }
     }
 

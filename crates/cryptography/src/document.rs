@@ -7,13 +7,13 @@
 //!   segment 0, segment 1, ...                             64 KiB each, the last one may be shorter, and a tag of 16 bytes
 //! ```
 //!
-//! | key | made from the document's own key by HKDF-SHA-256 with |
+//! | key | derived from the data key by HKDF-SHA-256 with |
 //! |---|---|
-//! | of the head | info `header` |
+//! | of the header | info `header` |
 //! | of the segments | info `payload`, salt `np` |
 //!
-//! The nonce of a segment is `np`, its number in 4 bytes, and 1 for the last one, else 0. So segments cannot change places, and a
-//! document that is cut off between two of them does not end in its last one. One that is cut off after the head reads as
+//! The nonce of a segment is `np`, its number in 4 bytes, and 1 for the last segment, else 0. So reordering is
+//! detected, and so is truncation between two segments. A document that is truncated right after the header reads as
 //! empty: the format has no other way to write an empty document.
 
 use crate::{CryptoError, Key, Wrapping};
@@ -27,9 +27,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Plain bytes of a segment, and most bytes of a head.
+/// The plaintext size of a segment, and the maximum size of a header.
 const SEGMENT_BYTES: usize = 64 * 1024;
-/// What encryption adds to each.
+/// The size of the authentication tag of each segment.
 const TAG_BYTES: usize = 16;
 /// The random part of every nonce.
 const PREFIX_BYTES: usize = 7;
@@ -57,7 +57,7 @@ impl Cipher {
     }
 }
 
-/// The second line of a head. Names and numbers are the format's.
+/// The second line of a header. The format defines the names and numbers.
 #[derive(Deserialize, Serialize)]
 struct Manifest {
     #[serde(default, rename = "k", skip_serializing_if = "String::is_empty")]
@@ -72,11 +72,11 @@ struct Manifest {
     prefix: String,
 }
 
-/// Begins a document in the format `name`, whose own key is wrapped by `key`. `key_name` is what it says of the key that
-/// decrypts it; empty for nothing. Returns the head, and what encrypts the rest.
+/// Starts a document in the format `name`, whose data key is wrapped by `key`. `key_name` is recorded as the name of
+/// the decryption key, unless it is empty. Returns the header, and the encryptor for the content.
 ///
 /// # Errors
-/// When the key cannot wrap another.
+/// When `key` cannot wrap the data key.
 pub fn seal(
     name: &str,
     key: &Key,
@@ -84,12 +84,14 @@ pub fn seal(
     cipher: Cipher,
     key_name: &str,
 ) -> Result<(Bytes, Segments), CryptoError> {
-    let (mut own, mut prefix) = ([0; KEY_BYTES], [0; PREFIX_BYTES]);
-    rand::fill(&mut own).and_then(|()| rand::fill(&mut prefix)).map_err(|_| CryptoError::Cipher)?;
+    let (mut data_key, mut prefix) = ([0; KEY_BYTES], [0; PREFIX_BYTES]);
+    rand::fill(&mut data_key)
+        .and_then(|()| rand::fill(&mut prefix))
+        .map_err(|_| CryptoError::Cipher)?;
     let manifest = Manifest {
         key: key_name.to_owned(),
         wrapping: wrapping.number(),
-        wrapped_key: STANDARD.encode(key.wrap(wrapping, &own)?),
+        wrapped_key: STANDARD.encode(key.wrap(wrapping, &data_key)?),
         cipher: match cipher {
             Cipher::AesGcm => 1,
             Cipher::ChaCha20Poly1305 => 2,
@@ -98,34 +100,35 @@ pub fn seal(
     };
     let manifest = serde_json::to_string(&manifest).map_err(|_| CryptoError::Cipher)?;
     let mut head = format!("{name}\n{manifest}\n");
-    let signature = hmac::sign(&head_key(&own)?, head.as_bytes());
+    let signature = hmac::sign(&head_key(&data_key)?, head.as_bytes());
     head.push_str(&STANDARD.encode(signature));
     head.push('\n');
     if head.len() > SEGMENT_BYTES {
         return Err(CryptoError::Head("the key's name is too long"));
     }
-    Ok((head.into(), Segments::new(&own, prefix, cipher, false)?))
+    Ok((head.into(), Segments::new(&data_key, prefix, cipher, false)?))
 }
 
-/// The head of an encrypted document, not yet known to be authentic.
+/// The header of an encrypted document, not yet authenticated.
 pub struct Head {
-    /// The key that decrypts it; empty where the document does not say.
+    /// The name of the decryption key; empty if the document has none.
     pub key_name: String,
-    /// How that key wraps the document's own.
+    /// The algorithm that wraps the data key.
     pub wrapping: Wrapping,
     wrapped_key: Vec<u8>,
     cipher: Cipher,
     prefix: [u8; PREFIX_BYTES],
-    /// What is signed.
+    /// The bytes that the signature covers.
     signed: Bytes,
     signature: Vec<u8>,
 }
 
 impl Head {
-    /// Takes the head of a document in the format `name` off the beginning of `content`; `None` while some of it is missing.
+    /// Removes the header of a document in the format `name` from the start of `content`. Returns `None` while it is
+    /// incomplete.
     ///
     /// # Errors
-    /// [`CryptoError::Head`] for anything else.
+    /// [`CryptoError::Head`] if the header is invalid.
     pub fn take(name: &str, content: &mut BytesMut) -> Result<Option<Self>, CryptoError> {
         let start = &content[..content.len().min(name.len())];
         if !name.as_bytes().starts_with(start) {
@@ -161,17 +164,18 @@ impl Head {
         }))
     }
 
-    /// Checks the head with the key that decrypts it. A key that is not there gives the same error as a wrong one, so
-    /// that the sender of a document does not learn which keys there are.
+    /// Verifies the header with the decryption key, and returns the decryptor. A missing key gives the same error as a
+    /// wrong one, so that the sender of a document does not learn which keys exist.
     ///
     /// # Errors
     /// [`CryptoError::Signature`].
     pub fn open(self, key: Option<&Key>) -> Result<Segments, CryptoError> {
-        let own = key.and_then(|key| key.unwrap(self.wrapping, &self.wrapped_key).ok());
-        let own = own.and_then(|own| own.try_into().ok()).unwrap_or([0; KEY_BYTES]);
-        hmac::verify(&head_key(&own)?, &self.signed, &self.signature)
+        let data_key = key.and_then(|key| key.unwrap(self.wrapping, &self.wrapped_key).ok());
+        let data_key =
+            data_key.and_then(|data_key| data_key.try_into().ok()).unwrap_or([0; KEY_BYTES]);
+        hmac::verify(&head_key(&data_key)?, &self.signed, &self.signature)
             .map_err(|_| CryptoError::Signature)?;
-        Segments::new(&own, self.prefix, self.cipher, true)
+        Segments::new(&data_key, self.prefix, self.cipher, true)
     }
 }
 
@@ -181,19 +185,19 @@ impl fmt::Debug for Head {
     }
 }
 
-/// Encrypts or decrypts what comes after the head, segment by segment.
+/// Encrypts or decrypts the content after the header, segment by segment.
 pub struct Segments {
     key: LessSafeKey,
     prefix: [u8; PREFIX_BYTES],
     number: u32,
     /// Input that is not yet encrypted or decrypted.
-    held: BytesMut,
+    buffer: BytesMut,
     decrypts: bool,
 }
 
 impl Segments {
     fn new(
-        own: &[u8; KEY_BYTES],
+        data_key: &[u8; KEY_BYTES],
         prefix: [u8; PREFIX_BYTES],
         cipher: Cipher,
         decrypts: bool,
@@ -202,37 +206,38 @@ impl Segments {
             Cipher::AesGcm => &AES_256_GCM,
             Cipher::ChaCha20Poly1305 => &CHACHA20_POLY1305,
         };
-        let key = UnboundKey::new(algorithm, &derived(own, &prefix, b"payload")?);
+        let key = UnboundKey::new(algorithm, &derived(data_key, &prefix, b"payload")?);
         let key = LessSafeKey::new(key.map_err(|_| CryptoError::Cipher)?);
-        Ok(Self { key, prefix, number: 0, held: BytesMut::new(), decrypts })
+        Ok(Self { key, prefix, number: 0, buffer: BytesMut::new(), decrypts })
     }
 
-    /// Takes in the next piece, of any length.
+    /// Appends input of any length.
     pub fn push(&mut self, piece: &[u8]) {
-        self.held.extend_from_slice(piece);
+        self.buffer.extend_from_slice(piece);
     }
 
-    /// The next segment, encrypted or decrypted; `None` until there is more input. What may be the last one is kept for
-    /// [`Segments::finish`].
+    /// The next segment, encrypted or decrypted; `None` until there is more input. A segment that may be the last is
+    /// kept for [`Segments::finish`].
     ///
     /// # Errors
-    /// [`CryptoError::Segment`] for one that is not authentic.
+    /// [`CryptoError::Segment`] if the segment is not authentic.
     pub fn next_segment(&mut self) -> Result<Option<Bytes>, CryptoError> {
         let length = SEGMENT_BYTES + if self.decrypts { TAG_BYTES } else { 0 };
-        if self.held.len() <= length {
+        if self.buffer.len() <= length {
             return Ok(None);
         }
-        let turned = self.transform(length, false)?;
+        let segment = self.transform(length, false)?;
         self.number = self.number.checked_add(1).ok_or(CryptoError::TooLarge)?;
-        Ok(Some(turned))
+        Ok(Some(segment))
     }
 
-    /// The last segment, once all pieces are in and [`Segments::next_segment`] has no more; `None` for an empty document.
+    /// The last segment, once all input is pushed and [`Segments::next_segment`] returns `None`; `None` for an empty
+    /// document.
     ///
     /// # Errors
-    /// The same.
+    /// [`CryptoError::Segment`] if the segment is not authentic.
     pub fn finish(mut self) -> Result<Option<Bytes>, CryptoError> {
-        match self.held.len() {
+        match self.buffer.len() {
             0 => Ok(None),
             length => self.transform(length, true).map(Some),
         }
@@ -245,8 +250,8 @@ impl Segments {
         nonce[11] = u8::from(is_last);
         let nonce = Nonce::assume_unique_for_key(nonce);
         let mut segment = BytesMut::with_capacity(length + TAG_BYTES);
-        segment.extend_from_slice(&self.held[..length]);
-        self.held.advance(length);
+        segment.extend_from_slice(&self.buffer[..length]);
+        self.buffer.advance(length);
         if self.decrypts {
             let opened = self.key.open_in_place(nonce, Aad::empty(), &mut segment);
             let length = opened.map_err(|_| CryptoError::Segment(self.number))?.len();
@@ -265,12 +270,12 @@ impl fmt::Debug for Segments {
     }
 }
 
-fn derived(own: &[u8], salt: &[u8], info: &[u8]) -> Result<[u8; KEY_BYTES], CryptoError> {
-    let (mut key, made) = ([0; KEY_BYTES], Salt::new(HKDF_SHA256, salt).extract(own));
-    let filled = made.expand(&[info], HKDF_SHA256).and_then(|derived| derived.fill(&mut key));
+fn derived(data_key: &[u8], salt: &[u8], info: &[u8]) -> Result<[u8; KEY_BYTES], CryptoError> {
+    let (mut key, extracted) = ([0; KEY_BYTES], Salt::new(HKDF_SHA256, salt).extract(data_key));
+    let filled = extracted.expand(&[info], HKDF_SHA256).and_then(|derived| derived.fill(&mut key));
     filled.map(|()| key).map_err(|_| CryptoError::Cipher)
 }
 
-fn head_key(own: &[u8; KEY_BYTES]) -> Result<hmac::Key, CryptoError> {
-    Ok(hmac::Key::new(hmac::HMAC_SHA256, &derived(own, &[], b"header")?))
+fn head_key(data_key: &[u8; KEY_BYTES]) -> Result<hmac::Key, CryptoError> {
+    Ok(hmac::Key::new(hmac::HMAC_SHA256, &derived(data_key, &[], b"header")?))
 }

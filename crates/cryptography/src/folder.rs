@@ -8,10 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Longer files hold no key.
+/// The maximum number of bytes that are read from a key file.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// The folder. Files are read when they are asked for, so a key can be replaced at any time.
+/// A folder of key files. A file is read on each use, so a key can be replaced at any time.
 #[derive(Clone, Debug)]
 pub struct KeyFolder(PathBuf);
 
@@ -19,7 +19,7 @@ impl KeyFolder {
     /// The keys in `path`.
     ///
     /// # Errors
-    /// Why that is no folder that can be read.
+    /// Why `path` is not a readable folder.
     pub fn open(path: &Path) -> Result<Self, String> {
         let opened = path.read_dir().map(|_| Self(path.to_owned()));
         opened.map_err(|error| format!("{}: {error}", path.display()))
@@ -34,7 +34,7 @@ impl Keys for KeyFolder {
             if name.contains("..") {
                 return Err(missing("cannot be one: its name has .. in it"));
             }
-            // A name is never a path from the top of the disk.
+            // A name is never treated as an absolute path.
             let path = folder.join(name.trim_start_matches('/'));
             let mut content = Vec::new();
             let file = File::open(&path).and_then(|file| {

@@ -15,7 +15,7 @@ use base64::{
 use serde::Deserialize;
 use std::fmt;
 
-/// How a key wraps the key of a document.
+/// The algorithm that wraps the data key of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wrapping {
     /// AES Key Wrap with 256 bits.
@@ -39,7 +39,7 @@ impl Wrapping {
         }
     }
 
-    /// Its number in a document's head.
+    /// The algorithm's number in a document's header.
     pub(crate) fn number(self) -> u8 {
         match self {
             Self::Aes => 1,
@@ -59,12 +59,12 @@ impl Wrapping {
     }
 }
 
-/// A key.
+/// A key-encryption key.
 pub struct Key {
     material: Material,
-    /// The one algorithm it is for, where it says so.
+    /// The only algorithm that the key may be used with, if restricted.
     algorithm: Option<String>,
-    /// What it may be used for, where it says so.
+    /// The operations that the key may be used for, if restricted.
     uses: Option<Vec<String>>,
 }
 
@@ -74,7 +74,7 @@ enum Material {
     Private(Box<(OaepPrivateDecryptingKey, OaepPublicEncryptingKey)>),
 }
 
-/// A key as JSON writes it (RFC 7517).
+/// A JSON Web Key (RFC 7517).
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Jwk {
@@ -96,10 +96,10 @@ pub(crate) struct Jwk {
 }
 
 impl Key {
-    /// Reads a key from a file called `name`, whose ending may tell the form; else its beginning does.
+    /// Parses a key from a file called `name`. The format is detected from the extension, or else from the content.
     ///
     /// # Errors
-    /// [`CryptoError::Key`] for what is no key, or none that can wrap.
+    /// [`CryptoError::Key`] if the content is not a key that can wrap other keys.
     pub fn parse(name: &str, content: &[u8]) -> Result<Self, CryptoError> {
         let name = name.to_ascii_lowercase();
         let is_json = content.starts_with(b"{") && ![16, 24, 32].contains(&content.len());
@@ -180,16 +180,16 @@ impl Key {
         Self { material, algorithm: None, uses: None }
     }
 
-    pub(crate) fn wrap(&self, wrapping: Wrapping, own: &[u8]) -> Result<Vec<u8>, CryptoError> {
+    pub(crate) fn wrap(&self, wrapping: Wrapping, data_key: &[u8]) -> Result<Vec<u8>, CryptoError> {
         self.check(wrapping, "wrapKey")?;
         match (wrapping, &self.material) {
             (Wrapping::Aes, Material::Secret(secret)) => {
-                let mut wrapped = vec![0; own.len() + 8];
-                aes(secret)?.wrap(own, &mut wrapped).map_err(|_| CryptoError::Cipher)?;
+                let mut wrapped = vec![0; data_key.len() + 8];
+                aes(secret)?.wrap(data_key, &mut wrapped).map_err(|_| CryptoError::Cipher)?;
                 Ok(wrapped)
             }
-            (Wrapping::Rsa, Material::Public(key)) => encrypt(key, own),
-            (Wrapping::Rsa, Material::Private(both)) => encrypt(&both.1, own),
+            (Wrapping::Rsa, Material::Public(key)) => encrypt(key, data_key),
+            (Wrapping::Rsa, Material::Private(pair)) => encrypt(&pair.1, data_key),
             _ => Err(mismatch(wrapping)),
         }
     }
@@ -202,14 +202,15 @@ impl Key {
         self.check(wrapping, "unwrapKey")?;
         match (wrapping, &self.material) {
             (Wrapping::Aes, Material::Secret(secret)) => {
-                let mut own = vec![0; wrapped.len()];
-                let own = aes(secret)?.unwrap(wrapped, &mut own);
-                own.map(|own| own.to_vec()).map_err(|_| CryptoError::Cipher)
+                let mut data_key = vec![0; wrapped.len()];
+                let data_key = aes(secret)?.unwrap(wrapped, &mut data_key);
+                data_key.map(|data_key| data_key.to_vec()).map_err(|_| CryptoError::Cipher)
             }
-            (Wrapping::Rsa, Material::Private(both)) => {
-                let mut own = vec![0; both.0.min_output_size()];
-                let own = both.0.decrypt(&OAEP_SHA256_MGF1SHA256, wrapped, &mut own, None);
-                own.map(|own| own.to_vec()).map_err(|_| CryptoError::Cipher)
+            (Wrapping::Rsa, Material::Private(pair)) => {
+                let mut data_key = vec![0; pair.0.min_output_size()];
+                let data_key =
+                    pair.0.decrypt(&OAEP_SHA256_MGF1SHA256, wrapped, &mut data_key, None);
+                data_key.map(|data_key| data_key.to_vec()).map_err(|_| CryptoError::Cipher)
             }
             _ => Err(mismatch(wrapping)),
         }
@@ -246,9 +247,9 @@ fn aes(secret: &[u8]) -> Result<AesKek, CryptoError> {
     })
 }
 
-fn encrypt(key: &OaepPublicEncryptingKey, own: &[u8]) -> Result<Vec<u8>, CryptoError> {
+fn encrypt(key: &OaepPublicEncryptingKey, data_key: &[u8]) -> Result<Vec<u8>, CryptoError> {
     let mut wrapped = vec![0; key.ciphertext_size()];
-    let done = key.encrypt(&OAEP_SHA256_MGF1SHA256, own, &mut wrapped, None);
+    let done = key.encrypt(&OAEP_SHA256_MGF1SHA256, data_key, &mut wrapped, None);
     done.map(|wrapped| wrapped.to_vec()).map_err(|_| CryptoError::Cipher)
 }
 

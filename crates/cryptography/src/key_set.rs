@@ -7,18 +7,18 @@ use serde::Deserialize;
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
-/// How soon a document is asked for again when a key is missing in it, or it could not be had.
-const AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// How soon the key set is fetched again after a failure, or when it lacks the requested key.
+const REFETCH_AFTER: Duration = Duration::from_secs(5);
 
-/// Gets the document; the error says why not.
+/// Fetches the JWKS document, or returns an error message.
 pub type Fetch = Arc<dyn Fn() -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
 
-/// The set.
+/// A cached JSON Web Key Set.
 pub struct KeySet {
     fetch: Fetch,
     fresh_for: Duration,
     world: Arc<dyn World>,
-    known: Mutex<Option<CachedSet>>,
+    cache: Mutex<Option<CachedSet>>,
 }
 
 struct CachedSet {
@@ -37,42 +37,41 @@ impl KeySet {
     /// The key set that `fetch` returns, cached for `fresh_for`.
     #[must_use]
     pub fn new(fetch: Fetch, fresh_for: Duration, world: Arc<dyn World>) -> Self {
-        Self { fetch, fresh_for, world, known: Mutex::default() }
+        Self { fetch, fresh_for, world, cache: Mutex::default() }
     }
 
-    /// Whether `document` is a key set.
+    /// Checks that `document` is a JSON Web Key Set.
     ///
     /// # Errors
-    /// Why not.
+    /// Why the document cannot be parsed.
     pub fn check(document: &[u8]) -> Result<(), String> {
         read(document).map(drop)
     }
 
     async fn key(&self, name: &str) -> Result<Key, CryptoError> {
-        let mut known = self.known.lock().await;
-        let named = |known: &CachedSet| known.keys.iter().find(|key| key.kid == name).cloned();
+        let mut cache = self.cache.lock().await;
+        let named = |cache: &CachedSet| cache.keys.iter().find(|key| key.kid == name).cloned();
         let now = self.world.mono();
-        let is_due = known.as_ref().is_none_or(|known| {
-            let is_complete = known.failure.is_none() && named(known).is_some();
-            let good_for =
-                if is_complete { self.fresh_for } else { self.fresh_for.min(AGAIN_AFTER) };
-            now.since(known.since) >= good_for
+        let is_due = cache.as_ref().is_none_or(|cache| {
+            let is_complete = cache.failure.is_none() && named(cache).is_some();
+            let ttl = if is_complete { self.fresh_for } else { self.fresh_for.min(REFETCH_AFTER) };
+            now.since(cache.since) >= ttl
         });
         if is_due {
             let read = (self.fetch)().await.and_then(|document| read(&document));
-            let before = known.take().map(|known| known.keys).unwrap_or_default();
+            let before = cache.take().map(|cache| cache.keys).unwrap_or_default();
             let (keys, failure) = match read {
                 Ok(keys) => (keys, None),
-                // The keys that were there are better than none.
+                // Stale keys are better than none.
                 Err(reason) => (before, Some(reason)),
             };
             if let Some(reason) = &failure {
                 tracing::warn!(reason, "a set of keys cannot be read");
             }
-            *known = Some(CachedSet { keys, since: now, failure });
+            *cache = Some(CachedSet { keys, since: now, failure });
         }
-        let failure = known.as_ref().and_then(|known| known.failure.clone());
-        match known.as_ref().and_then(named) {
+        let failure = cache.as_ref().and_then(|cache| cache.failure.clone());
+        match cache.as_ref().and_then(named) {
             Some(key) => Key::from_jwk(&key),
             None => Err(CryptoError::Key(match failure {
                 Some(reason) => format!("the set of keys cannot be read: {reason}"),

@@ -4,12 +4,12 @@
 //! encrypts it in authenticated segments of 64 KiB, so that documents of any size need little memory.
 //!
 //! ```text
-//!   Keys --> Key --wraps--> the document's key --> head, and Segments
+//!   Keys --> Key --wraps--> the data key --> header, and Segments
 //! ```
 //!
-//! The invariant: nothing of a segment is handed out before all of it was found authentic and in its place.
+//! The invariant: no byte of a segment is returned before the whole segment and its position are authenticated.
 //!
-//! What it is not: a cipher. All algorithms are those of `aws-lc-rs`.
+//! This crate implements no cipher: all algorithms are those of `aws-lc-rs`.
 #![forbid(unsafe_code)]
 
 mod document;
@@ -32,20 +32,20 @@ pub trait Keys: Send + Sync + 'static {
     /// The key called `name`.
     ///
     /// # Errors
-    /// [`CryptoError::Key`] when it is not there or cannot be read.
+    /// [`CryptoError::Key`] when the key does not exist or cannot be read.
     fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Key, CryptoError>>;
 }
 
-/// Why something was not encrypted or decrypted, in a message without secrets.
+/// Why encryption or decryption failed, in a message without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CryptoError {
-    /// The key is not there, or cannot do what is asked.
+    /// The key does not exist, or does not support the operation.
     #[error("{0}")]
     Key(String),
-    /// What is to be decrypted is no document of this kind.
+    /// The input does not start with a valid header.
     #[error("invalid header: {0}")]
     Head(&'static str),
-    /// The head was made with another key, or was changed.
+    /// The header was made with another key, or was changed.
     #[error(
         "failed to validate the document's signature: it was encrypted with another key, or changed since"
     )]
@@ -56,7 +56,7 @@ pub enum CryptoError {
     /// There are more segments than the format can number.
     #[error("the document is too large")]
     TooLarge,
-    /// The cipher gave up, which has no known cause.
+    /// The cryptography library failed without giving a cause.
     #[error("the cipher failed")]
     Cipher,
 }

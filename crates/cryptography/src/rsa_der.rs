@@ -5,7 +5,7 @@
 const RSA: &[u8] =
     &[0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];
 
-/// A sequence of whole numbers, as PKCS #1 writes keys; each is big-endian.
+/// A DER sequence of big-endian unsigned integers, the form of keys in PKCS #1.
 pub(crate) fn numbers<'a>(numbers: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let integers = numbers.into_iter().map(|number| {
         let zeros = number.iter().take_while(|byte| **byte == 0).count();
@@ -18,12 +18,12 @@ pub(crate) fn numbers<'a>(numbers: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8
     element(0x30, &[&integers.collect::<Vec<_>>().concat()])
 }
 
-/// A private key of PKCS #1 as one of PKCS #8.
+/// Converts a private key from PKCS #1 to PKCS #8.
 pub(crate) fn private(pkcs1: &[u8]) -> Vec<u8> {
     element(0x30, &[&element(0x02, &[&[0]]), RSA, &element(0x04, &[pkcs1])])
 }
 
-/// A public key of PKCS #1 as one of X.509.
+/// Converts a public key from PKCS #1 to X.509.
 pub(crate) fn public(pkcs1: &[u8]) -> Vec<u8> {
     element(0x30, &[RSA, &element(0x03, &[&[0], pkcs1])])
 }

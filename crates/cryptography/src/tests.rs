@@ -1,5 +1,5 @@
-//! Documents that the reference made are read, those made here are what they should be, and none that was changed or cut off
-//! gives anything but whole authentic segments. How the files in `tests/documents/` were made stands in `make.go` there.
+//! Documents from the reference implementation decrypt, our own round-trip, and a changed or truncated document yields
+//! only whole authentic segments. `make.go` in `tests/documents/` generated the files there.
 
 use crate::{Cipher, CryptoError, Fetch, Head, Key, KeyFolder, KeySet, Keys, Wrapping, seal};
 use bytes::{Bytes, BytesMut};
@@ -34,7 +34,7 @@ fn encrypted(plain: &[u8], key: &Key, wrapping: Wrapping, cipher: Cipher) -> Vec
     all
 }
 
-/// Decrypts what comes in pieces of `step` bytes. Answers also what was handed out before an error.
+/// Decrypts `document` in pieces of `step` bytes. Also returns the plaintext that was produced before an error.
 fn decrypted(
     document: &[u8],
     key: Option<&Key>,
@@ -64,7 +64,7 @@ fn decrypted(
 }
 
 #[test]
-fn documents_of_the_reference() {
+fn documents_of_the_reference_implementation_decrypt() {
     for (name, with, length) in [
         ("short-3.enc", "secret.key", 3),
         ("long-65600.enc", "secret.key", 65_600),
@@ -81,7 +81,7 @@ fn documents_of_the_reference() {
 }
 
 #[test]
-fn every_length_comes_back() {
+fn every_length_round_trips() {
     let (secret, public, private) = (key("secret.key"), key("public.pem"), key("private.pem"));
     for length in [0, 1, SEGMENT - 1, SEGMENT, SEGMENT + 1, 2 * SEGMENT, 200_000] {
         let plain = letters(length);
@@ -97,7 +97,7 @@ fn every_length_comes_back() {
 }
 
 #[test]
-fn what_was_changed_or_cut_off_gives_whole_segments_and_an_error() {
+fn tampering_or_truncation_yields_whole_segments_and_an_error() {
     let (secret, plain) = (key("secret.key"), letters(2 * SEGMENT + 100));
     let document = encrypted(&plain, &secret, Wrapping::Aes, Cipher::AesGcm);
     let head = document.len() - plain.len() - 3 * 16;
@@ -127,7 +127,7 @@ fn what_was_changed_or_cut_off_gives_whole_segments_and_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_as_people_keep_them() {
+async fn keys_load_from_folders_and_key_sets() {
     let folder = KeyFolder::open(&file("")).unwrap();
     let document = fs::read(file("unnamed-26.enc")).unwrap();
     for name in ["private.pem", "/private.pem"] {

@@ -2,19 +2,19 @@
 //!
 //! ```text
 //!   add, delete --> JOBS, DUE                         one process of the app at a time:
-//!                     '--- what is due ------------->  Runner --> Handler (the app)
-//!                          what comes next <---------- one commit, once the app has had its call
+//!                     '--- due jobs ---------------->  Runner --> Handler (the app)
+//!                          the next run <------------- one commit, after the call
 //! ```
 //!
 //! | file | what |
 //! |---|---|
-//! | `tables.rs` | the layout |
+//! | `tables.rs` | the stored tables and records |
 //! | `operations.rs` | [`Jobs`]: adding, reading and removing jobs |
 //! | `runner.rs` | [`Jobs::run`]: leader election and the scheduler loop |
 //!
-//! **Guarantees.** A job whose time has come is called at least once, by one process, however many the app has; after a crash
-//! during the call it is called again. What would have happened while no process of the app was there is made up for as the job
-//! says ([`Missed`]).
+//! **Guarantees.** The app is called at least once for a due job, by only one of its processes; after a crash during
+//! the call it is called again. Runs that were missed while no process of the app was running are caught up on
+//! according to the job's [`Missed`] policy.
 #![forbid(unsafe_code)]
 
 mod operations;

@@ -6,9 +6,9 @@ use outrigger_keyspace::{Direction, Level, Space, StoreFault, TransactError, Tx}
 use outrigger_resources::spellings::Schedule;
 use std::{fmt, time::Duration};
 
-/// The longest name of a job.
+/// The maximum length of a job name, in bytes.
 const NAME_BYTES_MAX: usize = 512;
-/// Most jobs that are listed.
+/// The number of jobs after which a listing stops.
 const LIST_MAX: usize = 10_000;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// The default failure policy.
@@ -30,31 +30,31 @@ pub struct NewJob {
     pub due: Option<Wall>,
     /// The maximum number of runs.
     pub repeats: Option<u32>,
-    /// When it ends.
+    /// When the job expires.
     pub ends: Option<Wall>,
     /// The type of the data.
     pub data_type: String,
-    /// What the app is given.
+    /// The payload that the app receives.
     pub data: Vec<u8>,
     /// How failed calls are retried; by default 3 times, a second apart.
     pub failure_policy: Option<FailurePolicy>,
-    /// Which runs are caught up on that were missed while no process of the app was running.
+    /// Which missed runs are caught up on after no process of the app was running; by default one.
     pub missed: Option<Missed>,
 }
 
 /// The error of an operation on a job.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JobError {
-    /// A name that no job can have.
+    /// The name is empty or too long. Holds its length in bytes.
     #[error("the name of a job has 1 to {NAME_BYTES_MAX} bytes, not {0}")]
     Name(usize),
-    /// It would never be due.
+    /// The job has neither a schedule nor a due time.
     #[error("the job has neither a schedule nor a time at which it is due")]
     Never,
     /// The schedule is invalid.
     #[error("{schedule:?} is no schedule: {why}")]
     Schedule {
-        /// What was given.
+        /// The schedule as given.
         schedule: String,
         /// What is wrong with it.
         why: String,
@@ -135,7 +135,7 @@ impl Jobs {
         };
         let next = new.due.or(first).ok_or(JobError::Never)?;
         Ok(Job {
-            // Without a schedule it comes once, however many repeats it names.
+            // Without a schedule the job runs once, whatever `repeats` is.
             schedule: new.schedule.unwrap_or_default(),
             repeats: new.repeats.unwrap_or_default(),
             called: 0,
@@ -199,7 +199,7 @@ impl Jobs {
         Ok(deleted.map_err(TransactError::into_error)?.0)
     }
 
-    /// Removes all jobs whose names begin with `prefix`; answers how many those were.
+    /// Removes all jobs whose names begin with `prefix`. Returns their number.
     ///
     /// # Errors
     /// When the store cannot be read or written.

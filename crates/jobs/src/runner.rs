@@ -14,24 +14,24 @@ use outrigger_resources::spellings::Schedule;
 use std::{collections::HashSet, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// The name that the groups of jobs have in the store.
+/// The name of the lock store that holds the groups of jobs.
 const STORE: &str = "jobs";
 /// The lease of the elected process.
 const LIFETIME: Duration = Duration::from_secs(4);
-/// The pause after the store did not do its part.
-const PAUSE: Duration = Duration::from_millis(500);
-/// Most jobs that the app has at once.
-const AT_ONCE: usize = 64;
-/// A job that is later than this was missed.
-const LATE: Duration = Duration::from_secs(30);
-/// Something that is further away is looked at again before: the clock may be set to another time.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// The delay before a retry after a store error.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The maximum number of concurrent calls to the app.
+const CONCURRENCY: usize = 64;
+/// A run that is later than this counts as missed.
+const MISSED_AFTER: Duration = Duration::from_secs(30);
+/// The longest sleep between scans for due jobs, since the wall clock may be changed.
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why the call of a job failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallFailure {
-    /// Whether trying again is of no use.
+    /// Whether the failure is permanent, so that the call is not retried.
     pub is_final: bool,
     /// The reason.
     pub why: String,
@@ -53,20 +53,20 @@ impl Jobs {
         let mut joining = Joining { lifetime: LIFETIME, ..Joining::new(&self.app, &member) };
         tokio::select! {
             () = stop.cancelled() => {}
-            () = self.take_part(&groups, &mut joining, &*handler) => {}
+            () = self.run_membership(&groups, &mut joining, &*handler) => {}
         }
         if let Err(error) = self.leave(&groups, &mut joining).await {
             tracing::debug!(app = self.app, %error, "another process calls the app a little later");
         }
     }
 
-    async fn take_part(&self, groups: &Groups, joining: &mut Joining, handler: &dyn Handler) {
+    async fn run_membership(&self, groups: &Groups, joining: &mut Joining, handler: &dyn Handler) {
         loop {
             self.wait_for_jobs().await;
             if let Err(error) = self.serve(groups, joining, handler).await {
                 tracing::warn!(app = self.app, %error, "jobs wait for their store");
                 (joining.session, joining.running) = (None, Vec::new());
-                self.space.world().sleep(PAUSE).await;
+                self.space.world().sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -74,8 +74,8 @@ impl Jobs {
     async fn leave(&self, groups: &Groups, joining: &mut Joining) -> Result<(), GroupError> {
         joining.running.clear();
         let Some(session) = joining.session.take() else { return Ok(()) };
-        let soon = Deadline::after(&**self.space.world(), LIFETIME);
-        groups.leave(&self.app, &session, soon).await.map(drop)
+        let deadline = Deadline::after(&**self.space.world(), LIFETIME);
+        groups.leave(&self.app, &session, deadline).await.map(drop)
     }
 
     async fn wait_for_jobs(&self) {
@@ -89,12 +89,12 @@ impl Jobs {
             match found.await {
                 Ok(page) if page.entries.is_empty() => drop(changes.changed().await),
                 Ok(_) => return,
-                Err(_) => self.space.world().sleep(PAUSE).await,
+                Err(_) => self.space.world().sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    /// Is a member until there are no jobs, and calls the app while it is the elected one.
+    /// Stays in the election until there are no jobs, and calls the app while this process is elected.
     async fn serve(
         &self,
         groups: &Groups,
@@ -109,7 +109,7 @@ impl Jobs {
                 None => joined.await?,
                 Some(calling) => tokio::select! {
                     joined = joined => joined?,
-                    // There are none left.
+                    // No jobs are left.
                     () = calling => return self.leave(groups, joining).await,
                 },
             };
@@ -125,17 +125,17 @@ impl Jobs {
         }
     }
 
-    /// Calls the app for everything that is due; ends when there are no jobs.
+    /// Calls the app for each job as it becomes due. Returns when there are no jobs.
     async fn call_all(&self, handler: &dyn Handler) {
         let world = &**self.space.world();
         let range = DUE.range(&(self.app.clone(),));
         let mut changes = self.space.watch(range.clone());
         let mut calls = FuturesUnordered::new();
-        let mut under_way = HashSet::new();
+        let mut in_flight = HashSet::new();
         loop {
             let due = async {
                 let snapshot = self.space.snapshot(Level::Linearizable).await?;
-                let page = snapshot.scan(&range, 2 * AT_ONCE, Direction::Forward).await?;
+                let page = snapshot.scan(&range, 2 * CONCURRENCY, Direction::Forward).await?;
                 let keys = page.entries.iter().map(|entry| DUE.decode_key(&entry.key));
                 Ok::<_, StoreFault>(keys.collect::<Result<Vec<_>, _>>()?)
             };
@@ -143,21 +143,21 @@ impl Jobs {
                 Ok(due) => due,
                 Err(fault) => {
                     tracing::warn!(app = self.app, %fault, "jobs wait for their store");
-                    world.sleep(PAUSE).await;
+                    world.sleep(RETRY_DELAY).await;
                     continue;
                 }
             };
             if due.is_empty() && calls.is_empty() {
                 return;
             }
-            let mut pause = LOOK_EVERY;
+            let mut pause = SCAN_INTERVAL;
             for (_, at_ms, name) in due {
                 let (now, at) = (world.wall(), Wall(at_ms));
                 if at > now {
                     pause = pause.min(at.since(now));
                     break;
                 }
-                if calls.len() < AT_ONCE && under_way.insert((at_ms, name.clone())) {
+                if calls.len() < CONCURRENCY && in_flight.insert((at_ms, name.clone())) {
                     calls.push(async move {
                         self.call(handler, &name, at).await;
                         (at_ms, name)
@@ -165,26 +165,26 @@ impl Jobs {
                 }
             }
             tokio::select! {
-                Some(done) = calls.next() => drop(under_way.remove(&done)),
+                Some(done) = calls.next() => drop(in_flight.remove(&done)),
                 _ = changes.changed() => {}
                 () = world.sleep(pause) => {}
             }
         }
     }
 
-    /// Calls the app for one job, and writes down when it comes next.
+    /// Calls the app for one job, and reschedules the job.
     async fn call(&self, handler: &dyn Handler, name: &str, at: Wall) {
         let world = self.space.world();
         let Ok(job) = self.get(name).await else {
-            // Removed meanwhile, or the store cannot be read: it is looked at again.
-            return world.sleep(PAUSE).await;
+            // The job was removed meanwhile, or the store cannot be read: the next scan decides.
+            return world.sleep(RETRY_DELAY).await;
         };
         if job.next_ms != at.0 {
-            // Replaced meanwhile by one with another time.
+            // The job was replaced meanwhile by one with another due time.
             return;
         }
         let is_expired = job.ends_ms > 0 && job.next_ms > job.ends_ms;
-        let is_late = world.wall().since(at) > LATE;
+        let is_late = world.wall().since(at) > MISSED_AFTER;
         let failure_policy = job.failure_policy.unwrap_or_default();
         let mut left = failure_policy.retries;
         while !(is_expired || is_late && job.missed() == Missed::None) {
@@ -201,14 +201,15 @@ impl Jobs {
                 _ => {}
             }
         }
-        while let Err(fault) = self.move_on(name, &job).await {
+        while let Err(fault) = self.reschedule(name, &job).await {
             tracing::warn!(job = name, %fault, "a job waits for its store");
-            world.sleep(PAUSE).await;
+            world.sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Writes down when a job that was called comes next, unless it was replaced meanwhile.
-    async fn move_on(&self, name: &str, called: &Job) -> Result<(), StoreFault> {
+    /// Stores the next run of a job that was called, or removes the job if it has none. Does nothing if the job was
+    /// replaced.
+    async fn reschedule(&self, name: &str, called: &Job) -> Result<(), StoreFault> {
         let now = self.space.world().wall();
         let from = if called.missed() == Missed::All { Wall(called.next_ms) } else { now };
         let mut next = called.clone();

@@ -17,28 +17,28 @@ pub struct Job {
     /// The recurring schedule; empty for a job that runs once.
     #[prost(string, tag = "1")]
     pub schedule: String,
-    /// How often it is called at most; 0 for no limit.
+    /// The maximum number of runs; 0 for no limit.
     #[prost(uint32, tag = "2")]
     pub repeats: u32,
-    /// How often it was called.
+    /// The number of runs so far.
     #[prost(uint32, tag = "3")]
     pub called: u32,
-    /// When it ends; 0 for never.
+    /// When the job expires; 0 for never.
     #[prost(uint64, tag = "4")]
     pub ends_ms: u64,
     /// When it is due next.
     #[prost(uint64, tag = "5")]
     pub next_ms: u64,
-    /// What the app is given: the type of the data, as the one who added the job calls it.
+    /// The type of the payload, as the client that added the job named it.
     #[prost(string, tag = "6")]
     pub data_type: String,
-    /// The data.
+    /// The payload that the app receives.
     #[prost(bytes = "vec", tag = "7")]
     pub data: Vec<u8>,
-    /// What happens when the app fails.
+    /// How failed calls are retried.
     #[prost(message, optional, tag = "8")]
     pub failure_policy: Option<FailurePolicy>,
-    /// What happens when no process was there.
+    /// Which missed runs are caught up on.
     #[prost(enumeration = "Missed", tag = "9")]
     pub missed: i32,
 }
@@ -46,23 +46,23 @@ pub struct Job {
 /// How failed calls are retried.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct FailurePolicy {
-    /// How many more attempts there are; `None` for as many as it takes.
+    /// The maximum number of retries; `None` for no limit.
     #[prost(uint32, optional, tag = "1")]
     pub retries: Option<u32>,
-    /// The pause before each, in milliseconds.
+    /// The delay before each retry, in milliseconds.
     #[prost(uint64, tag = "2")]
     pub pause_ms: u64,
 }
 
-/// Which runs are caught up on that were missed while no process of the app was running.
+/// Which missed runs are caught up on after no process of the app was running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Missed {
-    /// One call for all of them.
+    /// One call for all missed runs.
     Once = 0,
-    /// Each.
+    /// One call for each missed run.
     All = 1,
-    /// None.
+    /// Missed runs are skipped.
     None = 2,
 }
 

@@ -1,4 +1,4 @@
-//! Jobs on an engine in memory, under a clock that the test owns.
+//! Job tests on the memory engine, with a simulated clock.
 
 use crate::{CallFailure, FailurePolicy, Handler, Job, JobError, Jobs, Missed, NewJob};
 use outrigger_kernel::{BoxFuture, Wall, World};
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 struct App {
     world: Arc<SimWorld>,
     calls: Mutex<Vec<(String, u64)>>,
-    /// How many calls fail first, and whether for good.
+    /// How many of the next calls fail, and whether permanently.
     fails: Mutex<(usize, bool)>,
 }
 
@@ -47,7 +47,7 @@ impl Setup {
         }
     }
 
-    /// A process of the app; it ends with the token.
+    /// Starts a process of the app, which runs until the returned token is cancelled.
     fn process(&self) -> CancellationToken {
         let stop = CancellationToken::new();
         let (jobs, app, token) = (self.jobs.clone(), Arc::clone(&self.app), stop.clone());
@@ -60,7 +60,7 @@ impl Setup {
         self.app.world.sleep(Duration::from_secs(seconds)).await;
     }
 
-    /// The seconds at which the app was called since the last look.
+    /// Takes the times of the calls so far, in seconds since the start.
     fn calls(&self) -> Vec<u64> {
         let calls = std::mem::take(&mut *self.app.calls.lock().unwrap());
         calls.into_iter().map(|(_, at)| at - self.start).collect()
@@ -72,13 +72,13 @@ fn every(schedule: &str) -> NewJob {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_of_several_processes_calls() {
+async fn only_one_of_several_processes_calls_the_app() {
     let setup = Setup::new();
     let (first, _second) = (setup.process(), setup.process());
     setup.jobs.add("a", NewJob { repeats: Some(5), ..every("@every 10s") }, false).await.unwrap();
     setup.pass(25).await;
     assert_eq!(setup.calls().len(), 2);
-    // Another one goes on.
+    // The other process takes over.
     first.cancel();
     setup.pass(60).await;
     assert_eq!(setup.calls().len(), 3);
@@ -86,22 +86,22 @@ async fn one_of_several_processes_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_missed_is_made_up_for_as_the_job_says() {
-    for (missed, made_up) in [(Missed::Once, 1), (Missed::All, 6), (Missed::None, 0)] {
+async fn missed_runs_follow_the_catch_up_policy() {
+    for (missed, caught_up) in [(Missed::Once, 1), (Missed::All, 6), (Missed::None, 0)] {
         let setup = Setup::new();
         let new = NewJob { missed: Some(missed), ..every("TZ=UTC 0 * * * * *") };
         setup.jobs.add("a", new, false).await.unwrap();
         setup.pass(6 * 60 + 31).await;
         let _process = setup.process();
         setup.pass(10).await;
-        assert_eq!(setup.calls().len(), made_up, "{missed:?}");
+        assert_eq!(setup.calls().len(), caught_up, "{missed:?}");
         setup.pass(60).await;
         assert_eq!(setup.calls(), [420], "{missed:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_are_tried_again_as_the_job_says() {
+async fn failed_calls_follow_the_failure_policy() {
     let setup = Setup::new();
     let _process = setup.process();
     let due = Some(Wall((setup.start + 5) * 1_000));

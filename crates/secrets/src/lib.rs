@@ -15,10 +15,10 @@ pub type Secret = BTreeMap<String, String>;
 /// Request options besides a secret's name, such as its version; the keys depend on the store.
 pub type Metadata = BTreeMap<String, String>;
 
-/// Largest secrets file.
+/// The maximum size of a secrets file.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Where secrets are kept.
+/// A read-only store of secrets.
 pub trait SecretStore: Send + Sync + 'static {
     /// The secret called `name`.
     ///
@@ -53,8 +53,8 @@ pub enum SecretError {
 
 /// Secrets in a JSON file, read once when it is opened.
 ///
-/// Nested objects are flattened: `{"redis": {"password": "x"}}` is the secret `redis:password`, with the separator that
-/// the component names. With `multi_valued` the first level names secrets, and what is below are their values.
+/// Nested objects are flattened: `{"redis": {"password": "x"}}` is the secret `redis:password`, with the component's
+/// separator. With `multi_valued`, each top-level key is a secret, and its nested fields are the values.
 #[derive(Clone, Debug)]
 pub struct FileSecrets {
     secrets: BTreeMap<String, Secret>,
@@ -84,7 +84,7 @@ impl FileSecrets {
     /// Reads the content of a secrets file.
     ///
     /// # Errors
-    /// What is wrong with it, as the end of a sentence.
+    /// The reason, worded to follow "the secrets file X".
     pub fn parse(text: &[u8], separator: &str, multi_valued: bool) -> Result<Self, String> {
         let text = spellings::text(text).map_err(|error| format!("is {error}"))?;
         let top: Value =
@@ -155,7 +155,7 @@ impl SecretStore for FileSecrets {
 
 /// Secrets in the environment: the variable `<prefix><name>` is the secret `<name>`.
 ///
-/// The environment is handed in as it was when the process started: reading it later would race with changes of it.
+/// The environment is passed in as it was at process start: reading it later would race with changes to it.
 #[derive(Clone, Debug)]
 pub struct EnvSecrets {
     variables: BTreeMap<String, String>,
@@ -168,7 +168,7 @@ fn is_withheld(name: &str) -> bool {
 }
 
 impl EnvSecrets {
-    /// Secrets from `variables`, of which those that begin with `prefix` count.
+    /// The secrets in the `variables` whose names begin with `prefix`.
     #[must_use]
     pub fn new(variables: impl IntoIterator<Item = (String, String)>, prefix: &str) -> Self {
         let variables = variables
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_object() {
+    fn refuses_json_that_is_not_an_object() {
         for bad in [&b"[]"[..], b"", b"{", b"{\"a\": \"\xff\"}"] {
             assert!(FileSecrets::parse(bad, ":", false).is_err());
         }
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn environment_withholds_its_own() {
+    async fn environment_withholds_the_runtimes_tokens() {
         let variables = [
             ("A_X", "1"),
             ("B", "2"),
