@@ -26,7 +26,7 @@ const FILES: &[&str] = &[
     "google/rpc/status.proto",
 ];
 
-/// What pluggable components serve: no part of our own API, so reflection does not tell of it.
+/// The services of pluggable components. They are not part of our API, so reflection does not list them.
 const COMPONENTS: &[&str] = &[
     "dapr/proto/components/v1/bindings.proto",
     "dapr/proto/components/v1/common.proto",
@@ -49,9 +49,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 fn generate(descriptors: FileDescriptorSet) -> std::io::Result<()> {
     tonic_prost_build::configure()
-        // A payload read off the wire stays the buffer it was read into.
+        // Payloads share the receive buffer instead of being copied.
         .bytes(".")
-        // Maps have one order, so that answers and tests are the same every time.
+        // Maps are ordered, so that responses and tests are deterministic.
         .btree_map(".")
         // The transport is hyper, driven by the `api` crate.
         .build_transport(false)

@@ -6,10 +6,10 @@
 //! The invariant: a number, once used, keeps its meaning. Adding a message or a method here changes no byte that
 //! existed before.
 //!
-//! What it is not: a place for logic. What the messages mean is decided in `outrigger-api`.
+//! This crate has no logic: `outrigger-api` decides what the messages mean.
 #![forbid(unsafe_code)]
 
-/// What requests and callbacks have in common.
+/// Messages that requests and callbacks share.
 pub mod common {
     /// Package `dapr.proto.common.v1`.
     pub mod v1 {
@@ -32,7 +32,7 @@ pub mod runtime {
     }
 }
 
-/// What pluggable components serve to us.
+/// The services that pluggable components implement.
 pub mod components {
     /// Package `dapr.proto.components.v1`.
     #[expect(
@@ -52,13 +52,13 @@ pub mod components {
     clippy::allow_attributes,
     clippy::allow_attributes_without_reason,
     clippy::too_many_lines,
-    reason = "generated code, whose fields are called after what they are"
+    reason = "generated code, whose field names are self-explanatory"
 )]
 pub mod workflows {
     tonic::include_proto!("_");
 }
 
-/// Package `google.rpc`: rich statuses and what stands in their details.
+/// Package `google.rpc`: rich statuses and their error details.
 pub mod rpc {
     tonic::include_proto!("google.rpc");
 }
