@@ -9,11 +9,11 @@ use std::fmt;
 
 /// The namespace of apps that name none.
 const DEFAULT_NAMESPACE: &str = "default";
-/// The longest name of a trust domain, namespace or app.
+/// The maximum length of the name of a trust domain, namespace or app.
 const NAME_BYTES_MAX: usize = 255;
 const SCHEME: &str = "spiffe://";
 
-/// Who an app is: `spiffe://<trust domain>/ns/<namespace>/<app id>`.
+/// The identity of an app: `spiffe://<trust domain>/ns/<namespace>/<app id>`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     trust_domain: String,
@@ -28,7 +28,7 @@ impl Identity {
     /// The app `app_id` of `namespace` (the default one if empty) in `trust_domain`.
     ///
     /// # Errors
-    /// [`Refused::BadName`] when one of them cannot stand in a SPIFFE id.
+    /// [`Refused::BadName`] when a name is not valid in a SPIFFE id.
     pub fn new(trust_domain: &str, namespace: &str, app_id: &str) -> Result<Self, Refused> {
         let namespace = in_default(namespace);
         check_trust_domain(trust_domain)?;
@@ -40,7 +40,7 @@ impl Identity {
         Ok(Self { trust_domain, namespace, app_id })
     }
 
-    /// Reads a SPIFFE id of our shape.
+    /// Parses the SPIFFE id of an app.
     ///
     /// # Errors
     /// [`Refused::NotAnApp`] for every other text.
@@ -49,7 +49,7 @@ impl Identity {
         let rest = uri.strip_prefix(SCHEME).ok_or_else(not)?;
         let parts: Vec<&str> = rest.split('/').collect();
         let [trust_domain, "ns", namespace, app_id] = parts[..] else { return Err(not()) };
-        // An empty namespace means the default one where people write it, but not here.
+        // An empty namespace means the default one in settings, but not in a SPIFFE id.
         if namespace.is_empty() {
             return Err(not());
         }
@@ -82,8 +82,8 @@ impl Identity {
 
     /// The host name by which a caller asks for the certificate of an app.
     ///
-    /// App ids may be longer than a host name, and their case counts where that of host names does not. So the name is
-    /// made of a hash: the same on every host, and no two apps share one.
+    /// App ids may be longer than a host name, and are case-sensitive. So the name is a hash, which is the same on
+    /// every host and unique for each app.
     #[must_use]
     pub fn server_name(namespace: &str, app_id: &str) -> String {
         let hash = digest(&SHA256, [in_default(namespace), "/", app_id].concat().as_bytes());
@@ -109,8 +109,8 @@ pub(crate) fn in_default(namespace: &str) -> &str {
 }
 
 pub(crate) fn check_trust_domain(name: &str) -> Result<(), Refused> {
-    let fits = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_.".contains(&b);
-    if !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(fits) {
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_.".contains(&b);
+    if !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(is_allowed) {
         return Ok(());
     }
     Err(Refused::BadName {
@@ -120,15 +120,15 @@ pub(crate) fn check_trust_domain(name: &str) -> Result<(), Refused> {
 }
 
 fn check_segment(name: &str) -> Result<(), Refused> {
-    let fits = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
     let sized = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
-    if sized && name.bytes().all(fits) && name != "." && name != ".." {
+    if sized && name.bytes().all(is_allowed) && name != "." && name != ".." {
         return Ok(());
     }
     Err(Refused::BadName { name: shown(name), rule: "letters, digits, '-', '_' and '.'" })
 }
 
-/// Foreign text, short enough for a message.
+/// Untrusted text for a message: truncated, and without control characters.
 pub(crate) fn shown(text: &str) -> String {
     text.chars().take(120).map(|c| if c.is_control() { '?' } else { c }).collect()
 }
@@ -138,7 +138,7 @@ mod tests {
     use super::Identity;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn ids_round_trip() {
         for (domain, namespace, app) in
             [("public", "", "shop"), ("prod.example.com", "eu-1", "Shop_2.b"), ("d", "ns", "ns")]
         {
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_read_in_two_ways_is_refused() {
+    fn ambiguous_ids_are_refused() {
         for uri in [
             "",
             "spiffe://",

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Authority (roots and tokens, in a key space)
-//!       | signs a key's request, for a token that was never used or for a certificate that still holds
+//!       | signs a certificate request, given an unused token or a valid certificate
 //!       v
 //!   Workload (key, certificate, bundle; swapped while in use) --> rustls settings, for serving and for calling
 //!       |
@@ -14,20 +14,20 @@
 //! |---|---|
 //! | `id.rs` | [`Identity`]: `spiffe://<trust domain>/ns/<namespace>/<app id>`, parsed strictly |
 //! | `trust.rs` | [`Trust`]: checks certificate chains; pure but for the clock it is given |
-//! | `signing.rs` | roots, leaves, cross-signatures: what is written into certificates |
+//! | `signing.rs` | issuing roots, leaves and cross-signatures |
 //! | `authority/` | [`Authority`]: roots and join tokens in a key space, rotation, enrolment |
 //! | `sealing.rs` | keys at rest |
-//! | `token.rs` | [`JoinToken`]: what a person carries from one host to another |
+//! | `token.rs` | [`JoinToken`]: the single-use secret with which a host joins |
 //! | `enrolment.rs` | the messages of joining and renewing |
 //! | `workload.rs` | [`Workload`]: the current certificate of one app |
-//! | `tls.rs` | rustls settings made of workloads |
+//! | `tls.rs` | rustls settings for workloads |
 //! | `refused.rs` | [`Refused`]: every reason to refuse a proof, each with a stable code |
 //!
-//! The invariant: an identity is what a verified certificate says and nothing else. No header, address or host name ever
-//! adds to it, and a certificate that could be read in two ways says nothing.
+//! The invariant: an identity comes from a verified certificate and nothing else. No header, address or host name
+//! contributes to it, and an ambiguous certificate is refused.
 //!
-//! It is not: a general certificate authority, a secret store, or an authorisation system. Who may do what is decided
-//! elsewhere, with the identity as input.
+//! This crate is not a general certificate authority, a secret store, or an authorisation system. Permissions are
+//! decided elsewhere, with the identity as input.
 #![forbid(unsafe_code)]
 
 mod authority;
@@ -46,7 +46,7 @@ mod workload;
 pub use authority::{
     Authority, AuthorityError, AuthoritySettings, AuthorityStatus, RootState, RootStatus,
 };
-pub use enrolment::{ENROL_PATH, EnrolAnswer, EnrolRequest, KeyRequest, MESSAGE_BYTES_MAX};
+pub use enrolment::{ENROL_PATH, EnrolRequest, EnrolResponse, KeyRequest, MESSAGE_BYTES_MAX};
 pub use id::{Identity, STORE};
 pub use refused::Refused;
 pub use sealing::SealKey;

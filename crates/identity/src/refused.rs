@@ -5,88 +5,88 @@ use outrigger_kernel::{Kind, Problem};
 /// Why a proof of identity is not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// A name that cannot stand in a SPIFFE id.
+    /// A name is not valid in a SPIFFE id.
     #[error("{name:?} cannot be part of an identity: it is made of {rule}")]
     BadName {
         /// The name.
         name: String,
-        /// What it should be made of.
+        /// The allowed characters.
         rule: &'static str,
     },
-    /// A SPIFFE id that is not one of an app.
+    /// The SPIFFE id is not that of an app.
     #[error(
         "{uri:?} is not the identity of an app: spiffe://<trust domain>/ns/<namespace>/<app id>"
     )]
     NotAnApp {
-        /// What it says.
+        /// The rejected URI.
         uri: String,
     },
-    /// Not a certificate, or one that says a thing twice.
+    /// The certificate is malformed, or has a duplicate extension.
     #[error("the certificate cannot be read: {0}")]
     Unreadable(String),
-    /// No certificate at all.
+    /// No certificate was presented.
     #[error("no certificate was shown")]
     NoCertificate,
-    /// No SPIFFE id, or several.
+    /// The certificate has no URI name, or several.
     #[error("the certificate has {0} URIs as names, and must have exactly one")]
     NotOneName(usize),
-    /// Its time is over.
+    /// The certificate expired this many seconds ago.
     #[error("the certificate expired {0} s ago")]
     Expired(u64),
-    /// Its time has not begun.
+    /// The certificate becomes valid in this many seconds.
     #[error("the certificate is valid only in {0} s: the clock of one of the two hosts is wrong")]
     NotYetValid(u64),
-    /// Not signed by a root that is trusted, or for another use.
+    /// The certificate is not signed by a trusted root, or is for another use.
     #[error("the certificate does not lead to a root that is trusted here: {0}")]
     Untrusted(String),
-    /// A certificate that may sign others is not one to be shown.
+    /// A CA certificate was presented as a leaf.
     #[error("the certificate is one of an authority, not of an app")]
     IsAuthority,
-    /// Another trust domain.
+    /// The identity belongs to another trust domain.
     #[error("{found} belongs to the trust domain {theirs}, and this is {ours}")]
     OtherDomain {
         /// The identity.
         found: String,
         /// Its trust domain.
         theirs: String,
-        /// Ours.
+        /// The local trust domain.
         ours: String,
     },
-    /// Another identity than expected.
+    /// The identity is not the expected one.
     #[error("expected {expected}, and found {found}")]
     OtherIdentity {
-        /// The expected one.
+        /// The expected identity.
         expected: String,
-        /// The one that was proved.
+        /// The identity that was proved.
         found: String,
     },
     /// The key does not belong to the certificate.
     #[error("the key does not fit the certificate: {0}")]
     KeyMismatch(String),
-    /// Not a token.
+    /// The text is not a join token.
     #[error("that is not a join token")]
     NotAToken,
-    /// A token that was never given, or not by this authority.
+    /// This authority has not issued the token.
     #[error("the join token is unknown here")]
     UnknownToken,
-    /// A token that was used.
+    /// The token has been used already.
     #[error("the join token has been used")]
     UsedToken,
-    /// A token whose time is over.
+    /// The token has expired.
     #[error("the join token has expired")]
     ExpiredToken,
-    /// A token for another app.
+    /// The token is for another app.
     #[error("the join token is for {expected}, and {asked} was asked for")]
     TokenForAnother {
-        /// The app it is for.
+        /// The app that the token is for.
         expected: String,
-        /// The app that was asked for.
+        /// The app in the request.
         asked: String,
     },
-    /// The authority shows another root than the token names.
+    /// The authority does not present the root that the token names.
     #[error("the authority does not show the root that the join token names")]
     OtherRoot,
-    /// Neither a token nor a certificate.
+    /// The request has neither a token nor a client certificate.
     #[error("neither a join token nor a certificate was shown")]
     NoProof,
     /// The request for a certificate cannot be used.
@@ -98,7 +98,7 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// Its code, which keeps its meaning.
+    /// The stable error code.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -126,7 +126,7 @@ impl Refused {
         }
     }
 
-    /// What to do about it.
+    /// Advice on how to fix the error.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self {

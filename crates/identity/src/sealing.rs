@@ -1,8 +1,7 @@
 //! Encryption of private keys at rest: AES-256-GCM under a key that is kept beside the store and not in it.
 //!
-//! What is taken out of the store, such as a backup of it, then holds no usable key; a reader of both the store and the file
-//! of the seal has one. What a sealed key belongs to goes into the seal, so that one cannot be put in the place of
-//! another.
+//! So a copy of the store, such as a backup, holds no usable key; that takes both the store and the seal key's file.
+//! The owner of a sealed key is authenticated as associated data, so that sealed keys cannot be swapped.
 
 use crate::{Refused, signing::random};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
@@ -13,7 +12,7 @@ use std::fmt;
 pub struct SealKey([u8; 32]);
 
 impl SealKey {
-    /// A new one.
+    /// Generates a random key.
     ///
     /// # Errors
     /// When the system has no random bytes.
@@ -21,13 +20,13 @@ impl SealKey {
         Ok(Self(random()?))
     }
 
-    /// The one that these bytes are.
+    /// The key with these bytes.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// Its bytes, to be kept where only their owner reads them.
+    /// The key's bytes, to be stored where only their owner can read them.
     #[must_use]
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0
@@ -42,7 +41,7 @@ impl SealKey {
         Ok([nonce.as_ref().as_slice(), &sealed].concat())
     }
 
-    /// `None` when it was sealed by another key, for something else, or is damaged.
+    /// Decrypts a sealed key. `None` if it was sealed with another key or for another owner, or is damaged.
     pub(crate) fn open(&self, sealed: &[u8], belongs_to: &[u8]) -> Option<Vec<u8>> {
         let (nonce, sealed) = sealed.split_at_checked(NONCE_LEN)?;
         let key = RandomizedNonceKey::new(&AES_256_GCM, &self.0).ok()?;
@@ -64,7 +63,7 @@ mod tests {
     use super::SealKey;
 
     #[test]
-    fn only_the_same_key_opens_it_for_the_same_thing() {
+    fn opening_needs_the_same_key_and_owner() {
         let key = SealKey::new().unwrap();
         let sealed = key.seal(b"secret", b"root 1").unwrap();
         assert_eq!(key.open(&sealed, b"root 1").unwrap(), b"secret");

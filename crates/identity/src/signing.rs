@@ -1,7 +1,7 @@
 //! X.509 certificate issuance: roots, cross-signatures between successive roots, and leaves.
 //!
-//! A root that follows another is signed by it as well. A leaf of the new root then carries that signature along, so
-//! that a host that does not have the new root yet trusts the leaf by the old one: hosts need not switch at the same time.
+//! A new root is also signed by the previous one, and its leaves carry that cross-signature in their chain. A host that
+//! does not have the new root yet trusts them through the old root, so hosts need not switch at the same time.
 
 use crate::{Identity, Refused, id::of_authority, trust::seconds};
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
@@ -16,11 +16,11 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
-/// Certificates begin this much earlier than they are made, for hosts whose clocks are behind.
+/// Certificates are backdated by this much, for hosts whose clocks are behind.
 const BACKDATED: Duration = Duration::from_secs(60);
 
-/// How many roots that followed it a root may have to vouch for, one below the other.
-const BELOW: u8 = 4;
+/// The path length constraint of a root: the maximum number of successors that chain to it.
+const PATH_LENGTH_MAX: u8 = 4;
 
 /// A root with its key.
 pub(crate) struct RootKey {
@@ -28,7 +28,7 @@ pub(crate) struct RootKey {
     pub(crate) key: Vec<u8>,
 }
 
-/// When a certificate holds.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) from: Wall,
@@ -50,13 +50,13 @@ fn at(seconds: i64) -> Result<OffsetDateTime, Refused> {
     OffsetDateTime::from_unix_timestamp(seconds).map_err(failed)
 }
 
-fn blank(span: Span) -> Result<CertificateParams, Refused> {
+fn base_params(span: Span) -> Result<CertificateParams, Refused> {
     let from = seconds(span.from);
     let mut params = CertificateParams::default();
     params.not_before = at(from.saturating_sub(BACKDATED.as_secs().cast_signed()))?;
     params.not_after = at(from.saturating_add(i64::try_from(span.lasts.as_secs()).unwrap_or(0)))?;
     let mut serial = random::<16>()?;
-    // Positive, and of one length.
+    // Positive, and of fixed length.
     serial[0] = serial[0] & 0x7f | 0x40;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     params.distinguished_name = DistinguishedName::new();
@@ -69,11 +69,11 @@ fn authority_params(
     name: DistinguishedName,
     trust_domain: &str,
     span: Span,
-    below: u8,
+    path_length: u8,
 ) -> Result<CertificateParams, Refused> {
-    let mut params = blank(span)?;
+    let mut params = base_params(span)?;
     params.distinguished_name = name;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(below));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(path_length));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let uri = format!("spiffe://{trust_domain}").try_into().map_err(failed)?;
     params.subject_alt_names = vec![SanType::URI(uri)];
@@ -85,10 +85,10 @@ pub(crate) fn root(trust_domain: &str, span: Span) -> Result<RootKey, Refused> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let mut name = DistinguishedName::new();
     name.push(DnType::OrganizationName, "Outrigger");
-    // Two roots never have one name: a chain is put together by names.
+    // Root names must be unique, because chains are built by name.
     let number: String = random::<4>()?.iter().map(|byte| format!("{byte:02x}")).collect();
     name.push(DnType::CommonName, format!("{trust_domain} root {number}"));
-    let params = authority_params(name, trust_domain, span, BELOW)?;
+    let params = authority_params(name, trust_domain, span, PATH_LENGTH_MAX)?;
     let certificate = params.self_signed(&key).map_err(failed)?;
     Ok(RootKey { der: certificate.der().clone(), key: key.serialize_der() })
 }
@@ -106,13 +106,13 @@ pub(crate) fn crossed(
     span: Span,
 ) -> Result<CertificateDer<'static>, Refused> {
     let key = KeyPair::try_from(&PrivatePkcs8KeyDer::from(&new.key[..])).map_err(failed)?;
-    // The name as it stands in the new root, so that leaves lead to both.
+    // Use the new root's subject name, so that leaves chain to both certificates.
     let (_, read) = X509Certificate::from_der(&new.der).map_err(failed)?;
     let common = read.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let mut name = DistinguishedName::new();
     name.push(DnType::OrganizationName, "Outrigger");
     name.push(DnType::CommonName, common.unwrap_or_default());
-    let params = authority_params(name, trust_domain, span, BELOW)?;
+    let params = authority_params(name, trust_domain, span, PATH_LENGTH_MAX)?;
     Ok(params.signed_by(&key, &issuer(old)?).map_err(failed)?.der().clone())
 }
 
@@ -123,7 +123,7 @@ fn leaf(
     subject: &impl PublicKeyData,
     span: Span,
 ) -> Result<CertificateDer<'static>, Refused> {
-    let mut params = blank(span)?;
+    let mut params = base_params(span)?;
     params.subject_alt_names = vec![SanType::URI(uri.to_owned().try_into().map_err(failed)?)];
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -132,8 +132,8 @@ fn leaf(
     Ok(params.signed_by(subject, &issuer(root)?).map_err(failed)?.der().clone())
 }
 
-/// A leaf for the key that signed `request`. What else the request says counts only as far as it must not
-/// say something different.
+/// A leaf for the key that signed `request`. The request's other fields are not copied, but it is refused if it asks
+/// for another name or for CA rights.
 pub(crate) fn requested(
     root: &RootKey,
     identity: &Identity,
@@ -141,7 +141,7 @@ pub(crate) fn requested(
     span: Span,
 ) -> Result<CertificateDer<'static>, Refused> {
     let request = CertificateSigningRequestDer::from(request);
-    // Verifies the signature, which proves that the key is theirs.
+    // Verifies the signature, which proves possession of the private key.
     let read = CertificateSigningRequestParams::from_der(&request).map_err(failed)?;
     let uri = identity.to_string();
     let other = |name: &&SanType| !matches!(name, SanType::URI(own) if own.as_str() == uri);
@@ -165,7 +165,7 @@ pub(crate) fn for_authority(
     Ok((key.serialize_der(), der))
 }
 
-/// A new key, and the request for a certificate with it.
+/// A new private key and its certificate signing request.
 pub(crate) fn request() -> Result<(Vec<u8>, Vec<u8>), Refused> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     let mut params = CertificateParams::default();

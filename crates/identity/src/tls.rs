@@ -1,5 +1,5 @@
-//! rustls settings for connections between hosts. TLS 1.3 only, no early data, no resumption: each connection proves both
-//! ends anew, by the certificates they have at that moment.
+//! rustls settings for connections between hosts. TLS 1.3 only, no early data, no resumption: each connection
+//! authenticates both ends with their current certificates.
 
 use crate::{Identity, JoinToken, Refused, Trust, Usage, Workload, fingerprint};
 use outrigger_kernel::{Wall, World};
@@ -27,7 +27,7 @@ use std::{
 
 /// The server name of an authority.
 pub const AUTHORITY_NAME: &str = "ca.outrigger";
-/// How much the clock of a host that joins may differ. The certificate it gets is judged more strictly.
+/// The clock skew that is tolerated while a host joins. The certificate that it receives is checked more strictly.
 const JOIN_SKEW: Duration = Duration::from_secs(24 * 60 * 60);
 const HTTP2: &[u8] = b"h2";
 
@@ -53,29 +53,29 @@ pub(crate) fn certified(
 }
 
 impl Workload {
-    /// For serving as this app: callers must prove an app of the same trust domain.
+    /// The TLS server configuration of this app. Clients must authenticate as an app of the same trust domain.
     ///
     /// # Errors
-    /// Never with the provider that is built in.
+    /// None with the built-in crypto provider.
     pub fn server(self: &Arc<Self>) -> Result<Arc<ServerConfig>, Refused> {
         let own = Arc::clone(self);
-        let judge: Judge = Box::new(move |chain| {
+        let check: ChainCheck = Box::new(move |chain| {
             own.current().trust.app(chain, Usage::Client, own.now()).map(drop)
         });
-        server(Arc::clone(self) as _, true, judge)
+        server(Arc::clone(self) as _, true, check)
     }
 
-    /// For calling the app `app_id` of `namespace` as this one.
+    /// The TLS client configuration for calls from this app to the app `app_id` of `namespace`.
     ///
     /// # Errors
-    /// Never with the provider that is built in.
+    /// None with the built-in crypto provider.
     pub fn calling(
         self: &Arc<Self>,
         namespace: &str,
         app_id: &str,
     ) -> Result<ClientConfig, Refused> {
         let (own, namespace, app_id) = (Arc::clone(self), namespace.to_owned(), app_id.to_owned());
-        let judge: Judge = Box::new(move |chain| {
+        let check: ChainCheck = Box::new(move |chain| {
             let current = own.current();
             let trust = &current.trust;
             let found = trust.app(chain, Usage::Server, own.now())?;
@@ -85,57 +85,59 @@ impl Workload {
             let expected = Identity::new(trust.trust_domain(), &namespace, &app_id)?.to_string();
             Err(Refused::OtherIdentity { expected, found: found.to_string() })
         });
-        client(Some(Arc::clone(self) as _), judge)
+        client(Some(Arc::clone(self) as _), check)
     }
 
-    /// For asking the authority of the same trust domain, as this app.
+    /// The TLS client configuration for calls from this app to the authority of its trust domain.
     ///
     /// # Errors
-    /// Never with the provider that is built in.
+    /// None with the built-in crypto provider.
     pub fn renewing(self: &Arc<Self>) -> Result<ClientConfig, Refused> {
         let own = Arc::clone(self);
-        let judge: Judge = Box::new(move |chain| own.current().trust.authority(chain, own.now()));
-        client(Some(Arc::clone(self) as _), judge)
+        let check: ChainCheck =
+            Box::new(move |chain| own.current().trust.authority(chain, own.now()));
+        client(Some(Arc::clone(self) as _), check)
     }
 }
 
-/// For asking an authority that is known only by the fingerprint in a join token.
+/// The TLS client configuration for an authority that is known only by the fingerprint in a join token.
 ///
 /// # Errors
-/// Never with the provider that is built in.
+/// None with the built-in crypto provider.
 pub fn joining(token: &JoinToken, world: Arc<dyn World>) -> Result<ClientConfig, Refused> {
     let expected = *token.root();
-    let judge: Judge = Box::new(move |chain| {
+    let check: ChainCheck = Box::new(move |chain| {
         let root = chain.iter().skip(1).find(|der| fingerprint(der) == expected);
         let root = root.ok_or(Refused::OtherRoot)?.clone().into_owned();
         let trust_domain = crate::trust::domain_of_root(&root)?;
-        // The fingerprint says more than the time.
+        // The pinned fingerprint is stronger evidence than the validity period.
         Trust::new(&trust_domain, &[root], JOIN_SKEW)?.authority(chain, world.wall())
     });
-    client(None, judge)
+    client(None, check)
 }
 
-/// The identity that the caller of an accepted connection has proved, and until when that holds; `None` where it has
-/// shown no certificate.
+/// The identity that the client of an accepted connection has proved, and when its certificate expires; `None` if it
+/// presented no certificate.
 ///
 /// # Errors
-/// [`Refused`] when the certificate names no app, which the handshake has refused before.
-pub fn peer(shown: Option<&[CertificateDer<'_>]>) -> Result<Option<(Identity, Wall)>, Refused> {
-    let Some(leaf) = shown.and_then(<[_]>::first) else { return Ok(None) };
+/// [`Refused`] when the certificate names no app, which the handshake would have refused already.
+pub fn peer(presented: Option<&[CertificateDer<'_>]>) -> Result<Option<(Identity, Wall)>, Refused> {
+    let Some(leaf) = presented.and_then(<[_]>::first) else { return Ok(None) };
     let leaf = crate::trust::leaf_of(leaf)?;
     Ok(Some((Identity::parse(&leaf.uri)?, crate::authority::wall(leaf.times.not_after))))
 }
 
-/// For serving with the certificate of `own`. Callers are judged by what they show, which they must if it is `mandatory`.
+/// A TLS server configuration with the certificate of `own`. `check` verifies client certificates, which are required
+/// if `mandatory`.
 pub(crate) fn server(
     own: Arc<dyn ResolvesServerCert>,
     mandatory: bool,
-    judge: Judge,
+    check: ChainCheck,
 ) -> Result<Arc<ServerConfig>, Refused> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| Refused::BadRequest(error.to_string()))?;
-    let callers = Arc::new(Verifier { mandatory, judge });
+    let callers = Arc::new(Verifier { mandatory, check });
     let mut config = builder.with_client_cert_verifier(callers).with_cert_resolver(own);
     config.alpn_protocols = vec![HTTP2.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -144,12 +146,15 @@ pub(crate) fn server(
     Ok(Arc::new(config))
 }
 
-fn client(own: Option<Arc<dyn ResolvesClientCert>>, judge: Judge) -> Result<ClientConfig, Refused> {
+fn client(
+    own: Option<Arc<dyn ResolvesClientCert>>,
+    check: ChainCheck,
+) -> Result<ClientConfig, Refused> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| Refused::BadRequest(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { mandatory: true, judge }));
+        .with_custom_certificate_verifier(Arc::new(Verifier { mandatory: true, check }));
     let mut config = match own {
         Some(own) => builder.with_client_cert_resolver(own),
         None => builder.with_no_client_auth(),
@@ -176,13 +181,14 @@ impl ResolvesClientCert for Workload {
     }
 }
 
-/// Whether the certificates that the peer shows, its own first, are accepted.
-pub(crate) type Judge = Box<dyn Fn(&[CertificateDer<'_>]) -> Result<(), Refused> + Send + Sync>;
+/// Decides whether the peer's certificate chain, leaf first, is accepted.
+pub(crate) type ChainCheck =
+    Box<dyn Fn(&[CertificateDer<'_>]) -> Result<(), Refused> + Send + Sync>;
 
-/// Hands the certificates of the peer to `judge`, on either end of a connection.
+/// Passes the peer's certificates to `check`, on either end of a connection.
 struct Verifier {
     mandatory: bool,
-    judge: Judge,
+    check: ChainCheck,
 }
 
 impl Verifier {
@@ -192,7 +198,7 @@ impl Verifier {
         intermediates: &[CertificateDer<'_>],
     ) -> Result<(), Error> {
         let chain: Vec<_> = std::iter::once(leaf).chain(intermediates).cloned().collect();
-        (self.judge)(&chain).map_err(|refused| {
+        (self.check)(&chain).map_err(|refused| {
             Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(Coded(refused)))))
         })
     }
@@ -204,11 +210,11 @@ impl fmt::Debug for Verifier {
     }
 }
 
-/// A refusal as it stands in logs and answers: with its code and what to do.
+/// A refusal as it appears in logs and responses: with its code and remedy.
 struct Coded(Refused);
 
 impl fmt::Debug for Coded {
-    /// As rustls shows it.
+    /// rustls prints errors with `Debug`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }

@@ -8,14 +8,14 @@ use std::fmt;
 
 const PREFIX: &str = "outrigger-join-1";
 
-/// A secret for one use and the root to expect.
+/// A single-use secret, and the fingerprint of the root to expect.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     secret: [u8; 32],
     root: [u8; 32],
 }
 
-/// The fingerprint of a certificate: SHA-256 of all of it.
+/// The fingerprint of a certificate: the SHA-256 of its DER encoding.
 #[must_use]
 pub fn fingerprint(der: &[u8]) -> [u8; 32] {
     let mut bytes = [0; 32];
@@ -32,7 +32,7 @@ impl JoinToken {
         Ok(Self { secret: random()?, root: fingerprint(root) })
     }
 
-    /// Reads the text that [`JoinToken::text`] gave.
+    /// Parses the output of [`JoinToken::text`].
     ///
     /// # Errors
     /// [`Refused::NotAToken`].
@@ -49,7 +49,7 @@ impl JoinToken {
         }
     }
 
-    /// The text to carry. It is a secret until it is used.
+    /// The token as text. It must be kept secret until it is used.
     #[must_use]
     pub fn text(&self) -> String {
         format!("{PREFIX}.{}.{}", BASE64.encode(self.secret), BASE64.encode(self.root))
@@ -68,7 +68,7 @@ impl JoinToken {
     }
 }
 
-/// Under what the authority knows a secret: who reads its store learns no token.
+/// The hash under which the authority stores a secret, so that reading the store reveals no token.
 pub(crate) fn stored(secret: &[u8]) -> Vec<u8> {
     digest(&SHA256, &[b"join token".as_slice(), secret].concat()).as_ref().to_vec()
 }
@@ -84,7 +84,7 @@ mod tests {
     use super::JoinToken;
 
     #[test]
-    fn only_whole_tokens_are_read() {
+    fn only_whole_tokens_parse() {
         let token = JoinToken::new(b"root").unwrap();
         let text = token.text();
         assert_eq!(JoinToken::parse(&format!(" {text}\n")).unwrap(), token);

@@ -2,13 +2,12 @@
 //!
 //! ```text
 //!   readable, exactly one URI, not an authority itself
-//!     -> within its time, give or take the allowance for clocks
-//!     -> a chain of signatures to a root that still holds, for this use
+//!     -> within its validity period, give or take the clock skew
+//!     -> a chain of signatures to a root that is still valid, for this use
 //!     -> the trust domain
 //! ```
 //!
-//! The path is built by webpki; what is around it is what webpki does not do: names that are URIs, clocks that differ,
-//! and roots that expire.
+//! webpki builds the path. This file adds what webpki lacks: URI names, clock skew, and the expiry of roots.
 
 use crate::{
     Identity, Refused,
@@ -21,21 +20,21 @@ use std::time::Duration;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
-/// Most certificates of a chain, and most roots of a bundle.
+/// The maximum number of certificates in a chain, and of roots in a bundle.
 const CHAIN_MAX: usize = 8;
-/// The largest certificate.
+/// The maximum size of a certificate.
 const CERTIFICATE_BYTES_MAX: usize = 16 * 1024;
 
-/// What a certificate is shown for.
+/// The role in which a certificate is presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
-    /// By the server of a connection.
+    /// As the server of a connection.
     Server,
-    /// By its client.
+    /// As the client of a connection.
     Client,
 }
 
-/// The roots of a trust domain, and how much clocks may differ.
+/// The roots of a trust domain, and the tolerated clock skew.
 #[derive(Clone, Debug)]
 pub(crate) struct Trust {
     trust_domain: String,
@@ -49,21 +48,21 @@ struct Root {
     times: Times,
 }
 
-/// When a certificate holds, in seconds since 1970.
+/// The validity period of a certificate, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Times {
     pub(crate) not_before: i64,
     pub(crate) not_after: i64,
 }
 
-/// A certificate that was shown: read, not yet verified.
-pub(crate) struct Shown {
+/// A presented leaf certificate: parsed, not yet verified.
+pub(crate) struct Leaf {
     pub(crate) uri: String,
     pub(crate) times: Times,
 }
 
 impl Trust {
-    /// Trusts what the roots of `bundle` have signed within `trust_domain`.
+    /// Trusts the certificates of `trust_domain` that the roots in `bundle` have signed.
     ///
     /// # Errors
     /// When a root cannot be read, or there is none.
@@ -92,7 +91,7 @@ impl Trust {
         &self.trust_domain
     }
 
-    /// The app that `chain` proves, the certificate itself first.
+    /// Verifies `chain`, leaf first, and returns the identity of its app.
     ///
     /// # Errors
     /// [`Refused`].
@@ -111,7 +110,7 @@ impl Trust {
         Ok(identity)
     }
 
-    /// Whether `chain` is that of the authority of this trust domain.
+    /// Verifies that `chain` belongs to the authority of this trust domain.
     ///
     /// # Errors
     /// [`Refused`].
@@ -121,7 +120,7 @@ impl Trust {
         if found == expected { Ok(()) } else { Err(Refused::OtherIdentity { expected, found }) }
     }
 
-    /// The one URI of a chain that leads to a root.
+    /// Verifies `chain` against the roots, and returns the leaf's only URI.
     fn uri(
         &self,
         chain: &[CertificateDer<'_>],
@@ -132,13 +131,13 @@ impl Trust {
         if chain.len() > CHAIN_MAX || chain.iter().any(|one| one.len() > CERTIFICATE_BYTES_MAX) {
             return Err(Refused::Unreadable("the chain is too long".to_owned()));
         }
-        let seen = leaf_of(leaf)?;
+        let parsed = leaf_of(leaf)?;
         let now = seconds(now);
-        let at = seen.times.nearest(now, self.skew)?;
-        // webpki takes a root for valid for ever.
-        let holds = |root: &&Root| root.times.nearest(now, self.skew).is_ok();
+        let at = parsed.times.nearest(now, self.skew)?;
+        // webpki does not check the validity period of roots.
+        let is_valid = |root: &&Root| root.times.nearest(now, self.skew).is_ok();
         let anchors: Vec<TrustAnchor<'_>> =
-            self.roots.iter().filter(holds).map(|root| root.anchor.clone()).collect();
+            self.roots.iter().filter(is_valid).map(|root| root.anchor.clone()).collect();
         let certificate = EndEntityCert::try_from(leaf).map_err(unreadable)?;
         let purpose = match usage {
             Usage::Server => KeyUsage::server_auth(),
@@ -148,12 +147,12 @@ impl Trust {
         certificate
             .verify_for_usage(algorithms().all, &anchors, intermediates, time, purpose, None, None)
             .map_err(|error| Refused::Untrusted(error.to_string()))?;
-        Ok(seen.uri)
+        Ok(parsed.uri)
     }
 }
 
 impl Times {
-    /// The moment within the validity that is nearest to `now`, if it is no further than clocks may differ.
+    /// The time within the validity period that is nearest to `now`. Fails if it is more than `skew` away.
     fn nearest(self, now: i64, skew: Duration) -> Result<i64, Refused> {
         let skew = i64::try_from(skew.as_secs()).unwrap_or(i64::MAX);
         if self.not_after < self.not_before || now.saturating_sub(self.not_after) > skew {
@@ -174,41 +173,41 @@ fn unreadable(error: impl std::fmt::Display) -> Refused {
     Refused::Unreadable(error.to_string())
 }
 
-/// Reads a certificate that an app or an authority shows as its own.
-pub(crate) fn leaf_of(der: &CertificateDer<'_>) -> Result<Shown, Refused> {
+/// Parses the leaf certificate of an app or an authority.
+pub(crate) fn leaf_of(der: &CertificateDer<'_>) -> Result<Leaf, Refused> {
     let read = read(der)?;
     if read.is_authority {
         return Err(Refused::IsAuthority);
     }
     match &read.uris[..] {
-        [uri] => Ok(Shown { uri: uri.clone(), times: read.times }),
+        [uri] => Ok(Leaf { uri: uri.clone(), times: read.times }),
         uris => Err(Refused::NotOneName(uris.len())),
     }
 }
 
-struct Read {
+struct Parsed {
     uris: Vec<String>,
     times: Times,
     is_authority: bool,
 }
 
-fn read(der: &CertificateDer<'_>) -> Result<Read, Refused> {
+fn read(der: &CertificateDer<'_>) -> Result<Parsed, Refused> {
     let (rest, certificate) = X509Certificate::from_der(der).map_err(unreadable)?;
     if !rest.is_empty() {
         return Err(Refused::Unreadable("something follows it".to_owned()));
     }
-    // An extension that is there twice is an error of these calls, and so of the certificate.
+    // These calls fail on a duplicate extension, which makes the certificate invalid.
     let names = certificate.subject_alternative_name().map_err(unreadable)?;
     let constraints = certificate.basic_constraints().map_err(unreadable)?;
     let usage = certificate.key_usage().map_err(unreadable)?;
     let uris = names.iter().flat_map(|names| &names.value.general_names);
     let uris = uris.filter_map(|name| match name {
-        GeneralName::URI(uri) => Some(shown_or_whole(uri)),
+        GeneralName::URI(uri) => Some(bounded_uri(uri)),
         _ => None,
     });
     let validity = certificate.validity();
     let (not_before, not_after) = (validity.not_before.timestamp(), validity.not_after.timestamp());
-    Ok(Read {
+    Ok(Parsed {
         uris: uris.collect(),
         times: Times { not_before, not_after },
         is_authority: constraints.is_some_and(|constraints| constraints.value.ca)
@@ -216,12 +215,12 @@ fn read(der: &CertificateDer<'_>) -> Result<Read, Refused> {
     })
 }
 
-/// A SPIFFE id has at most 2,048 bytes; what is longer is cut, and is none then.
-fn shown_or_whole(uri: &str) -> String {
+/// A SPIFFE id has at most 2,048 bytes. A longer URI is truncated for the error message.
+fn bounded_uri(uri: &str) -> String {
     if uri.len() <= 2_048 { uri.to_owned() } else { shown(uri) }
 }
 
-/// When a certificate holds.
+/// The validity period of a certificate.
 pub(crate) fn times_of(der: &CertificateDer<'_>) -> Result<Times, Refused> {
     Ok(read(der)?.times)
 }

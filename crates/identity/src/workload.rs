@@ -18,7 +18,7 @@ use rustls::{
 };
 use std::{fmt, sync::Arc, time::Duration};
 
-/// How long keeping what was got may take.
+/// How long a commit is retried on conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
 
 /// A key, its certificate, and the roots to trust.
@@ -32,10 +32,10 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// A PKCS#8 key, its certificate with what leads to a root, and the roots.
+    /// Credentials from a PKCS#8 key, its certificate chain, and the roots.
     ///
     /// # Errors
-    /// When there is no certificate, or it names no app. Whether it holds is looked at where it is used.
+    /// When there is no certificate, or it names no app. The chain is verified only when it is used.
     pub fn new(
         key: Vec<u8>,
         chain: Vec<CertificateDer<'static>>,
@@ -57,7 +57,7 @@ impl Credentials {
         Ok(Self { identity, key: Arc::new(key), chain, bundle, skew })
     }
 
-    /// The same from PEM texts, as files have them.
+    /// Credentials from a key, a certificate chain and roots in PEM format.
     ///
     /// # Errors
     /// When one of them cannot be read, or the certificate names no app.
@@ -84,7 +84,7 @@ impl Credentials {
         &self.identity
     }
 
-    /// How much clocks may differ.
+    /// The tolerated clock skew.
     #[must_use]
     pub fn skew(&self) -> Duration {
         self.skew
@@ -100,7 +100,7 @@ impl Credentials {
         [key, all(&self.chain), all(&self.bundle)]
     }
 
-    /// The roots it came with, which its app trusts.
+    /// The roots that the app trusts.
     ///
     /// # Errors
     /// When one of them cannot be read.
@@ -108,7 +108,7 @@ impl Credentials {
         self.bundle.iter().map(|der| RootStatus::trusted(der)).collect()
     }
 
-    /// When it begins and ends to hold.
+    /// The start and end of the certificate's validity period.
     ///
     /// # Errors
     /// When the certificate cannot be read.
@@ -142,12 +142,12 @@ pub(crate) struct Current {
     pub(crate) key: Arc<CertifiedKey>,
     pub(crate) trust: Trust,
     span: (Wall, Wall),
-    /// When it came into use.
+    /// When the certificate was installed.
     since: Wall,
 }
 
 impl Workload {
-    /// Proves itself with `credentials`.
+    /// A workload that authenticates with `credentials`.
     ///
     /// # Errors
     /// [`Refused`] when a host that trusts the same roots would refuse them.
@@ -156,10 +156,10 @@ impl Workload {
         Ok(Arc::new(Self { current: ArcSwap::from_pointee(current), world }))
     }
 
-    /// Proves itself with `credentials` from now on.
+    /// Uses `credentials` for new connections.
     ///
     /// # Errors
-    /// When they would be refused, or are those of another app; the ones before stay in use then.
+    /// When the credentials would be refused, or belong to another app. The previous ones then stay in use.
     pub fn replace(&self, credentials: Credentials) -> Result<(), Refused> {
         let (new, old) = (verified(credentials, &*self.world)?, self.identity());
         let identity = &new.credentials.identity;
@@ -177,19 +177,19 @@ impl Workload {
         self.current.load().credentials.identity.clone()
     }
 
-    /// What it proves itself with now.
+    /// The current credentials.
     #[must_use]
     pub fn credentials(&self) -> Credentials {
         self.current.load().credentials.clone()
     }
 
-    /// Until when it holds.
+    /// When the current certificate expires.
     #[must_use]
     pub fn expires(&self) -> Wall {
         self.current.load().span.1
     }
 
-    /// When it should be renewed: after two thirds of what was left of its life when it came into use.
+    /// When to renew the certificate: after two thirds of the lifetime that was left when it was installed.
     #[must_use]
     pub fn renew_at(&self) -> Wall {
         let current = self.current.load();
@@ -224,7 +224,7 @@ impl fmt::Debug for Workload {
     }
 }
 
-/// Certificates from an authority on another host, kept so that a runtime that starts again need not join anew.
+/// Stored certificates from a remote authority, so that a restarted runtime need not join again.
 #[derive(Clone, Debug)]
 pub struct Enrolments {
     space: Space,
@@ -234,46 +234,46 @@ pub struct Enrolments {
 /// Credentials and the authority they came from.
 #[derive(Clone, Debug)]
 pub struct Enrolled {
-    /// Where the authority is.
+    /// The address of the authority.
     pub authority: String,
-    /// What it gave.
+    /// The credentials that the authority issued.
     pub credentials: Credentials,
 }
 
 impl Enrolments {
-    /// Those in `space`.
+    /// The enrolments in `space`, whose keys are sealed with `seal`.
     #[must_use]
     pub fn new(space: Space, seal: SealKey) -> Self {
         Self { space, seal }
     }
 
-    /// What is kept for an app; `None` when there is nothing, or nothing that can be read.
+    /// The stored credentials of an app; `None` if there are none, or they cannot be read.
     ///
     /// # Errors
-    /// When the store does not work.
+    /// When the store fails.
     pub async fn get(&self, namespace: &str, app_id: &str) -> Result<Option<Enrolled>, String> {
         let key = (in_default(namespace).to_owned(), app_id.to_owned());
         let body = async |tx: Tx| {
             let row = tx.get(&ENROLLED, &key).await?;
             Ok::<_, TransactError<Refused>>(row.map(|(row, _)| row))
         };
-        Ok(self.transact(body).await?.and_then(|row| self.opened(row)))
+        Ok(self.transact(body).await?.and_then(|row| self.unseal(row)))
     }
 
-    /// All that is kept here, as far as it can be read; the first hundred of them.
+    /// The first hundred stored credentials, without those that cannot be read.
     ///
     /// # Errors
-    /// When the store does not work.
+    /// When the store fails.
     pub async fn all(&self) -> Result<Vec<Enrolled>, String> {
         let body = async |tx: Tx| {
             let page = tx.scan(&ENROLLED.range(&()), 100, Direction::Forward).await?;
             let rows = page.entries.into_iter().map(|entry| ENROLLED.decode(entry.value.bytes));
             Ok::<_, TransactError<Refused>>(rows.collect::<Result<Vec<_>, _>>()?)
         };
-        Ok(self.transact(body).await?.into_iter().filter_map(|row| self.opened(row)).collect())
+        Ok(self.transact(body).await?.into_iter().filter_map(|row| self.unseal(row)).collect())
     }
 
-    fn opened(&self, row: EnrolledRow) -> Option<Enrolled> {
+    fn unseal(&self, row: EnrolledRow) -> Option<Enrolled> {
         let key = self.seal.open(&row.sealed_key, &fingerprint(row.chain.first()?))?;
         let certificates =
             |list: Vec<Vec<u8>>| list.into_iter().map(CertificateDer::from).collect();
@@ -283,10 +283,10 @@ impl Enrolments {
         Some(Enrolled { authority: row.authority, credentials })
     }
 
-    /// Keeps what an authority gave.
+    /// Stores credentials from an authority.
     ///
     /// # Errors
-    /// When the store does not work.
+    /// When the store fails.
     pub async fn put(&self, enrolled: &Enrolled) -> Result<(), String> {
         let Enrolled { authority, credentials } = enrolled;
         let leaf = credentials.chain.first().ok_or("no certificate")?;

@@ -1,10 +1,10 @@
-//! The tables of this crate. Numbers `0x0400` to `0x04ff` are its own; one that was used is never used again.
+//! The tables of this crate. It owns the table numbers `0x0400` to `0x04ff`; a number is never reused.
 //!
 //! | number | key | value |
 //! |---|---|---|
 //! | `0x0400` | number | [`RootRow`]: a root of the authority; the highest number signs |
-//! | `0x0401` | hash of the secret | [`TokenRow`]: a join token, for some time also after its use |
-//! | `0x0402` | namespace, app | [`EnrolledRow`]: what an app of this host proves itself with, got from an authority elsewhere |
+//! | `0x0401` | hash of the secret | [`TokenRow`]: a join token, kept for some time after its use |
+//! | `0x0402` | namespace, app | [`EnrolledRow`]: the credentials of an app of this host, from a remote authority |
 
 use super::records::{EnrolledRow, RootRow, TokenRow};
 use outrigger_keyspace::Table;
@@ -18,7 +18,7 @@ mod tests {
     use super::{ENROLLED, ROOTS, TOKENS};
 
     #[test]
-    fn keys_are_where_they_always_were() {
+    fn table_prefixes_are_stable() {
         assert_eq!(&ROOTS.key(&(1,))[..2], [4, 0]);
         assert!(ROOTS.key(&(2,)) > ROOTS.key(&(1,)));
         assert_eq!(&TOKENS.key(&("a".to_owned(),))[..2], [4, 1]);

@@ -6,23 +6,22 @@
 //!                                   `-> root 2, signed by root 1 too, signs ...
 //! ```
 //!
-//! The root with the highest number signs. A leaf of a root that followed another carries the signature of the earlier
-//! one over the later one, for as long as the earlier one is trusted, so no host has to know of a rotation before it sees
-//! the first certificate of the new root.
+//! The root with the highest number signs. While the previous root is trusted, each leaf's chain includes that root's
+//! cross-signature of the new one, so no host has to know of a rotation before it sees a certificate of the new root.
 //!
-//! The invariants: a token is used at most once, because using it is a commit that reads it unused; and a key that signs
-//! is in the store only sealed.
+//! The invariants: a token is used at most once, because the commit that uses it is conditional on it being unused; and
+//! signing keys are stored only encrypted (sealed).
 
 pub(crate) mod keys;
 pub(crate) mod records;
 mod roots;
 
 use crate::{
-    Credentials, EnrolAnswer, EnrolRequest, Identity, JoinToken, KeyRequest, Refused, SealKey,
+    Credentials, EnrolRequest, EnrolResponse, Identity, JoinToken, KeyRequest, Refused, SealKey,
     Trust, Usage, fingerprint,
     id::in_default,
     signing::{self, RootKey, Span},
-    tls::{self, Judge},
+    tls::{self, ChainCheck},
     token::stored,
 };
 use keys::{ROOTS, TOKENS};
@@ -40,25 +39,25 @@ use std::{sync::Arc, time::Duration};
 pub(crate) use roots::wall;
 pub use roots::{AuthorityStatus, RootState, RootStatus};
 
-/// How long conflicting writers may keep a change from happening.
+/// How long a commit is retried on conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
-/// How long a token is remembered after its time, so that a late use of it is told why.
-const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a token is kept after it expires, so that a late use gets a specific error.
+const TOKEN_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// The shortest and the longest life of a leaf.
+/// The minimum and maximum lifetime of a leaf certificate.
 const LEAF_TTL: (Duration, Duration) =
     (Duration::from_secs(10), Duration::from_secs(90 * 24 * 60 * 60));
 
-/// How an authority works.
+/// The lifetimes and the clock tolerance of an authority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthoritySettings {
-    /// How long the certificates of apps hold.
+    /// The lifetime of the certificates of apps.
     pub leaf_ttl: Duration,
-    /// How much clocks may differ.
+    /// The tolerated clock skew.
     pub skew: Duration,
-    /// How long a root holds.
+    /// The lifetime of a root.
     pub root_ttl: Duration,
-    /// How long a join token can be used.
+    /// The lifetime of a join token.
     pub token_ttl: Duration,
 }
 
@@ -73,21 +72,21 @@ impl Default for AuthoritySettings {
     }
 }
 
-/// Why an authority did not do what it was asked for.
+/// Why an operation of the authority failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthorityError {
     /// The proof of identity is not accepted.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// There is none in this store.
+    /// This store has no authority.
     #[error("there is no certificate authority here")]
     Absent,
-    /// The key of the seal is not the one its keys were sealed with.
+    /// The authority's private keys were sealed with a different key.
     #[error(
         "the keys of the certificate authority are sealed with another key than the one beside this store"
     )]
     Sealed,
-    /// Too many roots, or none of that fingerprint, or the one that signs.
+    /// There are too many roots, no root has the fingerprint, or the signing root was to be retired.
     #[error("{0}")]
     Roots(&'static str),
     /// The store could not be read or written.
@@ -113,7 +112,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// The authority in `space`, whose keys are sealed with `seal`. Whether there is one shows when it is asked.
+    /// The authority in `space`, whose keys are sealed with `seal`. Does not check that it exists.
     #[must_use]
     pub fn new(space: Space, seal: SealKey, settings: AuthoritySettings) -> Self {
         let leaf_ttl = settings.leaf_ttl.clamp(LEAF_TTL.0, LEAF_TTL.1);
@@ -133,10 +132,10 @@ impl Authority {
         Ok(self.space.transact(deadline, body).await?.0)
     }
 
-    /// Makes the first root for `trust_domain`. Answers whether it did: where there is an authority it stays as it is.
+    /// Creates the first root for `trust_domain`. Returns `false`, and changes nothing, if an authority exists already.
     ///
     /// # Errors
-    /// When the trust domain has no proper name, or the store does not work.
+    /// When the name of the trust domain is invalid, or the store fails.
     pub async fn init(&self, trust_domain: &str) -> Result<bool, AuthorityError> {
         crate::id::check_trust_domain(trust_domain)?;
         let (_, row) = self.new_root(trust_domain)?;
@@ -167,26 +166,26 @@ impl Authority {
         Span { from: self.now(), lasts: self.settings.root_ttl }
     }
 
-    /// What there is to know of it.
+    /// The trust domain and the roots.
     ///
     /// # Errors
-    /// [`AuthorityError::Absent`], and when the store does not work.
+    /// [`AuthorityError::Absent`], and when the store fails.
     pub async fn status(&self) -> Result<AuthorityStatus, AuthorityError> {
         let now = self.now();
         let roots = self.transact(async |tx: Tx| Roots::read(&tx).await).await?;
         roots.status(now).ok_or(AuthorityError::Absent)
     }
 
-    /// Tells when its roots change.
+    /// Watches the roots for changes.
     #[must_use]
     pub fn watch(&self) -> Watch {
         self.space.watch(ROOTS.range(&()))
     }
 
-    /// A token with which a host can join once, as the app `app_id` of `namespace`.
+    /// Creates a single-use token with which a host joins as the app `app_id` of `namespace`.
     ///
     /// # Errors
-    /// When the name cannot be one, or there is no authority.
+    /// When a name is invalid, or there is no authority.
     pub async fn token(&self, namespace: &str, app_id: &str) -> Result<JoinToken, AuthorityError> {
         let status = self.status().await?;
         Identity::new(&status.trust_domain, namespace, app_id)?;
@@ -200,19 +199,19 @@ impl Authority {
             ..TokenRow::default()
         };
         let (key, row, token) = (token_key(token.secret()), &row, token);
-        let forgotten = Some(expires.plus(REMEMBERED));
+        let delete_at = Some(expires.plus(TOKEN_RETENTION));
         let body = async |tx: Tx| {
-            tx.put(&TOKENS, &key, row, forgotten);
+            tx.put(&TOKENS, &key, row, delete_at);
             Ok(())
         };
         self.transact(body).await?;
         Ok(token)
     }
 
-    /// A key and a certificate for the app `app_id` of `namespace`, without any proof.
+    /// Issues a key and a certificate for the app `app_id` of `namespace`, without authentication.
     ///
     /// # Errors
-    /// When the name cannot be one, or there is no authority.
+    /// When a name is invalid, or there is no authority.
     pub async fn issue(
         &self,
         namespace: &str,
@@ -221,10 +220,10 @@ impl Authority {
         self.issue_for(namespace, app_id, self.settings.leaf_ttl).await
     }
 
-    /// The same, for another time than usual.
+    /// Like [`Self::issue`], with the lifetime `ttl`.
     ///
     /// # Errors
-    /// When the name cannot be one, or there is no authority.
+    /// When a name is invalid, or there is no authority.
     pub async fn issue_for(
         &self,
         namespace: &str,
@@ -238,19 +237,20 @@ impl Authority {
             app_id: app_id.to_owned(),
             ..EnrolRequest::default()
         };
-        let answer = self.sign(&request, None, ttl.clamp(LEAF_TTL.0, LEAF_TTL.1)).await?;
-        Ok(key.answered(answer, namespace, app_id)?)
+        let response = self.sign(&request, None, ttl.clamp(LEAF_TTL.0, LEAF_TTL.1)).await?;
+        Ok(key.into_credentials(response, namespace, app_id)?)
     }
 
-    /// Answers a host that wants a certificate: for the secret of a token, or for `authenticated`, the identity that the connection proves.
+    /// Handles a host's certificate request, which is authorised by a token's secret or by `authenticated`, the
+    /// identity that the connection has proved.
     ///
     /// # Errors
-    /// [`AuthorityError::Refused`] when neither is good for what is asked.
+    /// [`AuthorityError::Refused`] when neither authorises the requested identity.
     pub async fn enrol(
         &self,
         request: &EnrolRequest,
         authenticated: Option<&Identity>,
-    ) -> Result<EnrolAnswer, AuthorityError> {
+    ) -> Result<EnrolResponse, AuthorityError> {
         let ttl = self.settings.leaf_ttl;
         if !request.secret.is_empty() {
             return self.sign(request, Some(token_key(&request.secret)), ttl).await;
@@ -263,26 +263,26 @@ impl Authority {
         Err(Refused::OtherIdentity { expected: asked, found: authenticated.to_string() }.into())
     }
 
-    /// Signs what is requested, and uses up the token `token` in the commit that lets the signature out.
+    /// Signs the request, and consumes `token` in the same commit. The certificate is returned only after that commit.
     async fn sign(
         &self,
         request: &EnrolRequest,
         token: Option<(String,)>,
         ttl: Duration,
-    ) -> Result<EnrolAnswer, AuthorityError> {
+    ) -> Result<EnrolResponse, AuthorityError> {
         let now = self.now();
         let token = &token;
         let body = async |tx: Tx| {
             if let Some(token) = token {
                 let known = tx.get(&TOKENS, token).await?.map(|(row, _)| row);
-                let used = use_up(known, request, now)
+                let used = consume_token(known, request, now)
                     .map_err(|refused| TransactError::Refused(refused.into()))?;
-                let forgotten = Some(Wall(used.expires_ms).plus(REMEMBERED));
-                tx.put(&TOKENS, token, &used, forgotten);
+                let delete_at = Some(Wall(used.expires_ms).plus(TOKEN_RETENTION));
+                tx.put(&TOKENS, token, &used, delete_at);
             }
             let roots = Roots::read(&tx).await?;
-            let answer = self.signed(&tx, &roots, request, now, ttl);
-            answer.map_err(TransactError::Refused)
+            let response = self.signed(&tx, &roots, request, now, ttl);
+            response.map_err(TransactError::Refused)
         };
         self.transact(body).await
     }
@@ -294,94 +294,95 @@ impl Authority {
         request: &EnrolRequest,
         now: Wall,
         ttl: Duration,
-    ) -> Result<EnrolAnswer, AuthorityError> {
+    ) -> Result<EnrolResponse, AuthorityError> {
         let (number, row) = roots.signing().ok_or(AuthorityError::Absent)?;
         let identity = Identity::new(&row.trust_domain, &request.namespace, &request.app_id)?;
-        let ttl = ttl.min(roots::holds_until(row).since(now));
+        let ttl = ttl.min(roots::expires_at(row).since(now));
         let span = Span { from: now, lasts: ttl };
-        let leaf = signing::requested(&self.opened(row)?, &identity, &request.key_request, span)?;
+        let leaf = signing::requested(&self.unseal(row)?, &identity, &request.key_request, span)?;
         let lasts = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         if row.longest_leaf_ms < lasts {
             let row = RootRow { longest_leaf_ms: lasts, ..row.clone() };
             tx.put(&ROOTS, &(number,), &row, None);
         }
         let mut chain = vec![leaf.to_vec()];
-        chain.extend(roots.crossings(now));
-        Ok(EnrolAnswer {
+        chain.extend(roots.cross_signatures(now));
+        Ok(EnrolResponse {
             chain,
             bundle: roots.bundle(now),
             skew_ms: u64::try_from(self.settings.skew.as_millis()).unwrap_or(0),
-            ..EnrolAnswer::default()
+            ..EnrolResponse::default()
         })
     }
 
-    fn opened(&self, row: &RootRow) -> Result<RootKey, AuthorityError> {
+    fn unseal(&self, row: &RootRow) -> Result<RootKey, AuthorityError> {
         let der = CertificateDer::from(row.certificate.clone());
         let key = self.seal.open(&row.sealed_key, &fingerprint(&der));
         Ok(RootKey { der, key: key.ok_or(AuthorityError::Sealed)? })
     }
 
-    /// For serving hosts that ask the authority, which prove an app or have a token, and when to make these settings anew.
+    /// The TLS configuration of the authority's server, and the time at which to rebuild it. Clients authenticate with
+    /// an app's certificate or with a token.
     ///
-    /// It shows a certificate, what leads to its roots, and the roots, among which a host that joins finds the one its
-    /// token names.
+    /// The server presents its certificate, the cross-signatures and the roots, among which a joining host finds the
+    /// root that its token names.
     ///
     /// # Errors
-    /// [`AuthorityError::Absent`], and when the store does not work.
+    /// [`AuthorityError::Absent`], and when the store fails.
     pub async fn server(&self) -> Result<(Arc<ServerConfig>, Wall), AuthorityError> {
         let now = self.now();
         let roots = self.transact(async |tx: Tx| Roots::read(&tx).await).await?;
         let (_, row) = roots.signing().ok_or(AuthorityError::Absent)?;
-        let lasts = self.settings.leaf_ttl.min(roots::holds_until(row).since(now));
+        let lasts = self.settings.leaf_ttl.min(roots::expires_at(row).since(now));
         let span = Span { from: now, lasts };
-        let (key, leaf) = signing::for_authority(&self.opened(row)?, &row.trust_domain, span)?;
+        let (key, leaf) = signing::for_authority(&self.unseal(row)?, &row.trust_domain, span)?;
         let bundle: Vec<_> = roots.bundle(now).into_iter().map(CertificateDer::from).collect();
         let trust = Trust::new(&row.trust_domain, &bundle, self.settings.skew)?;
         let mut chain = vec![leaf];
-        chain.extend(roots.crossings(now).into_iter().map(CertificateDer::from));
+        chain.extend(roots.cross_signatures(now).into_iter().map(CertificateDer::from));
         chain.extend(bundle);
         let own = tls::certified(&PrivatePkcs8KeyDer::from(key).into(), chain)?;
         let world = Arc::clone(self.space.world());
-        let judge: Judge =
+        let check: ChainCheck =
             Box::new(move |chain| trust.app(chain, Usage::Client, world.wall()).map(drop));
-        let config = tls::server(Arc::new(SingleCertAndKey::from(own)), false, judge)?;
+        let config = tls::server(Arc::new(SingleCertAndKey::from(own)), false, check)?;
         Ok((config, now.plus(lasts / 2)))
     }
 
-    /// Makes a new root that signs from now on. The one that did is trusted until the last of its leaves has expired.
+    /// Creates a new signing root. The previous root stays trusted until the last of its leaves has expired.
     ///
     /// # Errors
-    /// When there is no authority, or as many roots as can be trusted at once.
+    /// When there is no authority, or the maximum number of trusted roots is reached.
     pub async fn rotate(&self) -> Result<AuthorityStatus, AuthorityError> {
         self.rotate_if(|_| true).await
     }
 
-    /// The same, if the roots are as `wanted` in the very commit that makes the new one.
+    /// Rotates only if `condition` holds for the roots within the rotating transaction.
     async fn rotate_if(
         &self,
-        wanted: impl Fn(&Roots) -> bool,
+        condition: impl Fn(&Roots) -> bool,
     ) -> Result<AuthorityStatus, AuthorityError> {
-        let (status, wanted) = (self.status().await?, &wanted);
-        let (new, made) = self.new_root(&status.trust_domain)?;
-        let (new, made, now) = (&new, &made, self.now());
+        let (status, condition) = (self.status().await?, &condition);
+        let (new, new_row) = self.new_root(&status.trust_domain)?;
+        let (new, new_row, now) = (&new, &new_row, self.now());
         let body = async |tx: Tx| {
             let roots = Roots::read(&tx).await?;
-            if !wanted(&roots) {
+            if !condition(&roots) {
                 return Ok(());
             }
-            let next = self.following(&tx, &roots, new, made, now);
+            let next = self.add_root(&tx, &roots, new, new_row, now);
             next.map_err(TransactError::Refused)
         };
         self.transact(body).await?;
         self.status().await
     }
 
-    fn following(
+    fn add_root(
         &self,
         tx: &Tx,
         roots: &Roots,
         new: &RootKey,
-        made: &RootRow,
+        new_row: &RootRow,
         now: Wall,
     ) -> Result<(), AuthorityError> {
         let (number, old) = roots.signing().ok_or(AuthorityError::Absent)?;
@@ -391,11 +392,11 @@ impl Authority {
             ));
         }
         let crossed =
-            signing::crossed(&self.opened(old)?, new, &made.trust_domain, self.root_span())?;
+            signing::crossed(&self.unseal(old)?, new, &new_row.trust_domain, self.root_span())?;
         let leaves = Duration::from_millis(old.longest_leaf_ms).max(self.settings.leaf_ttl);
         let retires = now.plus(leaves).plus(self.settings.skew);
         tx.put(&ROOTS, &(number,), &RootRow { retires_ms: retires.0, ..old.clone() }, None);
-        let next = RootRow { crossed: crossed.to_vec(), ..made.clone() };
+        let next = RootRow { crossed: crossed.to_vec(), ..new_row.clone() };
         tx.put(&ROOTS, &(number + 1,), &next, None);
         roots.retired(now).for_each(|number| tx.delete(&ROOTS, &(number,)));
         Ok(())
@@ -404,7 +405,7 @@ impl Authority {
     /// Stops trusting a root at once: hosts refuse the leaves it has signed as soon as they have the new roots.
     ///
     /// # Errors
-    /// When no root begins with `fingerprint` (in hexadecimal), or it is the one that signs.
+    /// When no root's fingerprint starts with `fingerprint` (in hexadecimal), or it is that of the signing root.
     pub async fn retire(&self, fingerprint: &str) -> Result<AuthorityStatus, AuthorityError> {
         let body = async |tx: Tx| {
             let roots = Roots::read(&tx).await?;
@@ -416,11 +417,11 @@ impl Authority {
         self.status().await
     }
 
-    /// Takes roots out that are not trusted any more, and rotates when two thirds of the life of the one that signs are
-    /// over. Answers whether anything changed.
+    /// Deletes retired roots, and rotates once two thirds of the signing root's lifetime have passed. Returns whether
+    /// anything changed.
     ///
     /// # Errors
-    /// When the store does not work.
+    /// When the store fails.
     pub async fn maintain(&self) -> Result<bool, AuthorityError> {
         let now = self.now();
         let body = async |tx: Tx| {
@@ -431,7 +432,7 @@ impl Authority {
         };
         let (removed, old) = self.transact(body).await?;
         if old {
-            // Every process that shares the authority finds that at the same moment.
+            // Check again in the transaction: all processes that share the authority get here at the same time.
             self.rotate_if(|roots| roots.is_old(now)).await?;
         }
         Ok(removed || old)
@@ -448,10 +449,15 @@ fn token_key(secret: &[u8]) -> (String,) {
     (stored(secret).iter().map(|byte| format!("{byte:02x}")).collect(),)
 }
 
-/// The token's row once it is used for `request`.
-fn use_up(known: Option<TokenRow>, request: &EnrolRequest, now: Wall) -> Result<TokenRow, Refused> {
+/// Validates a token for `request`, and returns its row marked as used.
+fn consume_token(
+    known: Option<TokenRow>,
+    request: &EnrolRequest,
+    now: Wall,
+) -> Result<TokenRow, Refused> {
     let row = known.ok_or(Refused::UnknownToken)?;
-    // The same request again is one whose answer was lost. Only who has its key can use what it gets.
+    // An identical request is a retry after a lost response. Only the holder of its private key can use the
+    // certificate.
     let used_for = fingerprint(&request.key_request).to_vec();
     if row.used_ms != 0 && row.used_for != used_for {
         return Err(Refused::UsedToken);

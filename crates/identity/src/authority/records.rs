@@ -13,13 +13,13 @@ pub(crate) struct RootRow {
     /// Its key, sealed together with the fingerprint of the certificate.
     #[prost(bytes = "vec", tag = "3")]
     pub(crate) sealed_key: Vec<u8>,
-    /// The same root signed by the one before it; empty for the first.
+    /// This root cross-signed by the previous one; empty for the first root.
     #[prost(bytes = "vec", tag = "4")]
     pub(crate) crossed: Vec<u8>,
-    /// When it stops being trusted; 0 while it signs.
+    /// When the root stops being trusted; 0 while it signs.
     #[prost(uint64, tag = "5")]
     pub(crate) retires_ms: u64,
-    /// The longest life that was given to a leaf of it.
+    /// The longest lifetime of any leaf that this root has signed.
     #[prost(uint64, tag = "6")]
     pub(crate) longest_leaf_ms: u64,
 }
@@ -33,24 +33,24 @@ pub(crate) struct TokenRow {
     /// The app it is for.
     #[prost(string, tag = "2")]
     pub(crate) app_id: String,
-    /// Until when it can be used.
+    /// When the token expires.
     #[prost(uint64, tag = "3")]
     pub(crate) expires_ms: u64,
     /// When it was used; 0 when it was not.
     #[prost(uint64, tag = "4")]
     pub(crate) used_ms: u64,
-    /// The hash of the key's request that it was used for, which may be answered again.
+    /// The hash of the signing request that used the token. That request may be repeated.
     #[prost(bytes = "vec", tag = "5")]
     pub(crate) used_for: Vec<u8>,
 }
 
-/// What an app proves itself with, got from an authority elsewhere.
+/// An app's credentials from a remote authority.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct EnrolledRow {
-    /// Where the authority is.
+    /// The address of the authority.
     #[prost(string, tag = "1")]
     pub(crate) authority: String,
-    /// The app's certificate and what leads to the root.
+    /// The app's certificate and its intermediates.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub(crate) chain: Vec<Vec<u8>>,
     /// The roots.
@@ -59,7 +59,7 @@ pub(crate) struct EnrolledRow {
     /// The key, sealed together with the fingerprint of the certificate.
     #[prost(bytes = "vec", tag = "4")]
     pub(crate) sealed_key: Vec<u8>,
-    /// How much clocks may differ.
+    /// The tolerated clock skew.
     #[prost(uint64, tag = "5")]
     pub(crate) skew_ms: u64,
 }

@@ -7,10 +7,10 @@ use outrigger_keyspace::{Direction, TransactError, Tx};
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeMap;
 
-/// Most roots that are trusted at once.
+/// The maximum number of roots that are trusted at once.
 const ROOTS_MAX: usize = 4;
 
-/// What an authority says of itself.
+/// The status of an authority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthorityStatus {
     /// Its trust domain.
@@ -19,29 +19,29 @@ pub struct AuthorityStatus {
     pub roots: Vec<RootStatus>,
 }
 
-/// A root.
+/// The status of a root certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RootStatus {
     /// SHA-256 of the certificate.
     pub fingerprint: [u8; 32],
     /// Its certificate.
     pub certificate: Vec<u8>,
-    /// What it is good for.
+    /// Whether the root signs, is only trusted, or is retired.
     pub state: RootState,
-    /// Since when it holds.
+    /// The start of the validity period.
     pub not_before: Wall,
-    /// Until when it holds.
+    /// The end of the validity period.
     pub not_after: Wall,
 }
 
-/// What a root is good for.
+/// The role of a root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RootState {
-    /// It signs.
+    /// The root signs new certificates.
     Signing,
-    /// It is trusted until then.
+    /// The root no longer signs, and is trusted until this time.
     TrustedUntil(Wall),
-    /// It is not trusted any more.
+    /// The root is no longer trusted.
     Retired,
 }
 
@@ -54,7 +54,7 @@ impl AuthorityStatus {
 }
 
 impl RootStatus {
-    /// A root as those have it who trust it: until its end, for all they know.
+    /// The status of a root as seen from a trust bundle: trusted until it expires.
     pub(crate) fn trusted(der: &CertificateDer<'_>) -> Result<Self, Refused> {
         let times = times_of(der)?;
         let (not_before, not_after) = (wall(times.not_before), wall(times.not_after));
@@ -101,7 +101,7 @@ impl Roots {
         self.0.is_empty()
     }
 
-    /// The one that signs.
+    /// The signing root and its number.
     pub(super) fn signing(&self) -> Option<(u32, &RootRow)> {
         self.0.last_key_value().map(|(number, row)| (*number, row))
     }
@@ -111,7 +111,7 @@ impl Roots {
         self.0.iter().map(|(number, row)| (*number, row)).filter(move |(_, row)| trusted(row))
     }
 
-    /// Those that are not trusted any more.
+    /// The numbers of the roots that are no longer trusted.
     pub(super) fn retired(&self, now: Wall) -> impl Iterator<Item = u32> {
         let over = move |row: &RootRow| row.retires_ms != 0 && row.retires_ms <= now.0;
         self.0.iter().filter(move |(_, row)| over(row)).map(|(number, _)| *number)
@@ -121,7 +121,7 @@ impl Roots {
         self.trusted(now).count() >= ROOTS_MAX
     }
 
-    /// Whether two thirds of the life of the one that signs are over.
+    /// Whether two thirds of the signing root's lifetime have passed.
     pub(super) fn is_old(&self, now: Wall) -> bool {
         let Some((_, row)) = self.signing() else { return false };
         let Ok(times) = times_of(&CertificateDer::from(&row.certificate[..])) else { return false };
@@ -129,26 +129,26 @@ impl Roots {
         from.plus(to.since(from) / 3 * 2) <= now
     }
 
-    /// All that are trusted.
+    /// The certificates of all trusted roots.
     pub(super) fn bundle(&self, now: Wall) -> Vec<Vec<u8>> {
         self.trusted(now).map(|(_, row)| row.certificate.clone()).collect()
     }
 
-    /// The later roots as the earlier ones that are still trusted have signed them, the latest first.
-    pub(super) fn crossings(&self, now: Wall) -> Vec<Vec<u8>> {
-        let mut crossings = Vec::new();
+    /// The cross-signed certificates of roots whose predecessor is still trusted, the latest first.
+    pub(super) fn cross_signatures(&self, now: Wall) -> Vec<Vec<u8>> {
+        let mut cross_signatures = Vec::new();
         for (number, row) in self.trusted(now).rev() {
             let before = number.checked_sub(1);
             let trusted = before.is_some_and(|before| self.trusted(now).any(|(n, _)| n == before));
             if row.crossed.is_empty() || !trusted {
                 break;
             }
-            crossings.push(row.crossed.clone());
+            cross_signatures.push(row.crossed.clone());
         }
-        crossings
+        cross_signatures
     }
 
-    /// The number of the root whose fingerprint begins with `text`, which is not the one that signs.
+    /// The number of the root whose fingerprint starts with `text`. The signing root is refused.
     pub(super) fn named(&self, text: &str) -> Result<u32, AuthorityError> {
         let text = text.to_lowercase().replace(':', "");
         let named = |row: &RootRow| {
@@ -182,8 +182,8 @@ impl Roots {
     }
 }
 
-/// Until when a root holds.
-pub(super) fn holds_until(row: &RootRow) -> Wall {
+/// When a root expires.
+pub(super) fn expires_at(row: &RootRow) -> Wall {
     let times = times_of(&CertificateDer::from(&row.certificate[..]));
     times.map_or(Wall(0), |times| wall(times.not_after))
 }
