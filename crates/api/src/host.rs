@@ -1,8 +1,9 @@
 //! [`Host`]: the per-app state of the runtime (settings, components, subscriptions), from which its HTTP and gRPC ports are
 //! served.
 //!
-//! Built by the binary from [`HostParts`], then only read, apart from what is swapped whole (components, configuration) and
-//! what the blocks keep of it: health, metadata, subscriptions. A process that runs ten apps has ten hosts.
+//! Built by the binary from [`HostParts`], then read-only, apart from the parts that are swapped whole (components,
+//! configuration) and the state of the blocks: health, metadata, subscriptions. A process that runs ten apps has ten
+//! hosts.
 
 use crate::{
     bindings::InputBindings,
@@ -36,57 +37,57 @@ use std::{
     time::Duration,
 };
 
-/// What a host is built from.
+/// The inputs for building a host.
 pub struct HostParts {
     /// The app's id.
     pub app_id: String,
-    /// Its namespace; empty where there is none.
+    /// The app's namespace; empty if it has none.
     pub namespace: String,
-    /// The world.
+    /// Clocks, randomness and tasks.
     pub world: Arc<dyn World>,
     /// The apps and endpoints that can be called.
     pub directory: Arc<Directory>,
-    /// Makes the calls.
+    /// Sends calls to apps and endpoints.
     pub invoker: Arc<Invoker>,
-    /// What `Forwarded` headers say of this machine; `None` leaves them out.
+    /// The values of the `Forwarded` headers for this machine; `None` leaves the headers out.
     pub forwarding: Option<Forwarding>,
     /// The channel to the app; `None` for an app that only calls.
     pub app: Option<Arc<AppChannel>>,
-    /// Settings that do not change while it runs.
+    /// Settings that do not change at runtime.
     pub settings: Settings,
-    /// The configuration in force.
+    /// The current configuration.
     pub configuration: Configuration,
     /// The metrics recorder.
     pub metrics: AppMetrics,
     /// The sink for spans.
     pub telemetry: Arc<dyn TelemetrySink>,
-    /// Called when the app asks for the runtime to end.
+    /// Called when the app requests a shutdown of the runtime.
     pub on_shutdown: Box<dyn Fn(Shutdown) + Send + Sync>,
 }
 
-/// How the runtime is asked to end.
+/// The kind of shutdown that the app requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shutdown {
-    /// Finish what is under way first.
+    /// Finish the requests in flight first.
     Graceful,
-    /// Answer, then end at once with a failure.
+    /// Respond, then exit at once with a failure.
     Force,
 }
 
-/// What does not change while a host runs. Plain data.
+/// The settings that do not change while a host runs.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The token that requests must carry.
     pub api_token: Option<String>,
-    /// Largest body that is read into memory. Invocations stream and have no such bound.
+    /// The maximum size of a body that is read into memory. Invocations stream and have no such limit.
     pub max_body_bytes: usize,
-    /// What all bodies in memory may take together.
+    /// The memory budget that all buffered bodies share.
     pub body_memory: Arc<BodyMemory>,
-    /// Largest request head over HTTP/1.1, and largest header list over HTTP/2.
+    /// The maximum size of a request head over HTTP/1.1, and of a header list over HTTP/2.
     pub max_header_bytes: usize,
-    /// Most connections at once; further ones wait to be accepted.
+    /// The maximum number of open connections; further ones wait to be accepted.
     pub max_connections: usize,
-    /// Most streams at once on one HTTP/2 connection.
+    /// The maximum number of concurrent streams on one HTTP/2 connection.
     pub max_streams: u32,
     /// The timeout of a request that sets none.
     pub request_timeout: Duration,
@@ -97,11 +98,11 @@ pub struct Settings {
     pub stream_idle_timeout: Duration,
     /// How long open connections may take to finish their requests at shutdown.
     pub drain: Duration,
-    /// The share of new traces that is recorded; the one thing here that may change.
+    /// The share of new traces that is recorded. The only setting here that can change at runtime.
     pub sampling_rate: SamplingRate,
-    /// Origins whose scripts may call: empty for none, `*` for any.
+    /// The origins that CORS allows: empty for none, `*` for any.
     pub allowed_origins: Vec<String>,
-    /// One event per request at info instead of debug, whatever the configuration says.
+    /// Whether to log each request at info instead of debug, whatever the configuration says.
     pub log_requests: bool,
     /// How the app is reached, as `metadata` shows it and as deliveries need it.
     pub app: AppConnection,
@@ -135,16 +136,17 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Whether a request with these headers carries the token, where there is one to carry.
+    /// Whether these headers carry the API token, or no token is required.
     pub(crate) fn admits(&self, headers: &HeaderMap) -> bool {
         let expected = self.api_token.as_deref().unwrap_or_default();
         let given = headers.get(names::API_TOKEN).map(http::HeaderValue::as_bytes);
-        expected.is_empty() || given.is_some_and(|given| same(given, expected.as_bytes()))
+        expected.is_empty()
+            || given.is_some_and(|given| constant_time_eq(given, expected.as_bytes()))
     }
 }
 
 /// Compares in constant time. The length may leak; it is no secret.
-fn same(given: &[u8], expected: &[u8]) -> bool {
+fn constant_time_eq(given: &[u8], expected: &[u8]) -> bool {
     let difference = given.iter().zip(expected).fold(0, |all, (a, b)| all | (a ^ b));
     given.len() == expected.len() && std::hint::black_box(difference) == 0
 }
@@ -152,15 +154,15 @@ fn same(given: &[u8], expected: &[u8]) -> bool {
 /// How the app is reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppConnection {
-    /// Its port; `None` for an app that only calls.
+    /// The app's port; `None` for an app that only calls.
     pub port: Option<u16>,
-    /// Its address.
+    /// The app's address.
     pub address: String,
     /// `http`, `https`, `h2c`, `grpc` or `grpcs`.
     pub protocol: String,
-    /// How many calls it takes at once; `None` for any number.
+    /// The maximum number of concurrent calls to the app; `None` for no limit.
     pub max_concurrency: Option<u32>,
-    /// How its health is watched; `None` when it is not.
+    /// The app's health check; `None` if it has none.
     pub health: Option<AppHealthCheck>,
 }
 
@@ -172,16 +174,16 @@ impl AppConnection {
     }
 }
 
-/// How the app's health is watched.
+/// The settings of the app's health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppHealthCheck {
-    /// The path asked, for apps that speak HTTP.
+    /// The path to probe, for HTTP apps.
     pub path: String,
-    /// How often.
+    /// The time between probes.
     pub interval: Duration,
-    /// How long an answer may take.
+    /// The timeout of a probe.
     pub timeout: Duration,
-    /// How many failures in a row make it unhealthy.
+    /// The number of consecutive failures after which the app is unhealthy.
     pub threshold: u32,
 }
 
@@ -207,25 +209,25 @@ impl Deref for Host {
     }
 }
 
-/// What a [`Host`] has.
+/// The fields of a [`Host`].
 pub struct HostState {
     /// The app's id.
     pub app_id: Arc<str>,
-    /// Its namespace; empty where there is none.
+    /// The app's namespace; empty if it has none.
     pub namespace: Arc<str>,
-    /// The world.
+    /// Clocks, randomness and tasks.
     pub world: Arc<dyn World>,
     /// The apps and endpoints that can be called.
     pub directory: Arc<Directory>,
-    /// Makes the calls.
+    /// Sends calls to apps and endpoints.
     pub invoker: Arc<Invoker>,
     /// The channel to the app.
     pub app: Option<Arc<AppChannel>>,
-    /// Settings that do not change while it runs.
+    /// Settings that do not change at runtime.
     pub settings: Settings,
-    /// The components in force; swapped whole on reload.
+    /// The current components; swapped whole on reload.
     pub components: ArcSwap<Components>,
-    /// The configuration in force; swapped whole on reload.
+    /// The current configuration; swapped whole on reload.
     pub configuration: ArcSwap<Configuration>,
     /// The metrics recorder.
     pub metrics: AppMetrics,
@@ -241,11 +243,11 @@ pub struct HostState {
     pub bindings: InputBindings,
     /// The app's metadata attributes.
     pub metadata: AppMetadata,
-    /// The workflows of the app, where there is a store for them.
+    /// The app's workflows, if there is a store for them.
     pub workflows: OnceLock<Workflows>,
-    /// The jobs of the app, where there is a store for them.
+    /// The app's jobs, if there is a store for them.
     pub jobs: OnceLock<Jobs>,
-    /// The schemas of events, where there is a store for them.
+    /// The event schemas, if there is a store for them.
     pub schemas: Arc<OnceLock<outrigger_schemas::Checker>>,
     /// The registry of apps, once it is open.
     pub registry: OnceLock<RegistryView>,
@@ -326,7 +328,7 @@ impl Host {
         }
     }
 
-    /// Puts other components in force, and counts those that are new.
+    /// Replaces the components, and counts the new ones in the metrics.
     pub fn use_components(&self, components: Arc<Components>) {
         flags::connect(&components, &self.world);
         if let Some(app) = &self.app {
@@ -356,14 +358,14 @@ impl fmt::Debug for Host {
 
 #[cfg(test)]
 mod tests {
-    use super::same;
+    use super::constant_time_eq;
 
     #[test]
     fn compares_every_byte() {
-        assert!(same(b"", b""));
-        assert!(same(b"token", b"token"));
+        assert!(constant_time_eq(b"", b""));
+        assert!(constant_time_eq(b"token", b"token"));
         for wrong in [&b"Token"[..], b"tokeN", b"toke", b"tokens", b""] {
-            assert!(!same(wrong, b"token"));
+            assert!(!constant_time_eq(wrong, b"token"));
         }
     }
 }

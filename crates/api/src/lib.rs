@@ -12,18 +12,18 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | [`Host`], [`Components`] | what a port serves from; built by the binary |
-//! | `state`, `events`, `calls`, `locks`, `groups`, `configuration`, `flags`, `secrets`, `bindings`, `cryptography`, `workflow`, `jobs`, `schemas`, `metadata`, `policies`, `registry`, `health` | a block each: `operation.rs` is what it does, `http.rs` and `grpc.rs` translate and declare its routes and methods |
+//! | [`Host`], [`Components`] | the per-app state that requests are served from; built by the binary |
+//! | `state`, `events`, `calls`, `locks`, `groups`, `configuration`, `flags`, `secrets`, `bindings`, `cryptography`, `workflow`, `jobs`, `schemas`, `metadata`, `policies`, `registry`, `health` | one block each: `operation.rs` has its logic, `http.rs` and `grpc.rs` translate and declare its routes and methods |
 //! | `server` | connections, limits, drain, and the pipeline that all requests share |
-//! | [`middleware`] | what requests pass before they are served, where a configuration says so |
+//! | [`middleware`] | the configured handlers that requests pass before they are served |
 //! | `events::deliver` | the app's subscriptions |
 //! | [`errors`] | every error code, and how an error is rendered |
 //! | `telemetry` | metrics, spans, the access log |
 //!
-//! Invariants: every request is answered, with a stable code when it fails; nothing a client sends makes this panic,
-//! grow without bound or wait for ever; a request that fails has written nothing.
+//! Invariants: every request gets a response, with a stable code when it fails; nothing a client sends makes this crate
+//! panic, grow without bound or wait forever; a request that fails has written nothing.
 //!
-//! What it is not: a place for policy or storage. It holds no data but counters and the little that `metadata` shows.
+//! Policy and storage are elsewhere. This crate holds no data except counters and the little that `metadata` shows.
 #![forbid(unsafe_code)]
 
 mod bindings;

@@ -22,7 +22,7 @@ const fn missing(
     })
 }
 
-/// The answer to an operation that no handler knows, over HTTP or gRPC.
+/// The error for an operation that has no handler, over HTTP or gRPC.
 pub(crate) fn fault(operation: &str, components: &Components) -> Fault {
     let (entry, missing, block) = match operation {
         _ if operation.starts_with("Converse") => (

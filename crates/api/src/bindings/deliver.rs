@@ -1,9 +1,9 @@
 //! Delivers one event of an input binding to the app, and carries out the actions in the app's response.
 //!
-//! | the app speaks | is asked | gets | has handled it with |
+//! | app protocol | subscription check | delivery | success |
 //! |---|---|---|---|
-//! | HTTP | `OPTIONS` of the route: 2xx or 405 is yes | `POST` to the route, metadata as headers | 2xx |
-//! | gRPC | `ListInputBindings` | `OnBindingEvent` | an answer |
+//! | HTTP | `OPTIONS` of the route: 2xx or 405 means subscribed | `POST` to the route, metadata as headers | 2xx |
+//! | gRPC | `ListInputBindings` | `OnBindingEvent` | status OK |
 //!
 //! The response may name a state store with items to save, and output bindings with data to send. A failure of these
 //! actions is logged; the event still counts as handled.
@@ -38,13 +38,13 @@ use serde_json::value::RawValue;
 use std::{sync::Arc, time::Duration};
 use tonic::{Code, metadata::MetadataMap};
 
-/// How long the app has to say whether it wants a binding.
-const ANSWER_WAIT: Duration = Duration::from_secs(3);
+/// The timeout for asking the app whether it subscribes to a binding.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The route label in metrics, instead of the app's own paths.
 const ROUTE: &str = "binding";
 
-/// Whether the app wants the events of `component`. The error says why it does not answer.
-pub(super) async fn wants(host: &Host, component: &BindingComponent) -> Result<bool, String> {
+/// Whether the app subscribes to the events of `component`. Fails with the reason if the app does not respond.
+pub(super) async fn subscribes(host: &Host, component: &BindingComponent) -> Result<bool, String> {
     if component.input.as_ref().is_some_and(|input| input.source.publishes()) {
         return Ok(true);
     }
@@ -52,11 +52,11 @@ pub(super) async fn wants(host: &Host, component: &BindingComponent) -> Result<b
     if input.is_wanted {
         return Ok(true);
     }
-    let due = Deadline::after(&*host.world, ANSWER_WAIT);
+    let due = Deadline::after(&*host.world, PROBE_TIMEOUT);
     if channel.target().protocol.is_grpc() {
         let mut client = AppCallbackClient::new(AppService::new(channel, due));
-        let answer = within(&*host.world, due, client.list_input_bindings(())).await;
-        return match answer.map_err(|elapsed| elapsed.to_string())? {
+        let response = within(&*host.world, due, client.list_input_bindings(())).await;
+        return match response.map_err(|elapsed| elapsed.to_string())? {
             Ok(list) => Ok(list.into_inner().bindings.iter().any(|name| **name == *component.name)),
             Err(status) if status.code() == Code::Unimplemented => Ok(false),
             Err(status) => Err(status.to_string()),
@@ -64,12 +64,12 @@ pub(super) async fn wants(host: &Host, component: &BindingComponent) -> Result<b
     }
     let request = Request::builder().method(Method::OPTIONS).uri(path(&input.route));
     let request = request.header(CONTENT_TYPE, names::JSON).body(body::empty());
-    let asked = channel.probe(request.map_err(|error| error.to_string())?, due);
-    let status = asked.await.map_err(|error| error.to_string())?.status();
+    let response = channel.probe(request.map_err(|error| error.to_string())?, due);
+    let status = response.await.map_err(|error| error.to_string())?.status();
     Ok(status.is_success() || status == StatusCode::METHOD_NOT_ALLOWED)
 }
 
-/// Has the app handle `event`; answers what it answered. The error says why it did not handle it.
+/// Delivers `event` to the app. Returns the app's response, or the reason why it did not handle the event.
 pub(super) async fn deliver(
     host: &Arc<Host>,
     component: &BindingComponent,
@@ -79,8 +79,8 @@ pub(super) async fn deliver(
         return Err("the app has no port".to_owned());
     };
     let (world, name) = (&*host.world, &component.name);
-    let (started, said) = (Started::now(world), |name: &str| event.metadata.get(name));
-    let parent = (said(names::TRACEPARENT), said(names::TRACESTATE));
+    let (started, entry) = (Started::now(world), |name: &str| event.metadata.get(name));
+    let parent = (entry(names::TRACEPARENT), entry(names::TRACESTATE));
     let (parent, state) = (parent.0.map(String::as_str), parent.1.map(String::as_str));
     let trace = Trace::from_event(world, parent, state, host.settings.sampling_rate.get());
     let mut headers = HeaderMap::new();
@@ -89,14 +89,14 @@ pub(super) async fn deliver(
     let call =
         BindingCall { host, channel, name, route: &input.route, event: &event, headers: &headers };
     let deadline = Deadline::after(world, host.settings.call_timeout);
-    let place = ("Binding", &**name);
-    let attempt = |due| call.make(due);
-    let answer = input.inbound.run_in(Direction::Inbound, host, place, deadline, class, attempt);
-    let answer = answer.await.map_err(|gave_up| gave_up.to_string());
-    let answer = answer.and_then(|answer| answer.map_err(|refusal| refusal.1));
-    host.metrics.input_binding_called(name, answer.is_ok(), started.elapsed(world));
+    let labels = ("Binding", &**name);
+    let attempt = |due| call.send(due);
+    let response = input.inbound.run_in(Direction::Inbound, host, labels, deadline, class, attempt);
+    let response = response.await.map_err(|gave_up| gave_up.to_string());
+    let response = response.and_then(|response| response.map_err(|failure| failure.1));
+    host.metrics.input_binding_called(name, response.is_ok(), started.elapsed(world));
     if trace.context.sampled {
-        let failure = answer.as_ref().err().cloned();
+        let failure = response.as_ref().err().cloned();
         host.telemetry.span(FinishedSpan {
             name: format!("bindings/{name}").into(),
             kind: SpanKind::Consumer,
@@ -110,7 +110,7 @@ pub(super) async fn deliver(
             links: Vec::new(),
         });
     }
-    let (content, actions) = answer.inspect_err(|reason| {
+    let (content, actions) = response.inspect_err(|reason| {
         tracing::warn!(binding = %name, reason, "the app did not handle an event of a binding");
     })?;
     if let Some(actions) = actions
@@ -129,13 +129,13 @@ fn path(route: &str) -> String {
 /// Why the app did not handle an event: the failure class for the policy, and a message.
 struct DeliveryFailure(Class, String);
 
-fn class<T>(answer: &Result<T, DeliveryFailure>) -> Class {
-    answer.as_ref().err().map_or(Class::Success, |refusal| refusal.0)
+fn class<T>(response: &Result<T, DeliveryFailure>) -> Class {
+    response.as_ref().err().map_or(Class::Success, |failure| failure.0)
 }
 
 type DeliveryResult = Result<(Bytes, Option<ResponseActions>), DeliveryFailure>;
 
-/// One event on its way to the app.
+/// The delivery of one event to the app.
 #[derive(Clone, Copy)]
 struct BindingCall<'a> {
     host: &'a Host,
@@ -147,7 +147,7 @@ struct BindingCall<'a> {
 }
 
 impl BindingCall<'_> {
-    async fn make(self, due: Deadline) -> DeliveryResult {
+    async fn send(self, due: Deadline) -> DeliveryResult {
         if self.channel.target().protocol.is_grpc() {
             self.grpc(due).await
         } else {
@@ -156,7 +156,7 @@ impl BindingCall<'_> {
     }
 
     async fn http(self, due: Deadline) -> DeliveryResult {
-        let away = |reason: String| DeliveryFailure(Class::Failure, reason);
+        let failed = |reason: String| DeliveryFailure(Class::Failure, reason);
         let data = self.event.data.clone();
         let (world, length) = (&*self.host.world, data.len());
         let started = Started::now(world);
@@ -165,11 +165,11 @@ impl BindingCall<'_> {
             request.map_err(|error| DeliveryFailure(Class::Permanent, error.to_string()))?;
         *request.headers_mut() = self.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON));
-        let answer = self.channel.send_with(request, Timeouts::until(due).end_by(due)).await;
-        let answer = answer.map_err(|error| away(error.to_string()))?;
-        let status = answer.status();
-        let content = body::collect(answer.into_body(), self.host.settings.max_body_bytes).await;
-        let content = content.map_err(|error| away(error.to_string()))?;
+        let response = self.channel.send_with(request, Timeouts::until(due).end_by(due)).await;
+        let response = response.map_err(|error| failed(error.to_string()))?;
+        let status = response.status();
+        let content = body::collect(response.into_body(), self.host.settings.max_body_bytes).await;
+        let content = content.map_err(|error| failed(error.to_string()))?;
         self.host.metrics.app_called(&Served {
             method: &Method::POST,
             path: ROUTE,
@@ -201,11 +201,11 @@ impl BindingCall<'_> {
         let mut client = AppCallbackClient::new(AppService::new(self.channel, due))
             .max_decoding_message_size(limit)
             .max_encoding_message_size(usize::MAX);
-        let answer = client.on_binding_event(request).await;
-        let code = answer.as_ref().map_or_else(tonic::Status::code, |_| Code::Ok);
+        let response = client.on_binding_event(request).await;
+        let code = response.as_ref().map_or_else(tonic::Status::code, |_| Code::Ok);
         self.host.metrics.grpc_called("OnBindingEvent", code, started.elapsed(world));
-        match answer {
-            Ok(answer) => Ok(ResponseActions::of_grpc(answer.into_inner())),
+        match response {
+            Ok(response) => Ok(ResponseActions::of_grpc(response.into_inner())),
             Err(status) => Err(match call_error(&status) {
                 Some(error) => DeliveryFailure(Class::Failure, error.to_string()),
                 None => {
@@ -219,10 +219,10 @@ impl BindingCall<'_> {
 }
 
 any_case! {
-    /// The answer of an app that speaks HTTP, where it asks for something.
+    /// The response of an HTTP app that requests actions.
     AppResponse<'a> {
         store: String = "storeName",
-        /// As `POST state/{store}` has it.
+        /// In the format of `POST state/{store}`.
         state: &'a RawValue = "state",
         to: Vec<String> = "to",
         content: &'a RawValue = "data",
@@ -230,7 +230,7 @@ any_case! {
     }
 }
 
-/// What to save.
+/// The state items to save, in the app's wire format.
 enum StateItems {
     Json(Bytes),
     Grpc(Vec<StateItem>),
@@ -238,36 +238,36 @@ enum StateItems {
 
 /// The actions in an app's response.
 struct ResponseActions {
-    /// The state store, and what to save there.
+    /// The state store, and the items to save there.
     save: Option<(String, StateItems)>,
     /// The output bindings that get `data`.
     to: Vec<String>,
     data: Bytes,
     /// Whether they are invoked concurrently, or sequentially until one fails.
-    at_once: bool,
+    parallel: bool,
 }
 
 impl ResponseActions {
     /// `None` if the response contains no actions.
     fn of_json(content: &Bytes) -> Option<Self> {
-        let asked: AppResponse<'_> = serde_json::from_slice(content).ok()?;
+        let parsed: AppResponse<'_> = serde_json::from_slice(content).ok()?;
         let piece = |json: &RawValue| content.slice_ref(json.get().as_bytes());
-        let save = asked.store.zip(asked.state.map(|state| StateItems::Json(piece(state))));
+        let save = parsed.store.zip(parsed.state.map(|state| StateItems::Json(piece(state))));
         let actions = Self {
             save,
-            to: asked.to.unwrap_or_default(),
-            data: asked.content.map_or(Bytes::from_static(b"null"), piece),
-            at_once: asked.concurrency.is_some_and(|word| word.eq_ignore_ascii_case("parallel")),
+            to: parsed.to.unwrap_or_default(),
+            data: parsed.content.map_or(Bytes::from_static(b"null"), piece),
+            parallel: parsed.concurrency.is_some_and(|word| word.eq_ignore_ascii_case("parallel")),
         };
         (actions.save.is_some() || !actions.to.is_empty()).then_some(actions)
     }
 
-    fn of_grpc(answer: pb::BindingEventResponse) -> (Bytes, Option<Self>) {
-        let at_once = answer.concurrency() == BindingEventConcurrency::Parallel;
-        let pb::BindingEventResponse { store_name, states, to, data, .. } = answer;
+    fn of_grpc(response: pb::BindingEventResponse) -> (Bytes, Option<Self>) {
+        let parallel = response.concurrency() == BindingEventConcurrency::Parallel;
+        let pb::BindingEventResponse { store_name, states, to, data, .. } = response;
         let save = (!states.is_empty()).then_some((store_name, StateItems::Grpc(states)));
-        let asks = save.is_some() || !to.is_empty();
-        (data.clone(), asks.then_some(Self { save, to, data, at_once }))
+        let has_actions = save.is_some() || !to.is_empty();
+        (data.clone(), has_actions.then_some(Self { save, to, data, parallel }))
     }
 
     async fn execute(self, host: &Host, trace: &Trace) -> Result<(), Fault> {
@@ -286,7 +286,7 @@ impl ResponseActions {
             let request = Outgoing { operation, data, ..Outgoing::default() };
             async move { invoke(host, &name, request, trace, deadline).await.map(drop) }
         };
-        if self.at_once {
+        if self.parallel {
             return join_all(self.to.into_iter().map(send)).await.into_iter().collect();
         }
         for name in self.to {

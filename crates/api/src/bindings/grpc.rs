@@ -15,11 +15,11 @@ async fn call(
     request: Request<pb::InvokeBindingRequest>,
 ) -> Answer<pb::InvokeBindingResponse> {
     let pb::InvokeBindingRequest { name, data, metadata, operation } = request.into_inner();
-    let asked = bindings::Request { operation, data, metadata };
-    let answer = invoke(&x.host, &name, asked, &x.trace, x.deadline).await?;
-    let said: HeaderMap = headers(&answer.metadata).into_iter().collect();
-    let (data, metadata) = (answer.data.unwrap_or_default(), answer.metadata);
+    let request = bindings::Request { operation, data, metadata };
+    let output = invoke(&x.host, &name, request, &x.trace, x.deadline).await?;
+    let reply_headers: HeaderMap = headers(&output.metadata).into_iter().collect();
+    let (data, metadata) = (output.data.unwrap_or_default(), output.metadata);
     let mut response = Response::new(pb::InvokeBindingResponse { data, metadata });
-    *response.metadata_mut() = MetadataMap::from_headers(said);
+    *response.metadata_mut() = MetadataMap::from_headers(reply_headers);
     Ok(response)
 }

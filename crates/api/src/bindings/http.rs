@@ -30,15 +30,15 @@ any_case! {
 async fn post(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [name, _] = x.names()?;
     let body = x.read(body).await?;
-    let asked: InvokeBody<'_> = parse(&body)?;
-    let content = asked.content.map(|content| body.slice_ref(content.get().as_bytes()));
+    let parsed: InvokeBody<'_> = parse(&body)?;
+    let content = parsed.content.map(|content| body.slice_ref(content.get().as_bytes()));
     let request = Request {
-        operation: asked.operation.unwrap_or_default(),
+        operation: parsed.operation.unwrap_or_default(),
         data: content.unwrap_or(Bytes::from_static(b"null")),
-        metadata: asked.metadata.unwrap_or_default().0,
+        metadata: parsed.metadata.unwrap_or_default().0,
     };
-    let answer = invoke(x.host, &name, request, x.trace, x.deadline).await?;
-    let mut reply = answer.data.map_or_else(empty, |content| data(content, None));
-    reply.headers_mut().extend(headers(&answer.metadata));
+    let response = invoke(x.host, &name, request, x.trace, x.deadline).await?;
+    let mut reply = response.data.map_or_else(empty, |content| data(content, None));
+    reply.headers_mut().extend(headers(&response.metadata));
     Ok(reply)
 }

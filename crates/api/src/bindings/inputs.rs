@@ -5,7 +5,7 @@
 //! acknowledge them. Unfinished events are redelivered if the source supports that.
 
 use super::{
-    deliver::{deliver, wants},
+    deliver::{deliver, subscribes},
     operation::BindingComponent,
 };
 use crate::{events::publish, host::Host};
@@ -25,8 +25,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long a source has to acknowledge the last events once the app has finished them.
 const ACK_GRACE: Duration = Duration::from_millis(200);
-/// The first and the longest pause before an app that does not answer is asked again what it wants.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The initial and maximum backoff for asking an unresponsive app whether it subscribes.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 type HealthWatch = Option<watch::Receiver<Health>>;
 
@@ -47,10 +47,10 @@ struct State {
 #[derive(Debug)]
 struct RunningInput {
     component: Arc<BindingComponent>,
-    /// Stops it gracefully.
+    /// Stops the binding gracefully.
     stop: CancellationToken,
-    /// Ends it at once.
-    cut: CancellationToken,
+    /// Aborts the binding at once.
+    abort: CancellationToken,
 }
 
 impl InputBindings {
@@ -60,7 +60,7 @@ impl InputBindings {
         self.refresh(host);
     }
 
-    /// Serves the bindings that are in force now. One that did not change is not touched.
+    /// Starts and stops input bindings to match the current components. Unchanged bindings keep running.
     pub fn refresh(&self, host: &Arc<Host>) {
         let mut state = self.state();
         let Some(health) = state.attached.clone() else { return };
@@ -78,7 +78,7 @@ impl InputBindings {
             if state.serving.contains_key(name) {
                 continue;
             }
-            let (stop, cut) = (CancellationToken::new(), CancellationToken::new());
+            let (stop, abort) = (CancellationToken::new(), CancellationToken::new());
             let feed = InputTask {
                 host: Arc::downgrade(host),
                 world: Arc::clone(&host.world),
@@ -86,7 +86,7 @@ impl InputBindings {
                 stop: stop.clone(),
             };
             let health = health.clone().filter(|_| !input.source.publishes());
-            let end = cut.clone();
+            let end = abort.clone();
             let task = self.tasks.track_future(async move {
                 tokio::select! {
                     () = feed.run(health) => {}
@@ -95,7 +95,7 @@ impl InputBindings {
             });
             drop(host.world.spawn("input binding", Box::pin(task)));
             let component = Arc::clone(component);
-            state.serving.insert(name.clone(), RunningInput { component, stop, cut });
+            state.serving.insert(name.clone(), RunningInput { component, stop, abort });
         }
     }
 
@@ -110,7 +110,7 @@ impl InputBindings {
         self.tasks.close();
         let ended = within(world, Deadline::after(world, grace), self.tasks.wait()).await;
         if ended.is_err() {
-            serving.values().for_each(|one| one.cut.cancel());
+            serving.values().for_each(|one| one.abort.cancel());
         }
         self.tasks.reopen();
     }
@@ -120,14 +120,14 @@ impl InputBindings {
     }
 }
 
-/// Whether both bring the same events the same way.
+/// Whether both have the same source, route and subscription setting.
 fn is_same(a: &BindingComponent, b: &BindingComponent) -> bool {
     a.input.as_ref().zip(b.input.as_ref()).is_some_and(|(a, b)| {
         Arc::ptr_eq(&a.source, &b.source) && a.route == b.route && a.is_wanted == b.is_wanted
     })
 }
 
-/// One binding that is served.
+/// The task that runs one input binding.
 struct InputTask {
     host: Weak<Host>,
     world: Arc<dyn World>,
@@ -168,13 +168,13 @@ impl InputTask {
         }
     }
 
-    /// Whether the app wants the events; asks until it answers.
+    /// Whether the app subscribes to the binding. Retries until the app responds.
     async fn is_wanted(&self) -> bool {
-        let pauses = Backoff::exponential(PAUSES.0, PAUSES.1);
+        let backoff = Backoff::exponential(BACKOFF.0, BACKOFF.1);
         let mut round = 0_u32;
         loop {
             let Some(host) = self.host.upgrade() else { return false };
-            match wants(&host, &self.component).await {
+            match subscribes(&host, &self.component).await {
                 Ok(wanted) => return wanted,
                 Err(reason) => {
                     tracing::debug!(binding = %self.component.name, reason, "the app does not say whether it wants a binding");
@@ -182,7 +182,7 @@ impl InputTask {
             }
             drop(host);
             round = round.saturating_add(1);
-            self.world.sleep(pauses.delay(round, self.world.random())).await;
+            self.world.sleep(backoff.delay(round, self.world.random())).await;
         }
     }
 
@@ -235,10 +235,10 @@ struct AppHandler {
 impl Handler for AppHandler {
     fn handle(&self, event: Event) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
         Box::pin(async move {
-            let _under_way = self.calls.token();
+            let _in_flight = self.calls.token();
             let host = self.host.upgrade().filter(|_| !self.calls.is_closed());
             let host = host.ok_or("the app has stopped or is unhealthy")?;
-            // Its policy may be another one than when the source was started.
+            // Use the current component: its policy may have changed since the source started.
             let now = host.components.load().bindings.get(&*self.component.name).cloned();
             deliver(&host, now.as_ref().unwrap_or(&self.component), event).await
         })
@@ -246,7 +246,7 @@ impl Handler for AppHandler {
 
     fn publish(&self, topic: Topic, event: Event) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let _under_way = self.calls.token();
+            let _in_flight = self.calls.token();
             let host = self.host.upgrade().filter(|_| !self.calls.is_closed());
             let host = host.ok_or("the runtime is about to end")?;
             publish(&host, topic, event).await.map_err(|fault| fault.to_string())

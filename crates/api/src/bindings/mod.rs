@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   http, grpc --> operation --> bindings::Output     the app calls
-//!   bindings::Input --> inputs --> deliver --> the app     the app is called; its answer may go on to a store and to outputs
+//!   bindings::Input --> inputs --> deliver --> the app     the app is called; its response may save state and call outputs
 //! ```
 
 mod deliver;

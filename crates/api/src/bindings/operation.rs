@@ -13,11 +13,11 @@ use outrigger_kernel::Deadline;
 use outrigger_resilience::Class;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// A binding.
+/// A binding component.
 pub struct BindingComponent {
     /// The component's name.
     pub name: Arc<str>,
-    /// The type and the settings that it was made from. One that is made from the same is not made anew.
+    /// The component's type and settings. A reload that leaves them unchanged keeps the connections.
     pub made_from: (String, BTreeMap<String, String>),
     /// The output side, if it has one.
     pub output: Option<Arc<dyn Output>>,
@@ -29,11 +29,11 @@ pub struct BindingComponent {
 
 /// The side of a binding that calls the app.
 pub struct InputBinding {
-    /// Where the events come from.
+    /// The source of the events.
     pub source: Arc<dyn Input>,
-    /// The path that they are posted to.
+    /// The app's route that events are posted to.
     pub route: String,
-    /// Whether the component says that the app wants them; else the app is asked.
+    /// Whether the component declares that the app subscribes; otherwise the app is asked.
     pub is_wanted: bool,
     /// `components.<name>.inbound` of the resiliency resources.
     pub inbound: ComponentPolicy,
@@ -83,12 +83,12 @@ pub(super) async fn invoke(
     };
     let operations = output.operations();
     if !operations.contains(&request.operation.as_str()) {
-        let (asked, known) = (&request.operation, operations.join(" "));
-        return Err(failed(&if asked.is_empty() {
-            format!("operation field is missing from request. supported operations:{known}")
+        let (requested, supported) = (&request.operation, operations.join(" "));
+        return Err(failed(&if requested.is_empty() {
+            format!("operation field is missing from request. supported operations:{supported}")
         } else {
             format!(
-                "binding {name} does not support operation {asked}. supported operations:{known}"
+                "binding {name} does not support operation {requested}. supported operations:{supported}"
             )
         }));
     }
@@ -99,16 +99,16 @@ pub(super) async fn invoke(
         let request = if once { std::mem::take(&mut request) } else { request.clone() };
         output.invoke(request, due)
     };
-    let answer = component.outbound.run(host, ("Binding", name), deadline, class, attempt).await;
+    let result = component.outbound.run(host, ("Binding", name), deadline, class, attempt).await;
     let took = host.world.mono().since(started);
     host.metrics.output_binding_called(
         &component.name,
         &operation,
-        matches!(answer, Ok(Ok(_))),
+        matches!(result, Ok(Ok(_))),
         took,
     );
-    let answer = answer.map_err(|gave_up| given_up(failed(&gave_up), &gave_up))?;
-    answer.map_err(|error| {
+    let result = result.map_err(|gave_up| given_up(failed(&gave_up), &gave_up))?;
+    result.map_err(|error| {
         let fault = failed(&error);
         match error {
             BindingError::Refused { metadata, .. } => fault.headers(headers(&metadata)),
@@ -117,7 +117,7 @@ pub(super) async fn invoke(
     })
 }
 
-/// Metadata as the headers that clients find it in.
+/// Converts metadata to response headers with the prefix `metadata.`.
 pub(super) fn headers(metadata: &Metadata) -> Vec<(HeaderName, HeaderValue)> {
     let header = |(name, value): (&String, &String)| {
         let name = HeaderName::try_from(format!("{}{name}", names::METADATA_PREFIX)).ok()?;
@@ -129,20 +129,20 @@ pub(super) fn headers(metadata: &Metadata) -> Vec<(HeaderName, HeaderValue)> {
 /// Adds the trace context to the metadata, for systems that propagate it.
 fn add_trace(metadata: &mut Metadata, trace: &Trace) {
     let text = |value: &Option<HeaderValue>| Some(value.as_ref()?.to_str().ok()?.to_owned());
-    let said = [
+    let entries = [
         (names::TRACEPARENT, Some(trace.context.to_string())),
         (names::TRACESTATE, text(&trace.state)),
         (names::BAGGAGE, text(&trace.baggage)),
     ];
-    for (name, value) in said {
+    for (name, value) in entries {
         if let Some(value) = value.filter(|_| !metadata.contains_key(name)) {
             metadata.insert(name.to_owned(), value);
         }
     }
 }
 
-fn class<T>(answer: &Result<T, BindingError>) -> Class {
-    match answer {
+fn class<T>(result: &Result<T, BindingError>) -> Class {
+    match result {
         Ok(_) => Class::Success,
         Err(BindingError::Invalid(_)) => Class::Ignored,
         Err(BindingError::Refused { metadata, .. }) => {

@@ -22,7 +22,7 @@ pub(crate) static RPCS: &[Rpc] = &[
 ];
 
 /// The timeout for the first message of a stream.
-const OPENING_MAX: Duration = Duration::from_secs(5);
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Chunks = BoxStream<'static, Result<Bytes, Status>>;
 
@@ -41,7 +41,7 @@ async fn encrypt(
             return Err(incomplete(&what).into());
         }
     }
-    let asked = Encryption {
+    let encryption = Encryption {
         key: &options.key_name,
         wrapping: &options.key_wrap_algorithm,
         cipher: &options.data_encryption_cipher,
@@ -49,12 +49,12 @@ async fn encrypt(
         decryption_key: &options.decryption_key_name,
     };
     let component = find(&x.host, &options.component_name)?;
-    let (head, segments) = component.seal(&x.host, asked, x.deadline).await?;
+    let (head, segments) = component.seal(&x.host, encryption, x.deadline).await?;
     let rest = incoming.map_ok(|message| (message.options.is_some(), message.payload));
     let transformed = stream::iter([Ok(head)]).chain(transformed(segments, pieces(payload, rest)));
-    let answer =
+    let response =
         numbered(transformed).map_ok(|payload| pb::EncryptResponse { payload: Some(payload) });
-    Ok(Response::new(answer.boxed()))
+    Ok(Response::new(response.boxed()))
 }
 
 async fn decrypt(
@@ -78,15 +78,16 @@ async fn decrypt(
     };
     let mut segments = component.open(&x.host, head, &options.key_name, x.deadline).await?;
     segments.push(&content);
-    let answer = numbered(transformed(segments, pieces));
-    let answer = answer.map_ok(|payload| pb::DecryptResponse { payload: Some(payload) });
-    Ok(Response::new(answer.boxed()))
+    let response = numbered(transformed(segments, pieces));
+    let response = response.map_ok(|payload| pb::DecryptResponse { payload: Some(payload) });
+    Ok(Response::new(response.boxed()))
 }
 
 /// The first message, which has the options.
 async fn first<T>(x: &Call, incoming: &mut Streaming<T>) -> Result<T, Status> {
     let world = &*x.host.world;
-    let first = within(world, Deadline::after(world, OPENING_MAX), incoming.message()).await;
+    let first =
+        within(world, Deadline::after(world, FIRST_MESSAGE_TIMEOUT), incoming.message()).await;
     let first = first.map_err(|_| incomplete("error waiting for first message: none came"))??;
     first.ok_or_else(|| no_options().into())
 }
@@ -95,7 +96,7 @@ fn no_options() -> crate::errors::Fault {
     incomplete("first message does not contain the required options")
 }
 
-/// The pieces of the document that come in, in their order: the first message's and then the others'.
+/// The chunks of the incoming document, starting with that of the first message. Checks their sequence numbers.
 fn pieces(
     first: Option<StreamPayload>,
     rest: impl Stream<Item = Result<(bool, Option<StreamPayload>), Status>> + Send + 'static,
@@ -122,7 +123,7 @@ fn pieces(
     all.filter_map(move |message| std::future::ready(piece(message))).boxed()
 }
 
-/// The document, encrypted or decrypted as it comes in.
+/// Encrypts or decrypts the chunks as they arrive.
 fn transformed(segments: Segments, pieces: Chunks) -> Chunks {
     let turn = |(segments, mut pieces): (Option<Segments>, Chunks)| async move {
         let Some(mut segments) = segments else { return Ok(None) };

@@ -29,14 +29,14 @@ async fn encrypt(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         "" => false,
         word => spellings::switch(word).map_err(|error| incomplete(&error.to_string()))?,
     };
-    let asked = Encryption {
+    let encryption = Encryption {
         key: required("dapr-key-name")?,
         wrapping: required("dapr-key-wrap-algorithm")?,
         cipher: header(x, "dapr-data-encryption-cipher"),
         omit_key,
         decryption_key: header(x, "dapr-decryption-key-name"),
     };
-    let (head, segments) = component.seal(x.host, asked, x.deadline).await?;
+    let (head, segments) = component.seal(x.host, encryption, x.deadline).await?;
     let content = x.read(body).await?;
     transformed(BytesMut::from(head), segments, &content)
 }
@@ -53,7 +53,7 @@ async fn decrypt(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 /// Encrypts or decrypts all of `content`, and appends it to `all`.
 fn transformed(mut all: BytesMut, mut segments: Segments, content: &[u8]) -> Result<Reply, Fault> {
     all.reserve(content.len());
-    // In pieces, so that no second copy of the whole is made.
+    // In chunks, to avoid a second copy of the whole document.
     for piece in content.chunks(64 * 1024) {
         segments.push(piece);
         while let Some(segment) = segments.next_segment().map_err(|error| failed(&error))? {
@@ -66,7 +66,7 @@ fn transformed(mut all: BytesMut, mut segments: Segments, content: &[u8]) -> Res
     Ok(data(all.freeze(), Some(names::OCTET_STREAM)))
 }
 
-/// The text of a header; empty where there is none.
+/// The text of a header; empty if it is missing.
 fn header<'a>(x: &Exchange<'a>, name: &str) -> &'a str {
     x.parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }

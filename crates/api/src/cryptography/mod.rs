@@ -1,7 +1,8 @@
 //! Encryption and decryption over HTTP and gRPC, with keys that the app names and never sees.
 //!
-//! Over gRPC a document of any size passes through in pieces. Over HTTP it is read whole, within the limit on bodies: clients of
-//! HTTP/1.1 do not read an answer before they have sent everything, and only so can a damaged one be answered with an error.
+//! Over gRPC a document of any size is streamed in chunks. Over HTTP it is read whole, within the body limit: HTTP/1.1
+//! clients do not read the response before they have sent everything, and only buffering lets a damaged document get an
+//! error response.
 
 mod grpc;
 mod http;

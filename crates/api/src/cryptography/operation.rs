@@ -14,7 +14,7 @@ use outrigger_kernel::Deadline;
 use outrigger_resilience::Class;
 use std::{fmt, sync::Arc};
 
-/// A source of keys.
+/// A cryptography component: a named source of keys.
 pub struct CryptoComponent {
     /// The component's name.
     pub name: Arc<str>,
@@ -35,13 +35,13 @@ pub(super) struct Encryption<'a> {
     pub(super) key: &'a str,
     pub(super) wrapping: &'a str,
     pub(super) cipher: &'a str,
-    /// Whether the document does not say which key decrypts it.
+    /// Whether to leave the name of the decryption key out of the document.
     pub(super) omit_key: bool,
-    /// The key that it names, where that is another one.
+    /// The name of the decryption key, if it differs from `key`.
     pub(super) decryption_key: &'a str,
 }
 
-/// The source called `name`.
+/// The component called `name`.
 pub(super) fn find(host: &Host, name: &str) -> Result<Arc<CryptoComponent>, Fault> {
     let components = host.components.load();
     components.crypto.get(name).cloned().ok_or_else(|| {
@@ -62,38 +62,38 @@ pub(super) fn incomplete(what: &str) -> Fault {
     Fault::new(&catalogue::BAD_REQUEST, format!("invalid request: {what}"))
 }
 
-/// Why an operation failed.
+/// The error for a failed operation.
 pub(super) fn failed(reason: &dyn fmt::Display) -> Fault {
     Fault::new(&catalogue::CRYPTO, format!("failed to perform operation: {reason}"))
 }
 
 impl CryptoComponent {
-    /// Begins to encrypt a document: its head, and what encrypts the rest.
+    /// Starts to encrypt a document. Returns its header, and the encryptor for the content.
     pub(super) async fn seal(
         &self,
         host: &Host,
-        asked: Encryption<'_>,
+        options: Encryption<'_>,
         deadline: Deadline,
     ) -> Result<(Bytes, Segments), Fault> {
-        let wrapping = Wrapping::parse(asked.wrapping).map_err(|error| failed(&error))?;
-        let cipher = match asked.cipher {
+        let wrapping = Wrapping::parse(options.wrapping).map_err(|error| failed(&error))?;
+        let cipher = match options.cipher {
             "" => Some(Cipher::default()),
             name => Cipher::parse(name),
         };
         let cipher = cipher.ok_or_else(|| {
-            failed(&format!("the cipher {:?} is not aes-gcm or chacha20-poly1305", asked.cipher))
+            failed(&format!("the cipher {:?} is not aes-gcm or chacha20-poly1305", options.cipher))
         })?;
-        let named = match (asked.omit_key, asked.decryption_key) {
+        let named = match (options.omit_key, options.decryption_key) {
             (true, _) => "",
-            (false, "") => asked.key,
+            (false, "") => options.key,
             (false, other) => other,
         };
-        let key = self.key(host, asked.key, deadline).await?.map_err(|error| failed(&error))?;
+        let key = self.key(host, options.key, deadline).await?.map_err(|error| failed(&error))?;
         let sealed = seal(names::ENCRYPTED_DOCUMENT, &key, wrapping, cipher, named);
         sealed.map_err(|error| failed(&error))
     }
 
-    /// Begins to decrypt a document with the key that it names, or with `key` where that is not empty.
+    /// Starts to decrypt a document with `key`, or, if that is empty, with the key that its header names.
     pub(super) async fn open(
         &self,
         host: &Host,
@@ -109,7 +109,7 @@ impl CryptoComponent {
         }
         let key = self.key(host, &name, deadline).await?;
         if let Err(reason) = &key {
-            // The sender of a document does not learn which keys there are.
+            // Only logged, so that the sender of a document does not learn which keys exist.
             tracing::warn!(component = %self.name, key = name, %reason, "a document names a key that cannot be used");
         }
         head.open(key.ok().as_ref()).map_err(|error| failed(&error))
@@ -123,8 +123,8 @@ impl CryptoComponent {
     ) -> Result<Result<Key, CryptoError>, Fault> {
         let started = host.world.mono();
         let finding = |_| self.keys.find(name);
-        let place = ("Crypto", &*self.name);
-        let found = self.outbound.run(host, place, deadline, class, finding).await;
+        let labels = ("Crypto", &*self.name);
+        let found = self.outbound.run(host, labels, deadline, class, finding).await;
         let took = host.world.mono().since(started);
         let ok = matches!(found, Ok(Ok(_)));
         host.metrics.component_operation(

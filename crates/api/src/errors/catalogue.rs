@@ -1,11 +1,11 @@
 //! The one table of error codes: code, reason, status over HTTP, status over gRPC.
 //!
-//! Codes and statuses are those that the SDKs know; they are never reused for another meaning. An entry with a reason is
-//! one of the standardised errors, whose answers carry details.
+//! Codes and statuses are those that the SDKs know; they are never reused for another meaning. An entry with a reason
+//! is one of the standardised errors, whose responses carry details.
 
 use tonic::Code;
 
-/// One line of the table.
+/// One entry of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// `errorCode` over HTTP.
@@ -20,7 +20,7 @@ pub struct Entry {
     pub remedy: &'static str,
 }
 
-/// Declares the constants and the list of all of them at once, so that none can be left out of the list.
+/// Declares the constants and the list of them together, so that none can be left out of the list.
 macro_rules! catalogue {
     ($($name:ident = $code:literal, $reason:literal, $http:literal, $grpc:ident, $remedy:literal;)*) => {
         $(#[doc = concat!("`", $code, "`. ", $remedy)]
@@ -248,7 +248,7 @@ mod tests {
     use super::ALL;
 
     #[test]
-    fn every_line_is_whole() {
+    fn every_entry_is_well_formed() {
         for entry in ALL {
             let known =
                 ["ERR_", "DAPR_SCHEDULER_"].iter().any(|start| entry.code.starts_with(start));

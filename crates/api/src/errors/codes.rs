@@ -3,7 +3,7 @@
 use http::StatusCode;
 use tonic::Code;
 
-/// The HTTP status that a gRPC status is answered with.
+/// The HTTP status for a gRPC status.
 pub(crate) fn http_of(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -23,7 +23,7 @@ pub(crate) fn http_of(code: Code) -> StatusCode {
     }
 }
 
-/// The gRPC status that an HTTP status is answered with.
+/// The gRPC status for an HTTP status.
 pub(crate) fn grpc_of(status: StatusCode) -> Code {
     match status.as_u16() {
         200..=299 => Code::Ok,

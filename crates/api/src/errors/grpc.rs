@@ -9,7 +9,8 @@ use std::{error::Error, sync::Arc};
 use tonic::{Status, metadata::MetadataMap};
 
 impl Fault {
-    /// The status. Unlike over HTTP every fault carries at least an `ErrorInfo`: clients cannot see the code otherwise.
+    /// Converts the fault to a gRPC status. Unlike over HTTP, it always carries an `ErrorInfo`: clients could not see
+    /// the code otherwise.
     #[must_use]
     pub fn into_status(self) -> Status {
         let fault = &self.0;
@@ -56,7 +57,7 @@ impl Fault {
         status
     }
 
-    /// The fault that a status was made of; none for the status of an app.
+    /// The fault that a status was made from; `None` for a status from an app.
     pub(crate) fn of(status: &Status) -> Option<&Self> {
         status.source()?.downcast_ref()
     }

@@ -22,7 +22,7 @@ impl Fault {
         body
     }
 
-    /// The answer.
+    /// Converts the fault to an HTTP response.
     pub(crate) fn into_reply(self) -> Reply {
         let body = self.to_json().to_string().into();
         let mut reply = reply(self.http(), HeaderValue::from_static(names::JSON), body);

@@ -34,7 +34,7 @@ struct Details {
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-/// What a fault is about.
+/// The resource that a fault concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resource {
     pub(crate) kind: &'static str,
@@ -108,7 +108,7 @@ impl Fault {
         self
     }
 
-    /// Adds the resource that it is about.
+    /// Adds the resource that the fault concerns. With `described`, the message is also the resource's description.
     #[must_use]
     pub(crate) fn about(mut self, kind: &'static str, name: &str, described: bool) -> Self {
         let description = if described { self.0.message.clone() } else { String::new() };
@@ -155,7 +155,7 @@ impl Fault {
         self.0.grpc
     }
 
-    /// What happened.
+    /// The error message, including any remedy.
     #[must_use]
     pub fn message(&self) -> &str {
         &self.0.message
@@ -176,7 +176,7 @@ mod tests {
     use outrigger_keyspace::StoreFault;
 
     #[test]
-    fn a_full_store_is_507_whatever_was_to_be_stored() {
+    fn a_full_store_is_507_in_every_block() {
         let failure = StoreFault::Full("no space".to_owned());
         for entry in [&catalogue::STATE_SAVE, &catalogue::LOCK_TAKE, &catalogue::CONFIGURATION_SET]
         {

@@ -4,7 +4,7 @@ use crate::{calls::app_grpc, host::Host};
 use outrigger_calls::{AppHealth, Probe, ProbeSettings, http_probe};
 use std::sync::Arc;
 
-/// Starts the health check that the settings ask for; `None` when they ask for none. Dropping what is returned ends it.
+/// Starts the app's health check; `None` if the settings have none. Dropping the result stops the check.
 ///
 /// The app is unhealthy until its first successful probe. While it is, calls to it are refused, and subscriptions that
 /// watch its health ([`AppHealth::subscribe`]) are paused.
@@ -29,12 +29,12 @@ pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
     };
     let counting = Arc::clone(host);
     let counted = Box::new(move |deadline| {
-        let (host, answer) = (Arc::clone(&counting), probe(deadline));
+        let (host, result) = (Arc::clone(&counting), probe(deadline));
         Box::pin(async move {
             let started = host.world.mono();
-            let answer = answer.await;
-            host.metrics.probed(answer.is_ok(), host.world.mono().since(started));
-            answer
+            let result = result.await;
+            host.metrics.probed(result.is_ok(), host.world.mono().since(started));
+            result
         }) as _
     });
     Some(AppHealth::start(channel, counted, settings, &host.world))

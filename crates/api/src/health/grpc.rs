@@ -13,7 +13,7 @@ use tonic_health::pb::{
 /// The name of our own service; the empty name stands for the process.
 const DAPR: &str = "dapr.proto.runtime.v1.Dapr";
 
-/// `grpc.health.v1`: the standard way to ask a gRPC server how it is.
+/// The `grpc.health.v1` service of one host.
 #[derive(Clone)]
 pub(crate) struct GrpcHealth(pub(crate) Arc<Host>);
 

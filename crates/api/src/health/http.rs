@@ -20,43 +20,43 @@ pub(crate) static ROUTES: &[Route] = &[
 ];
 
 /// The timeout for connecting to a component's external system: below the one second that probes commonly wait.
-const CONNECTED_WITHIN: Duration = Duration::from_millis(700);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 
 async fn healthz(x: &Exchange<'_>) -> Result<Reply, Fault> {
-    if let Some(asked) = x.query.get("appid")
-        && *asked != *x.host.app_id
+    if let Some(value) = x.query.get("appid")
+        && *value != *x.host.app_id
     {
-        let message = format!("this is the runtime of {}, not of {asked}", x.host.app_id);
+        let message = format!("this is the runtime of {}, not of {value}", x.host.app_id);
         return Err(Fault::new(&catalogue::HEALTH_APP_ID_MISMATCH, message));
     }
     let ready = x.host.health.is_ready();
-    if ready && x.query.get("components").is_some_and(|asked| *asked == *"true") {
-        let away = unreachable(x.host).await;
-        let message = format!("no connection to the systems of these components: {away}");
-        return answer(away.is_empty(), &catalogue::HEALTH_COMPONENT_UNREACHABLE, &message);
+    if ready && x.query.get("components").is_some_and(|value| *value == *"true") {
+        let names = unreachable(x.host).await;
+        let message = format!("no connection to the systems of these components: {names}");
+        return respond(names.is_empty(), &catalogue::HEALTH_COMPONENT_UNREACHABLE, &message);
     }
-    answer(ready, &catalogue::HEALTH_NOT_READY, "the runtime is not ready")
+    respond(ready, &catalogue::HEALTH_NOT_READY, "the runtime is not ready")
 }
 
 /// The names of the components whose external system is unreachable at all of its addresses.
 async fn unreachable(host: &Host) -> String {
     let components = host.components.load_full();
-    let due = Deadline::after(&*host.world, CONNECTED_WITHIN);
-    let outside = components.registered.iter().filter(|one| !one.addresses.is_empty());
-    let checks = outside.map(async |one| {
+    let due = Deadline::after(&*host.world, CONNECT_TIMEOUT);
+    let external = components.registered.iter().filter(|component| !component.addresses.is_empty());
+    let checks = external.map(async |component| {
         let connecting = |at: &HostPort| Box::pin(TcpStream::connect((at.host.clone(), at.port)));
-        let connected = select_ok(one.addresses.iter().map(connecting));
+        let connected = select_ok(component.addresses.iter().map(connecting));
         let reached = within(&*host.world, due, connected).await.is_ok_and(|first| first.is_ok());
-        (!reached).then_some(&*one.name)
+        (!reached).then_some(&*component.name)
     });
     join_all(checks).await.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 fn outbound(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let ready = x.host.health.is_outbound_ready();
-    answer(ready, &catalogue::OUTBOUND_HEALTH_NOT_READY, "the runtime cannot serve calls yet")
+    respond(ready, &catalogue::OUTBOUND_HEALTH_NOT_READY, "the runtime cannot serve calls yet")
 }
 
-fn answer(ready: bool, entry: &'static Entry, message: &str) -> Result<Reply, Fault> {
+fn respond(ready: bool, entry: &'static Entry, message: &str) -> Result<Reply, Fault> {
     if ready { Ok(empty()) } else { Err(Fault::new(entry, message)) }
 }

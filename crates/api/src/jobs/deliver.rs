@@ -1,9 +1,9 @@
 //! Calls the app's job handler over HTTP or gRPC when a job is due.
 //!
-//! | the app speaks | gets | has done it with |
+//! | app protocol | call | success |
 //! |---|---|---|
-//! | HTTP | `POST /job/{name}` with the data | 2xx; after 404 it is not called again |
-//! | gRPC | `OnJobEvent` | an answer; after `Unimplemented` it is not called again |
+//! | HTTP | `POST /job/{name}` with the data | 2xx; 404 is not retried |
+//! | gRPC | `OnJobEvent` | status OK; `Unimplemented` is not retried |
 
 use crate::{calls::app_grpc::AppService, host::Host, names};
 use http::{HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-/// The type of data that is JSON.
+/// The type URL of JSON data.
 pub(super) const VALUE: &str = "type.googleapis.com/google.protobuf.Value";
 
 /// Runs the job scheduler for the app of `host` until `stop`.
@@ -57,7 +57,7 @@ impl Handler for AppJobHandler {
 
 impl AppJobHandler {
     async fn http(&self, name: &str, job: &Job, due: Deadline) -> Result<(), CallFailure> {
-        let refusal = |why: String| CallFailure { is_final: false, why };
+        let retryable = |why: String| CallFailure { is_final: false, why };
         let path = format!("/job/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
         let data = json_data(job).map_or_else(|| job.data.clone(), |json| json.to_string().into());
         let request = Request::post(path)
@@ -65,8 +65,8 @@ impl AppJobHandler {
             .body(body::full(data));
         let request =
             request.map_err(|error| CallFailure { is_final: true, why: error.to_string() })?;
-        let answer = self.channel.send(request, due).await;
-        let status = answer.map_err(|error| refusal(error.to_string()))?.status();
+        let response = self.channel.send(request, due).await;
+        let status = response.map_err(|error| retryable(error.to_string()))?.status();
         if status.is_success() {
             return Ok(());
         }
@@ -89,23 +89,23 @@ impl AppJobHandler {
             }),
         };
         let service = || AppService::new(&self.channel, due);
-        let answer = AppCallbackClient::new(service()).on_job_event(event.clone()).await;
-        let answer = match answer {
-            // An app that was written before the call had its name.
+        let response = AppCallbackClient::new(service()).on_job_event(event.clone()).await;
+        let response = match response {
+            // Fall back to the alpha method for older apps.
             #[expect(deprecated, reason = "apps serve it")]
             Err(status) if status.code() == Code::Unimplemented => {
                 AppCallbackAlphaClient::new(service()).on_job_event_alpha1(event).await
             }
-            answer => answer,
+            response => response,
         };
-        answer.map(drop).map_err(|status| CallFailure {
+        response.map(drop).map_err(|status| CallFailure {
             is_final: status.code() == Code::Unimplemented,
             why: format!("the app answered {:?}: {}", status.code(), status.message()),
         })
     }
 }
 
-/// The data of a job that was given as JSON, or as a message that means the same.
+/// The payload of a job as JSON, if it is JSON text or a `google.protobuf.Value`.
 pub(super) fn json_data(job: &Job) -> Option<serde_json::Value> {
     if job.data_type != VALUE {
         return serde_json::from_slice(&job.data).ok();
@@ -117,7 +117,7 @@ fn json(value: Value) -> serde_json::Value {
     match value.kind {
         None | Some(Kind::NullValue(_)) => serde_json::Value::Null,
         Some(Kind::BoolValue(switch)) => switch.into(),
-        // A whole number stays one.
+        // Whole numbers stay integers.
         #[expect(clippy::cast_possible_truncation, reason = "it is a whole number that fits")]
         Some(Kind::NumberValue(number)) if number.fract() == 0.0 && number.abs() < 9e15 => {
             (number as i64).into()
@@ -134,7 +134,7 @@ fn json(value: Value) -> serde_json::Value {
 
 #[cfg(test)]
 #[test]
-fn data_comes_back_as_it_was_given() {
+fn json_data_round_trips() {
     let given = serde_json::json!({ "a": [1, 2.5, "x", null, true], "b": { "c": -7 } });
     let data = crate::events::convert(given.clone()).encode_to_vec();
     let job = Job { data_type: VALUE.to_owned(), data, ..Job::default() };

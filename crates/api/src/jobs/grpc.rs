@@ -1,6 +1,6 @@
 //! Jobs over gRPC.
 
-use super::operation::{fault, find, moment};
+use super::operation::{fault, find, parse_time};
 use crate::{
     clock::rfc3339,
     errors::{Fault, catalogue},
@@ -36,9 +36,9 @@ async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::Sc
     let data = job.data.unwrap_or_default();
     let new = NewJob {
         schedule: job.schedule.filter(|text| !text.is_empty()),
-        due: job.due_time.map(|text| moment(world, &text)).transpose()?,
+        due: job.due_time.map(|text| parse_time(world, &text)).transpose()?,
         repeats: job.repeats,
-        ends: job.ttl.map(|text| moment(world, &text)).transpose()?,
+        ends: job.ttl.map(|text| parse_time(world, &text)).transpose()?,
         data_type: data.type_url,
         data: data.value,
         failure_policy: job.failure_policy.map(|policy| failure_policy(&policy)),
@@ -48,7 +48,7 @@ async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::Sc
     Ok(Response::new(pb::ScheduleJobResponse {}))
 }
 
-/// How often a call that failed is made again.
+/// Converts a failure policy from its wire form.
 fn failure_policy(policy: &common::JobFailurePolicy) -> FailurePolicy {
     match &policy.policy {
         Some(Policy::Constant(constant)) => {

@@ -2,7 +2,7 @@
 
 use super::{
     deliver::{VALUE, json_data},
-    operation::{fault, find, moment},
+    operation::{fault, find, parse_time},
 };
 use crate::{
     clock::rfc3339,
@@ -46,13 +46,13 @@ any_case! {
 async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [name, _] = x.names()?;
     let body = x.read(body).await?;
-    let asked: JobBody<'_> = parse(&body)?;
-    if asked.name.is_some_and(|said| said != name) {
+    let parsed: JobBody<'_> = parse(&body)?;
+    if parsed.name.is_some_and(|given| given != name) {
         let message = "the name of the job stands in the path, and in the body another one";
         return Err(Fault::new(&catalogue::JOB_NAME, message));
     }
     let world = &*x.host.world;
-    let missed = match asked.missed.as_deref().map(str::to_ascii_lowercase).as_deref() {
+    let missed = match parsed.missed.as_deref().map(str::to_ascii_lowercase).as_deref() {
         None => None,
         Some("once") => Some(Missed::Once),
         Some("all") => Some(Missed::All),
@@ -62,25 +62,25 @@ async fn add(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         }
     };
     let new = NewJob {
-        schedule: asked.schedule.filter(|text| !text.is_empty()),
-        due: asked.due.map(|text| moment(world, &text)).transpose()?,
-        repeats: asked.repeats,
-        ends: asked.ends.map(|text| moment(world, &text)).transpose()?,
+        schedule: parsed.schedule.filter(|text| !text.is_empty()),
+        due: parsed.due.map(|text| parse_time(world, &text)).transpose()?,
+        repeats: parsed.repeats,
+        ends: parsed.ends.map(|text| parse_time(world, &text)).transpose()?,
         data_type: VALUE.to_owned(),
-        data: convert(asked.content.unwrap_or_default()).encode_to_vec(),
-        failure_policy: asked.failure_policy.as_ref().map(failure_policy).transpose()?,
+        data: convert(parsed.content.unwrap_or_default()).encode_to_vec(),
+        failure_policy: parsed.failure_policy.as_ref().map(failure_policy).transpose()?,
         missed,
     };
-    let added = find(x.host)?.add(&name, new, asked.overwrite.unwrap_or_default()).await;
+    let added = find(x.host)?.add(&name, new, parsed.overwrite.unwrap_or_default()).await;
     added.map_err(|error| fault(&error))?;
     Ok(empty())
 }
 
-fn failure_policy(said: &Value) -> Result<FailurePolicy, Fault> {
-    let constant = &said["constant"];
+fn failure_policy(given: &Value) -> Result<FailurePolicy, Fault> {
+    let constant = &given["constant"];
     if !constant.is_object() {
-        return if said["drop"].is_object()
-            || said.as_object().is_some_and(serde_json::Map::is_empty)
+        return if given["drop"].is_object()
+            || given.as_object().is_some_and(serde_json::Map::is_empty)
         {
             Ok(FailurePolicy { retries: Some(0), pause_ms: 0 })
         } else {
@@ -89,8 +89,8 @@ fn failure_policy(said: &Value) -> Result<FailurePolicy, Fault> {
     }
     let pause = match &constant["interval"] {
         Value::Null => 0,
-        said => {
-            let text = said.as_str().map_or_else(|| said.to_string(), ToOwned::to_owned);
+        given => {
+            let text = given.as_str().map_or_else(|| given.to_string(), ToOwned::to_owned);
             let pause =
                 spellings::duration(&text).map_err(|error| malformed(&error.to_string()))?;
             u64::try_from(pause.as_millis()).unwrap_or(u64::MAX)

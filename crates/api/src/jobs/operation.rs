@@ -37,9 +37,9 @@ pub(super) fn fault(error: &JobError) -> Fault {
 }
 
 /// Parses a time: an instant, or a duration from now.
-pub(super) fn moment(world: &dyn World, text: &str) -> Result<Wall, Fault> {
-    if let Some(moment) = instant(text) {
-        return Ok(moment);
+pub(super) fn parse_time(world: &dyn World, text: &str) -> Result<Wall, Fault> {
+    if let Some(time) = instant(text) {
+        return Ok(time);
     }
     let wait = spellings::duration(text).map_err(|_| {
         let wanted =

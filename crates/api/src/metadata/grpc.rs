@@ -16,8 +16,8 @@ async fn get(x: Call, _: Request<pb::GetMetadataRequest>) -> Answer<pb::GetMetad
 }
 
 async fn set(x: Call, request: Request<pb::SetMetadataRequest>) -> Answer<()> {
-    let asked = request.into_inner();
-    Ok(Response::new(operation::set(&x.host, &asked.key, &asked.value)?))
+    let request = request.into_inner();
+    Ok(Response::new(operation::set(&x.host, &request.key, &request.value)?))
 }
 
 async fn shut_down(x: Call, request: Request<pb::ShutdownRequest>) -> Answer<()> {

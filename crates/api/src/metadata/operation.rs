@@ -22,10 +22,10 @@ use tokio::sync::watch;
 /// An app's metadata attributes and profile, as the registry publishes them and `metadata` shows them.
 #[derive(Debug, Default)]
 pub struct AppMetadata {
-    /// What the runtime adds.
+    /// The entries that the runtime adds.
     added: Mutex<BTreeMap<String, String>>,
     /// The app's profile: the values from the settings, overridden by those that the app has set.
-    said: watch::Sender<Profile>,
+    profile: watch::Sender<Profile>,
 }
 
 impl AppMetadata {
@@ -37,29 +37,29 @@ impl AppMetadata {
 
     /// Sets the initial profile, from the settings.
     pub fn introduce(&self, profile: Profile) {
-        self.said.send_replace(profile);
+        self.profile.send_replace(profile);
     }
 
     /// Watches the app's profile.
     #[must_use]
     pub fn profile(&self) -> watch::Receiver<Profile> {
-        self.said.subscribe()
+        self.profile.subscribe()
     }
 
     /// Sets one entry of the profile. An entry that is too large or invalid changes nothing.
-    fn say(&self, entry: &str, value: &str) -> Result<(), ProfileError> {
-        let mut said = Ok(());
-        self.said.send_if_modified(|profile| {
+    fn set_entry(&self, entry: &str, value: &str) -> Result<(), ProfileError> {
+        let mut result = Ok(());
+        self.profile.send_if_modified(|profile| {
             let before = profile.clone();
-            said = profile.say(entry, value);
+            result = profile.say(entry, value);
             *profile != before
         });
-        said
+        result
     }
 
     fn extended(&self) -> BTreeMap<String, String> {
         let mut all = self.added.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        all.extend(self.said.borrow().metadata.clone());
+        all.extend(self.profile.borrow().metadata.clone());
         all.entry("daprRuntimeVersion".to_owned()).or_insert_with(|| names::API_RELEASE.to_owned());
         all
     }
@@ -109,7 +109,7 @@ pub(super) fn set(host: &Host, key: &str, value: &str) -> Result<(), Fault> {
     if key.is_empty() {
         return Err(malformed("the metadata entry has no key"));
     }
-    host.metadata.say(key, value).map_err(|error| {
+    host.metadata.set_entry(key, value).map_err(|error| {
         let entry = match error {
             ProfileError::TooMuch => &catalogue::METADATA_TOO_LARGE,
             _ => &catalogue::METADATA_VALUE,
@@ -127,7 +127,7 @@ pub(super) fn shut_down(host: &Host, headers: &HeaderMap) {
 
 fn app_connection(host: &Host) -> pb::AppConnectionProperties {
     let app = &host.settings.app;
-    // A port found after the app started is known to the channel only.
+    // If the port was discovered after the app started, only the channel has it.
     let port = host.app.as_ref().map(|channel| channel.target().port).or(app.port);
     pb::AppConnectionProperties {
         port: port.map_or(0, i32::from),
@@ -149,7 +149,7 @@ fn go_duration(duration: Duration) -> String {
     if millis.is_multiple_of(1000) { format!("{}s", millis / 1000) } else { format!("{millis}ms") }
 }
 
-/// The HTTP answer: empty parts are left out, as clients expect.
+/// The HTTP response. Empty parts are left out, as clients expect.
 pub(super) fn to_json(all: &pb::GetMetadataResponse) -> Value {
     let mut out = Map::new();
     out.insert("id".into(), json!(all.id));

@@ -6,10 +6,10 @@ use http::{HeaderValue, header, request::Parts};
 use jsonwebtoken::{Validation, decode, decode_header};
 use serde_json::Value;
 
-/// How much the clocks of issuer and runtime may differ, in seconds; the reference's.
+/// The tolerated clock skew between issuer and runtime, in seconds; the same as in Dapr.
 const CLOCK_SKEW_SECONDS: u64 = 5 * 60;
 
-/// The claims of a request's token, in its extensions, for the handlers behind.
+/// The claims of a request's token, stored in its extensions for later handlers.
 #[derive(Clone, Debug)]
 pub(super) struct Claims(pub(super) Value);
 
@@ -34,19 +34,19 @@ impl Bearer {
         let token = head.headers.get(header::AUTHORIZATION).and_then(token);
         let token = token.ok_or_else(|| refused("the request carries no bearer token"))?;
         let jwt_header = decode_header(token).map_err(|_| refused("the bearer token is no JWT"))?;
-        let known = self.keys.present(context, &jwt_header).await?;
+        let cached = self.keys.keys_for(context, &jwt_header).await?;
         let mut validation = Validation::new(jwt_header.alg);
         validation.leeway = CLOCK_SKEW_SECONDS;
         validation.validate_nbf = true;
         validation.set_issuer(&[&self.issuer]);
         validation.set_audience(&[&self.audience]);
-        // As in the reference, a token without an end is the issuer's business.
+        // As in Dapr, `exp` is not required.
         validation.set_required_spec_claims(&["iss", "aud"]);
         let mut reason = "none of its issuer's keys fits it".to_owned();
-        for key in known.of(&jwt_header) {
+        for key in cached.of(&jwt_header) {
             match decode::<Value>(token, key, &validation) {
-                Ok(proved) => {
-                    head.extensions.insert(Claims(proved.claims));
+                Ok(verified) => {
+                    head.extensions.insert(Claims(verified.claims));
                     return Ok(());
                 }
                 Err(error) => reason = error.to_string(),

@@ -3,7 +3,7 @@
 
 use super::{
     HandlerSettings, MiddlewareContext, decoded_path,
-    provider::{self, ask},
+    provider::{self, send},
 };
 use crate::errors::{Fault, catalogue};
 use arc_swap::ArcSwapOption;
@@ -18,25 +18,25 @@ use serde_json::Value;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
-/// How long before its end a token is replaced.
-const REPLACED_BEFORE: Duration = Duration::from_secs(10);
-/// How long a token is used whose answer does not say.
-const USED_FOR: Duration = Duration::from_secs(5 * 60);
+/// How long before it expires a token is replaced.
+const REFRESH_MARGIN: Duration = Duration::from_secs(10);
+/// The lifetime of a token whose response has no `expires_in`.
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(5 * 60);
 
 pub(super) struct ClientCredentials {
     url: ServiceUrl,
     header: HeaderName,
-    /// What is asked for, as a form.
+    /// The form-encoded body of the token request.
     form: String,
     id: String,
     secret: String,
-    /// How id and secret are sent: in this order, until one is accepted.
+    /// The ways to send id and secret, tried in this order until one is accepted.
     styles: &'static [AuthStyle],
     /// The paths that get a token; `None` for all.
     paths: Option<Regex>,
     token: ArcSwapOption<Token>,
-    /// Held by the one request that asks for a token.
-    asking: Mutex<()>,
+    /// Held by the one request that fetches a token.
+    fetching: Mutex<()>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ struct Token {
 struct TokenResponse {
     access_token: String,
     token_type: Option<String>,
-    /// Some providers write the number as a text.
+    /// Some providers send the number as a string.
     expires_in: Option<Value>,
 }
 
@@ -85,7 +85,7 @@ impl ClientCredentials {
             styles,
             paths: settings.pattern("pathFilter")?,
             token: ArcSwapOption::empty(),
-            asking: Mutex::default(),
+            fetching: Mutex::default(),
         })
     }
 
@@ -97,13 +97,13 @@ impl ClientCredentials {
         if self.paths.as_ref().is_some_and(|paths| !paths.is_match(&decoded_path(head))) {
             return Ok(());
         }
-        let token = match self.present(context) {
+        let token = match self.cached_token(context) {
             Some(token) => token,
             None => {
-                let _asking = self.asking.lock().await;
-                match self.present(context) {
+                let _fetching = self.fetching.lock().await;
+                match self.cached_token(context) {
                     Some(token) => token,
-                    None => self.ask(context).await.map_err(|reason| {
+                    None => self.fetch_token(context).await.map_err(|reason| {
                         tracing::warn!(client = self.id, reason, "no token was granted");
                         let message = "the runtime got no token for the request";
                         Fault::new(&catalogue::MIDDLEWARE_PROVIDER, message)
@@ -115,25 +115,25 @@ impl ClientCredentials {
         Ok(())
     }
 
-    fn present(&self, context: &MiddlewareContext) -> Option<Arc<Token>> {
+    fn cached_token(&self, context: &MiddlewareContext) -> Option<Arc<Token>> {
         self.token.load_full().filter(|token| context.world.mono() < token.until)
     }
 
-    async fn ask(&self, context: &MiddlewareContext) -> Result<Arc<Token>, String> {
+    async fn fetch_token(&self, context: &MiddlewareContext) -> Result<Arc<Token>, String> {
         let mut refusal = String::new();
         for style in self.styles {
             let (headers, form) = self.request(*style);
-            let answer = ask(context, &self.url, Method::POST, headers, form.into()).await?;
-            if answer.status() == StatusCode::OK {
-                let granted: TokenResponse = serde_json::from_slice(answer.body())
+            let response = send(context, &self.url, Method::POST, headers, form.into()).await?;
+            if response.status() == StatusCode::OK {
+                let granted: TokenResponse = serde_json::from_slice(response.body())
                     .map_err(|error| format!("the answer holds no token: {error}"))?;
                 let token = Arc::new(granted.into_token(context.world.mono())?);
                 self.token.store(Some(Arc::clone(&token)));
                 return Ok(token);
             }
             let received: String =
-                String::from_utf8_lossy(answer.body()).chars().take(200).collect();
-            refusal = format!("the provider answered {}: {received}", answer.status());
+                String::from_utf8_lossy(response.body()).chars().take(200).collect();
+            refusal = format!("the provider answered {}: {received}", response.status());
         }
         Err(refusal)
     }
@@ -150,7 +150,7 @@ impl ClientCredentials {
         }
         let credentials = credentials.map(|(_, text)| encoded(text)).join(":");
         let basic = format!("Basic {}", STANDARD.encode(credentials));
-        // Base64 is plain text.
+        // Cannot fail: Base64 is a valid header value.
         headers.extend(HeaderValue::try_from(basic).map(|basic| (header::AUTHORIZATION, basic)));
         (headers, self.form.clone())
     }
@@ -168,7 +168,8 @@ impl TokenResponse {
             Value::String(text) => text.parse().ok(),
             number => number.as_u64(),
         });
-        let used = seconds.map_or(USED_FOR, Duration::from_secs).saturating_sub(REPLACED_BEFORE);
+        let used =
+            seconds.map_or(DEFAULT_LIFETIME, Duration::from_secs).saturating_sub(REFRESH_MARGIN);
         Ok(Token { value, until: now.plus(used) })
     }
 }

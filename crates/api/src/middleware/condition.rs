@@ -1,7 +1,7 @@
 //! `middleware.http.cel`: lets requests through for which a condition holds.
 //!
-//! The condition looks at one document, `request`: `method`, `path`, `query`, `headers` (names in lower case), `client`, and
-//! `claims` where a `bearer` handler stands before it.
+//! The condition sees one document, `request`: `method`, `path`, `query`, `headers` (names in lower case), `client`,
+//! and `claims` if a `bearer` handler precedes it.
 
 use super::{HandlerSettings, bearer::Claims, decoded_path, refused};
 use crate::{errors::Fault, server::http::Query};
@@ -36,7 +36,7 @@ impl RequestCondition {
     }
 }
 
-/// The headers by name, several lines of one name as one.
+/// The headers by name; repeated headers are joined with commas.
 fn headers(headers: &HeaderMap) -> Map<String, Value> {
     let line = |name| {
         let values = headers.get_all(name).iter().map(|value| value.as_bytes());

@@ -18,33 +18,33 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
 /// How long keys are used before they are fetched again.
-const REFRESHED_AFTER: Duration = Duration::from_secs(15 * 60);
-/// How long after that failed they are asked for again. The same after they were fetched for a token of an unknown key: issuers
-/// have new keys now and then, and callers invent some.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// Most keys of one issuer.
+const REFRESH_AFTER: Duration = Duration::from_secs(15 * 60);
+/// The minimum time between fetches after a failure, and between fetches for an unknown key id: issuers rotate their
+/// keys, but callers can also invent ids.
+const REFETCH_AFTER: Duration = Duration::from_secs(10);
+/// The maximum number of keys of one issuer.
 const KEYS_MAX: usize = 100;
 
 /// The keys of an issuer.
 pub(super) struct Keys {
     issuer: String,
-    /// Where they are; `None` where the issuer's OpenID configuration says it.
+    /// The JWKS URL; `None` if it comes from the issuer's OpenID configuration.
     url: Option<ServiceUrl>,
     discovery: ServiceUrl,
-    known: ArcSwap<CachedKeys>,
-    /// Held by the one request that asks for them.
-    asking: Mutex<()>,
+    cached: ArcSwap<CachedKeys>,
+    /// Held by the one request that fetches the keys.
+    fetching: Mutex<()>,
 }
 
 /// The cached keys, and the state of their last fetch.
 #[derive(Default)]
 pub(super) struct CachedKeys {
     keys: Vec<SigningKey>,
-    /// When they were last asked for.
-    asked: Option<Mono>,
-    /// When that was last because of an unknown key.
-    sought: Option<Mono>,
-    /// Whether nothing came when they were last asked for.
+    /// When the keys were last fetched, successfully or not.
+    fetched_at: Option<Mono>,
+    /// When they were last fetched because of an unknown key.
+    unknown_key_at: Option<Mono>,
+    /// Whether the last fetch failed.
     failed: bool,
 }
 
@@ -55,7 +55,7 @@ struct SigningKey {
     key: DecodingKey,
 }
 
-/// What counts of an issuer's OpenID configuration.
+/// The fields of an issuer's OpenID configuration that are used.
 #[derive(Deserialize)]
 struct OpenIdConfiguration {
     issuer: String,
@@ -72,7 +72,7 @@ impl Keys {
         let discovery =
             format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let named = settings.text("jwksURL").map(url).transpose()?;
-        // An issuer need not be a URL where its keys are named.
+        // With `jwksURL`, the issuer need not be a URL.
         let discovery = match &named {
             Some(named) => named.clone(),
             None => url(&discovery)?,
@@ -81,60 +81,66 @@ impl Keys {
             issuer: issuer.to_owned(),
             url: named,
             discovery,
-            known: ArcSwap::default(),
-            asking: Mutex::default(),
+            cached: ArcSwap::default(),
+            fetching: Mutex::default(),
         })
     }
 
-    /// The keys, with one for a token of this header if the issuer has any.
-    pub(super) async fn present(
+    /// The issuer's keys, fetched again first if they are stale or none matches `header`.
+    pub(super) async fn keys_for(
         &self,
         context: &MiddlewareContext,
         header: &Header,
     ) -> Result<Arc<CachedKeys>, Fault> {
-        let due = |known: &CachedKeys| {
+        let due = |cached: &CachedKeys| {
             let is_over = |since: Option<Mono>, time| {
                 since.is_none_or(|since| context.world.mono().since(since) >= time)
             };
-            match known.failed {
-                true => is_over(known.asked, AGAIN_AFTER),
-                false if known.fit(header) => is_over(known.asked, REFRESHED_AFTER),
-                false => is_over(known.sought, AGAIN_AFTER),
+            match cached.failed {
+                true => is_over(cached.fetched_at, REFETCH_AFTER),
+                false if cached.has_key_for(header) => is_over(cached.fetched_at, REFRESH_AFTER),
+                false => is_over(cached.unknown_key_at, REFETCH_AFTER),
             }
         };
-        let mut known = self.known.load_full();
-        if due(&known) {
-            // One request asks. The others go on with what they have, or wait where they have nothing.
-            let asking = match self.asking.try_lock() {
-                Err(_) if known.fit(header) => return Ok(known),
-                Err(_) => self.asking.lock().await,
-                Ok(asking) => asking,
+        let mut cached = self.cached.load_full();
+        if due(&cached) {
+            // One request fetches. The others continue with a matching cached key, or wait if there is none.
+            let fetching = match self.fetching.try_lock() {
+                Err(_) if cached.has_key_for(header) => return Ok(cached),
+                Err(_) => self.fetching.lock().await,
+                Ok(fetching) => fetching,
             };
-            known = self.known.load_full();
-            if due(&known) {
-                let sought = known.asked.filter(|_| !known.fit(header));
-                let fetched = self.fetch(context, &known).await;
-                let sought = sought.and(fetched.asked).or(known.sought);
-                known = Arc::new(CachedKeys { sought, ..fetched });
-                self.known.store(Arc::clone(&known));
+            cached = self.cached.load_full();
+            if due(&cached) {
+                let unknown_key_at = cached.fetched_at.filter(|_| !cached.has_key_for(header));
+                let fetched = self.fetch(context, &cached).await;
+                let unknown_key_at =
+                    unknown_key_at.and(fetched.fetched_at).or(cached.unknown_key_at);
+                cached = Arc::new(CachedKeys { unknown_key_at, ..fetched });
+                self.cached.store(Arc::clone(&cached));
             }
-            drop(asking);
+            drop(fetching);
         }
-        if known.failed && !known.fit(header) {
+        if cached.failed && !cached.has_key_for(header) {
             let message = "the keys of the token's issuer cannot be had";
             return Err(Fault::new(&catalogue::MIDDLEWARE_PROVIDER, message));
         }
-        Ok(known)
+        Ok(cached)
     }
 
     async fn fetch(&self, context: &MiddlewareContext, before: &CachedKeys) -> CachedKeys {
         let fetched = self.fetched(context).await;
-        let asked = Some(context.world.mono());
+        let fetched_at = Some(context.world.mono());
         match fetched {
-            Ok(keys) => CachedKeys { keys, asked, sought: None, failed: false },
+            Ok(keys) => CachedKeys { keys, fetched_at, unknown_key_at: None, failed: false },
             Err(reason) => {
                 tracing::warn!(issuer = self.issuer, reason, "keys cannot be fetched");
-                CachedKeys { keys: before.keys.clone(), asked, sought: None, failed: true }
+                CachedKeys {
+                    keys: before.keys.clone(),
+                    fetched_at,
+                    unknown_key_at: None,
+                    failed: true,
+                }
             }
         }
     }
@@ -166,20 +172,20 @@ impl CachedKeys {
         self.keys.iter().filter(fits).map(|key| &key.key)
     }
 
-    fn fit(&self, header: &Header) -> bool {
+    fn has_key_for(&self, header: &Header) -> bool {
         self.of(header).next().is_some()
     }
 }
 
 impl SigningKey {
-    /// A key for signatures; others in the set are of no concern, nor is one that this build cannot read.
+    /// Parses a signature key. `None` for keys with another use, and for types that this build cannot read.
     fn read(value: Value) -> Option<Self> {
         let jwk: Jwk = serde_json::from_value(value).ok()?;
         let key = DecodingKey::from_jwk(&jwk).ok()?;
-        // A secret that is published proves nothing.
-        let signs = jwk.common.public_key_use.is_none_or(|what| what == PublicKeyUse::Signature);
-        let proves = signs && key.family() != AlgorithmFamily::Hmac;
+        // A published HMAC secret proves nothing.
+        let signs = jwk.common.public_key_use.is_none_or(|usage| usage == PublicKeyUse::Signature);
+        let is_usable = signs && key.family() != AlgorithmFamily::Hmac;
         let algorithm = jwk.common.key_algorithm.map(Algorithm::try_from).transpose().ok()?;
-        proves.then_some(Self { id: jwk.common.key_id, algorithm, key })
+        is_usable.then_some(Self { id: jwk.common.key_id, algorithm, key })
     }
 }

@@ -5,8 +5,8 @@
 //!   request -- token of the API -- httpPipeline -- route        call -- access list -- appHttpPipeline -- app
 //! ```
 //!
-//! Every handler sees the head of a request, in the order of the pipeline, and lets it pass, changed or not, or refuses it.
-//! Names of types and settings are those of the reference. Without a pipeline nothing here runs.
+//! Each handler sees the head of a request, in pipeline order, and passes it on, changed or not, or refuses it. Types
+//! and settings have the same names as in Dapr. Without a pipeline nothing here runs.
 
 mod bearer;
 mod client_credentials;
@@ -36,7 +36,7 @@ use router_alias::RouterAlias;
 use router_checker::RouterChecker;
 use std::{borrow::Cow, cell::RefCell, collections::BTreeMap, fmt, sync::Arc};
 
-/// The types that are served.
+/// The supported middleware types.
 pub const TYPES: [&str; 6] = [
     "middleware.http.bearer",
     "middleware.http.cel",
@@ -46,21 +46,21 @@ pub const TYPES: [&str; 6] = [
     "middleware.http.routerchecker",
 ];
 
-/// A handler of a pipeline: the component that it names.
+/// The component that defines one handler of a pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spec {
-    /// Its name.
+    /// The component's name.
     pub name: String,
-    /// Its type, such as `middleware.http.bearer`.
+    /// The component's type, such as `middleware.http.bearer`.
     pub type_name: String,
-    /// Its metadata, resolved.
+    /// The component's metadata, with references resolved.
     pub settings: BTreeMap<String, String>,
 }
 
 /// The dependencies of middleware handlers.
 #[derive(Clone)]
 pub struct MiddlewareContext {
-    /// The world.
+    /// Clocks, randomness and tasks.
     pub world: Arc<dyn World>,
     /// The client for requests to identity providers.
     pub outbound: Arc<OutboundClient>,
@@ -81,21 +81,21 @@ enum Middleware {
     RouterChecker(RouterChecker),
 }
 
-/// Makes a pipeline; `None` where there are no handlers.
+/// Builds a pipeline; `None` if there are no handlers.
 ///
 /// # Errors
-/// Which handler cannot be made, and why.
+/// The index of the first invalid handler, and the reason.
 pub fn pipeline(
     specs: Vec<Spec>,
     context: &MiddlewareContext,
 ) -> Result<Option<Arc<Pipeline>>, (usize, String)> {
-    let made = specs.into_iter().enumerate().map(|(index, spec)| {
+    let built = specs.into_iter().enumerate().map(|(index, spec)| {
         let handler = Middleware::new(&spec, context).map_err(|reason| (index, reason))?;
         Ok((spec.name, handler))
     });
-    let handlers: Vec<_> = made.collect::<Result<_, _>>()?;
-    let some = !handlers.is_empty();
-    Ok(some.then(|| Arc::new(Pipeline { handlers, context: context.clone() })))
+    let handlers: Vec<_> = built.collect::<Result<_, _>>()?;
+    let has_handlers = !handlers.is_empty();
+    Ok(has_handlers.then(|| Arc::new(Pipeline { handlers, context: context.clone() })))
 }
 
 impl Middleware {
@@ -103,9 +103,9 @@ impl Middleware {
         Spec { type_name, settings, .. }: &Spec,
         context: &MiddlewareContext,
     ) -> Result<Self, String> {
-        let asked = RefCell::default();
+        let looked_up = RefCell::default();
         let all = settings;
-        let settings = HandlerSettings(all, &asked);
+        let settings = HandlerSettings(all, &looked_up);
         let handler = match type_name.to_ascii_lowercase().as_str() {
             "middleware.http.bearer" => Self::Bearer(Bearer::new(settings)?),
             "middleware.http.cel" => Self::Condition(RequestCondition::new(settings)?),
@@ -122,11 +122,11 @@ impl Middleware {
                 return Err(format!("the type {other} is not served; these are: {served}"));
             }
         };
-        let asked = asked.borrow();
-        let known = |name: &str| asked.iter().any(|asked| asked.eq_ignore_ascii_case(name));
-        // A filter or a limit that is lost by a slip would let through what it should not.
+        let looked_up = looked_up.borrow();
+        let known = |name: &str| looked_up.iter().any(|entry| entry.eq_ignore_ascii_case(name));
+        // Reject likely typos: a filter or limit that is silently ignored would let requests through.
         for name in all.keys().filter(|name| !known(name)) {
-            if let Some(near) = nearest(name, asked.iter().map(String::as_str)) {
+            if let Some(near) = nearest(name, looked_up.iter().map(String::as_str)) {
                 return Err(format!("there is no entry {name}: did you mean {near}?"));
             }
         }
@@ -160,7 +160,7 @@ impl Pipeline {
 impl RequestFilter for Pipeline {
     fn pass<'a>(&'a self, head: &'a mut Parts) -> BoxFuture<'a, Option<Response<Body>>> {
         Box::pin(async move {
-            // Set by the runtime of the caller, whatever the caller itself says.
+            // The caller's runtime sets this header, so the calling app cannot forge it.
             let caller = head.headers.get(names::CALLER_APP_ID);
             let caller = caller.and_then(|id| id.to_str().ok()).unwrap_or_default().to_owned();
             Self::pass(self, &caller, head).await.err().map(Fault::into_reply)
@@ -180,7 +180,8 @@ impl fmt::Debug for MiddlewareContext {
     }
 }
 
-/// The metadata of a component, and which of it was asked for. Names count whatever their case, and an empty text is none.
+/// The metadata of a component, and the names that were looked up. Names are case-insensitive, and an empty value
+/// counts as missing.
 #[derive(Clone, Copy)]
 struct HandlerSettings<'a>(&'a BTreeMap<String, String>, &'a RefCell<Vec<String>>);
 
@@ -191,7 +192,7 @@ impl<'a> HandlerSettings<'a> {
         found.map(|(_, text)| text.trim()).filter(|text| !text.is_empty())
     }
 
-    /// The text of the first of `names` that is there.
+    /// The value of the first of `names` that is set.
     fn required(self, names: &[&str]) -> Result<&'a str, String> {
         let found = names.iter().find_map(|name| self.text(name));
         found.ok_or_else(|| format!("it needs the entry {}", names.first().unwrap_or(&"")))
@@ -203,12 +204,12 @@ impl<'a> HandlerSettings<'a> {
     }
 }
 
-/// The path of a request as its receiver may read it, with its percent-encoding undone.
+/// The path of a request, percent-decoded as its receiver may read it.
 fn decoded_path(head: &Parts) -> Cow<'_, str> {
     percent_decode_str(head.uri.path()).decode_utf8_lossy()
 }
 
-/// A request that a rule keeps out.
+/// The error for a request that a rule refuses.
 fn refused(status: StatusCode, grpc: tonic::Code, message: &str) -> Fault {
     Fault::new(&catalogue::MIDDLEWARE_REFUSED, message).status(status, grpc)
 }

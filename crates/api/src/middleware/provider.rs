@@ -7,15 +7,15 @@ use outrigger_calls::{ServiceUrl, body};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// How long an answer may take, all of it.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+/// The timeout of a request, including the response body.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn url(text: &str) -> Result<ServiceUrl, String> {
     ServiceUrl::parse(text).map_err(|error| error.to_string())
 }
 
-/// Asks, and reads the answer.
-pub(super) async fn ask(
+/// Sends a request and reads the whole response.
+pub(super) async fn send(
     context: &MiddlewareContext,
     url: &ServiceUrl,
     method: Method,
@@ -25,19 +25,19 @@ pub(super) async fn ask(
     let mut request = Request::new(body::full(content));
     *request.method_mut() = method;
     *request.headers_mut() = headers;
-    let asked = url.ask(&context.outbound, &*context.world, request, ANSWERED_WITHIN).await;
-    asked.map_err(|error| error.to_string())
+    let response = url.ask(&context.outbound, &*context.world, request, TIMEOUT).await;
+    response.map_err(|error| error.to_string())
 }
 
-/// The JSON document that is there.
+/// Fetches a JSON document.
 pub(super) async fn document<T: DeserializeOwned>(
     context: &MiddlewareContext,
     url: &ServiceUrl,
 ) -> Result<T, String> {
-    let answer = ask(context, url, Method::GET, HeaderMap::new(), Bytes::new()).await?;
-    match answer.status() {
+    let response = send(context, url, Method::GET, HeaderMap::new(), Bytes::new()).await?;
+    match response.status() {
         StatusCode::OK => {
-            serde_json::from_slice(answer.body()).map_err(|error| format!("{url}: {error}"))
+            serde_json::from_slice(response.body()).map_err(|error| format!("{url}: {error}"))
         }
         status => Err(format!("{url} answered {status}")),
     }

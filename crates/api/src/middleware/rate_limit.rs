@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The default rate.
 const PER_SECOND_DEFAULT: f64 = 100.0;
-/// About how many clients are remembered at a time.
+/// The approximate maximum number of clients that are tracked.
 const CLIENTS_MAX: usize = 10_000;
 
 pub(super) struct RateLimit(KeyedRateLimiter);
@@ -28,8 +28,8 @@ impl RateLimit {
             clippy::cast_sign_loss,
             reason = "0 to a million"
         )]
-        let at_once = rate as u32;
-        let quota = Quota::new(1, Duration::from_secs_f64(1.0 / rate)).with_burst(at_once);
+        let burst = rate as u32;
+        let quota = Quota::new(1, Duration::from_secs_f64(1.0 / rate)).with_burst(burst);
         Ok(Self(KeyedRateLimiter::new(Algorithm::Gcra, quota, CLIENTS_MAX, seed)))
     }
 

@@ -34,7 +34,7 @@ impl RouterAlias {
         Ok(Self(router))
     }
 
-    /// What the path names in braces becomes part of the query.
+    /// Rewrites an alias path. Its `{name}` parameters become query parameters.
     pub(super) fn pass(&self, head: &mut Parts) -> Result<(), Fault> {
         let Ok(found) = self.0.at(head.uri.path()) else { return Ok(()) };
         let parameters = found.params.iter().map(|(name, value)| {

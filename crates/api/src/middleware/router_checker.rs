@@ -13,8 +13,8 @@ impl RouterChecker {
     }
 
     pub(super) fn pass(&self, head: &Parts) -> Result<(), Fault> {
-        let asked = head.uri.path_and_query().map_or("/", |asked| asked.as_str());
-        if self.0.is_match(asked) {
+        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+        if self.0.is_match(target) {
             return Ok(());
         }
         let message = "invalid router: the path is none that the pipeline lets through";

@@ -28,14 +28,14 @@ fn head(method: &str, uri: &str) -> Parts {
     request.body(()).unwrap().into_parts().0
 }
 
-/// The status of the refusal; 0 for what passes.
+/// The status of the refusal; 0 if the request passes.
 async fn status(pipeline: &Pipeline, client: &str, mut head: Parts) -> u16 {
     let passed = pipeline.pass(client, &mut head).await;
     passed.map_or_else(|fault| fault.http().as_u16(), |()| 0)
 }
 
 #[tokio::test]
-async fn what_cannot_be_made_is_named() {
+async fn invalid_handlers_are_reported() {
     assert!(pipeline(Vec::new(), &context()).unwrap().is_none());
     for (kind, settings, reason) in [
         ("opa", &[][..], "not served"),
@@ -59,21 +59,21 @@ async fn what_cannot_be_made_is_named() {
 #[tokio::test(start_paused = true)]
 async fn each_client_has_its_own_rate() {
     let limit = one("ratelimit", &[("MaxRequestsPerSecond", "2")]);
-    let ask = async |client| status(&limit, client, head("GET", "/")).await;
-    assert_eq!([ask("a").await, ask("a").await, ask("a").await], [0, 0, 429]);
-    assert_eq!(ask("b").await, 0);
+    let send = async |client| status(&limit, client, head("GET", "/")).await;
+    assert_eq!([send("a").await, send("a").await, send("a").await], [0, 0, 429]);
+    assert_eq!(send("b").await, 0);
     limit.context.world.sleep(Duration::from_secs(1)).await;
-    assert_eq!(ask("a").await, 0);
+    assert_eq!(send("a").await, 0);
 }
 
 #[tokio::test]
-async fn other_paths_for_routes() {
+async fn aliases_rewrite_paths() {
     let routes = r#"{
         "/v1.0/mall/info": "/v1.0/invoke/srv/method/mall/info",
         "/v1.0/hello/{id}/user": "/v1.0/invoke/srv/method/hello"
     }"#;
     let older = [("/v1.0/hello/{id}/user", "/v1.0/invoke/srv/method/hello")];
-    for (settings, asked, expected) in [
+    for (settings, uri, expected) in [
         (
             &[("routes", routes)][..],
             "/v1.0/mall/info?id=1",
@@ -83,14 +83,14 @@ async fn other_paths_for_routes() {
         (&older, "/v1.0/hello/1/user?x=2", "/v1.0/invoke/srv/method/hello?id=1&x=2"),
         (&older, "/v1.0/hello/1", "/v1.0/hello/1"),
     ] {
-        let mut head = head("GET", asked);
+        let mut head = head("GET", uri);
         one("routeralias", settings).pass("", &mut head).await.unwrap();
         assert_eq!(head.uri, expected);
     }
 }
 
 #[tokio::test]
-async fn patterns_and_conditions() {
+async fn patterns_and_conditions_filter_requests() {
     let checker = one("routerchecker", &[("rule", "^/v1.0/(state|publish)/")]);
     assert_eq!(status(&checker, "", head("GET", "/v1.0/state/a/b")).await, 0);
     assert_eq!(status(&checker, "", head("GET", "/v1.0/secrets/a/b")).await, 400);

@@ -11,8 +11,9 @@ pub(crate) static RPCS: &[Rpc] = &[
 ];
 
 async fn get(x: Call, request: Request<pb::GetSecretRequest>) -> Answer<pb::GetSecretResponse> {
-    let asked = request.into_inner();
-    let data = operation::get(&x.host, &asked.store_name, &asked.key, &asked.metadata).await?;
+    let request = request.into_inner();
+    let data =
+        operation::get(&x.host, &request.store_name, &request.key, &request.metadata).await?;
     Ok(Response::new(pb::GetSecretResponse { data }))
 }
 
@@ -20,8 +21,9 @@ async fn get_bulk(
     x: Call,
     request: Request<pb::GetBulkSecretRequest>,
 ) -> Answer<pb::GetBulkSecretResponse> {
-    let asked = request.into_inner();
-    let all = operation::get_bulk(&x.host, &asked.store_name, &asked.metadata).await?.into_iter();
+    let request = request.into_inner();
+    let all =
+        operation::get_bulk(&x.host, &request.store_name, &request.metadata).await?.into_iter();
     let data = all.map(|(name, secrets)| (name, pb::SecretResponse { secrets })).collect();
     Ok(Response::new(pb::GetBulkSecretResponse { data }))
 }

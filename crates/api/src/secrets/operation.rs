@@ -42,8 +42,8 @@ pub(super) async fn get(
     }
     let labels = (ComponentKind::Secrets, &component.name);
     let getting = component.store.get(name, metadata);
-    let answer = host.metrics.counted(&*host.world, labels, "get", getting).await;
-    answer.map_err(|error| {
+    let result = host.metrics.counted(&*host.world, labels, "get", getting).await;
+    result.map_err(|error| {
         let message = format!("could not get secret {name} from secret store {store}: {error}");
         Fault::new(&catalogue::SECRET_GET, message)
     })
@@ -58,8 +58,8 @@ pub(super) async fn get_bulk(
     let component = find(host, store)?;
     let labels = (ComponentKind::Secrets, &component.name);
     let getting = component.store.bulk(metadata);
-    let answer = host.metrics.counted(&*host.world, labels, "bulk_get", getting).await;
-    let mut all = answer.map_err(|error| {
+    let result = host.metrics.counted(&*host.world, labels, "bulk_get", getting).await;
+    let mut all = result.map_err(|error| {
         let message = format!("could not get secrets from secret store {store}: {error}");
         Fault::new(&catalogue::SECRET_GET, message)
     })?;

@@ -29,10 +29,10 @@ pub(crate) static RPCS: &[Rpc] = &[
     rpc("RaiseEventWorkflowAlpha1", "workflows", |x, request| x.unary(request, raise)),
 ];
 
-/// The option that says when an instance begins.
+/// The option that sets the start time of an instance.
 const START_TIME: &str = "dapr.workflow.start_time";
 
-/// What a workflow or an event is given: text, since that is what workers take.
+/// The input of a workflow or an event as text, which is the only form that workers accept.
 pub(super) fn text(content: &Bytes) -> Result<Option<String>, Fault> {
     if content.is_empty() {
         return Ok(None);
@@ -47,34 +47,34 @@ async fn start(
     x: Call,
     request: Request<pb::StartWorkflowRequest>,
 ) -> Answer<pb::StartWorkflowResponse> {
-    let asked = request.into_inner();
-    let at = asked.options.get(START_TIME).map(|time| {
+    let request = request.into_inner();
+    let at = request.options.get(START_TIME).map(|time| {
         let why = |_| {
             malformed(&format!("{START_TIME} is a time like 2026-01-31T12:00:00Z, not {time:?}"))
         };
         Timestamp::from_str(time).map_err(why)
     });
     let start = Start {
-        id: asked.instance_id,
-        name: asked.workflow_name,
-        input: text(&asked.input)?,
+        id: request.instance_id,
+        name: request.workflow_name,
+        input: text(&request.input)?,
         at: at.transpose()?,
         trace: trace(&x.host, &x.trace),
         ..Start::default()
     };
-    let started = find(&x.host, asked.app_id.as_deref())?.start(start).await;
+    let started = find(&x.host, request.app_id.as_deref())?.start(start).await;
     let instance_id = started.map_err(|error| fault(&catalogue::WORKFLOW_START, &error))?;
     Ok(Response::new(pb::StartWorkflowResponse { instance_id }))
 }
 
 async fn get(x: Call, request: Request<pb::GetWorkflowRequest>) -> Answer<pb::GetWorkflowResponse> {
-    let asked = request.into_inner();
-    let workflows = find(&x.host, asked.app_id.as_deref())?;
-    let found = workflows.get(&asked.instance_id, Until::Now, true).await;
+    let request = request.into_inner();
+    let workflows = find(&x.host, request.app_id.as_deref())?;
+    let found = workflows.get(&request.instance_id, Until::Now, true).await;
     let found = found.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
-    let found = found.ok_or_else(|| unknown(&asked.instance_id))?;
+    let found = found.ok_or_else(|| unknown(&request.instance_id))?;
     Ok(Response::new(pb::GetWorkflowResponse {
-        instance_id: asked.instance_id,
+        instance_id: request.instance_id,
         workflow_name: found.instance.name.clone(),
         created_at: Some(outrigger_workflow::timestamp(found.instance.created_us)),
         last_updated_at: Some(outrigger_workflow::timestamp(found.instance.updated_us)),
@@ -83,8 +83,8 @@ async fn get(x: Call, request: Request<pb::GetWorkflowRequest>) -> Answer<pb::Ge
     }))
 }
 
-/// What has no answer but that it was done.
-async fn done<F: Future<Output = Result<(), WorkflowError>>>(
+/// Runs an operation whose response is empty.
+async fn run_operation<F: Future<Output = Result<(), WorkflowError>>>(
     x: &Call,
     app: Option<&str>,
     entry: &'static Entry,
@@ -96,35 +96,38 @@ async fn done<F: Future<Output = Result<(), WorkflowError>>>(
 
 async fn purge(x: Call, request: Request<pb::PurgeWorkflowRequest>) -> Answer<()> {
     let pb::PurgeWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
-    let act = async |of: Workflows| of.purge(&instance_id, true, false).await.map(drop);
-    done(&x, app_id.as_deref(), &catalogue::WORKFLOW_PURGE, act).await
+    let act =
+        async |workflows: Workflows| workflows.purge(&instance_id, true, false).await.map(drop);
+    run_operation(&x, app_id.as_deref(), &catalogue::WORKFLOW_PURGE, act).await
 }
 
 async fn terminate(x: Call, request: Request<pb::TerminateWorkflowRequest>) -> Answer<()> {
     let pb::TerminateWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
-    let act = async |of: Workflows| of.terminate(&instance_id, None, true).await;
-    done(&x, app_id.as_deref(), &catalogue::WORKFLOW_TERMINATE, act).await
+    let act = async |workflows: Workflows| workflows.terminate(&instance_id, None, true).await;
+    run_operation(&x, app_id.as_deref(), &catalogue::WORKFLOW_TERMINATE, act).await
 }
 
 async fn pause(x: Call, request: Request<pb::PauseWorkflowRequest>) -> Answer<()> {
     let pb::PauseWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
-    let act = async |of: Workflows| of.suspend(&instance_id, None).await;
-    done(&x, app_id.as_deref(), &catalogue::WORKFLOW_PAUSE, act).await
+    let act = async |workflows: Workflows| workflows.suspend(&instance_id, None).await;
+    run_operation(&x, app_id.as_deref(), &catalogue::WORKFLOW_PAUSE, act).await
 }
 
 async fn resume(x: Call, request: Request<pb::ResumeWorkflowRequest>) -> Answer<()> {
     let pb::ResumeWorkflowRequest { instance_id, app_id, .. } = request.into_inner();
-    let act = async |of: Workflows| of.resume(&instance_id, None).await;
-    done(&x, app_id.as_deref(), &catalogue::WORKFLOW_RESUME, act).await
+    let act = async |workflows: Workflows| workflows.resume(&instance_id, None).await;
+    run_operation(&x, app_id.as_deref(), &catalogue::WORKFLOW_RESUME, act).await
 }
 
 async fn raise(x: Call, request: Request<pb::RaiseEventWorkflowRequest>) -> Answer<()> {
-    let asked = request.into_inner();
-    if asked.event_name.is_empty() {
+    let request = request.into_inner();
+    if request.event_name.is_empty() {
         let message = "the event has no name";
         return Err(Fault::new(&catalogue::WORKFLOW_EVENT_UNNAMED, message).into());
     }
-    let input = text(&asked.event_data)?;
-    let act = async |of: Workflows| of.raise(&asked.instance_id, &asked.event_name, input).await;
-    done(&x, asked.app_id.as_deref(), &catalogue::WORKFLOW_RAISE, act).await
+    let input = text(&request.event_data)?;
+    let act = async |workflows: Workflows| {
+        workflows.raise(&request.instance_id, &request.event_name, input).await
+    };
+    run_operation(&x, request.app_id.as_deref(), &catalogue::WORKFLOW_RAISE, act).await
 }

@@ -31,16 +31,16 @@ pub(crate) static ROUTES: &[Route] = &[
     }),
     route(GET, VERSIONS, "workflows/{component}/{id}", "GetWorkflow", |x, _| Box::pin(get(x))),
     route(POST, VERSIONS, "workflows/{component}/{id}/terminate", "TerminateWorkflow", |x, _| {
-        Box::pin(steer(x))
+        Box::pin(control(x))
     }),
     route(POST, VERSIONS, "workflows/{component}/{id}/pause", "PauseWorkflow", |x, _| {
-        Box::pin(steer(x))
+        Box::pin(control(x))
     }),
     route(POST, VERSIONS, "workflows/{component}/{id}/resume", "ResumeWorkflow", |x, _| {
-        Box::pin(steer(x))
+        Box::pin(control(x))
     }),
     route(POST, VERSIONS, "workflows/{component}/{id}/purge", "PurgeWorkflow", |x, _| {
-        Box::pin(steer(x))
+        Box::pin(control(x))
     }),
     route(GET, ALPHA1, "workflows", "ListWorkflows", |x, _| Box::pin(list(x))),
     route(GET, ALPHA1, "workflows/stuck", "ListStuckWorkflows", |x, _| Box::pin(stuck(x))),
@@ -92,7 +92,7 @@ async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     }))
 }
 
-/// An instance as lists have it.
+/// An instance as an entry of a list.
 fn to_json(id: &str, instance: &Instance) -> Value {
     json!({
         "instanceID": id,
@@ -105,30 +105,30 @@ fn to_json(id: &str, instance: &Instance) -> Value {
     })
 }
 
-/// Most instances that are looked at for one answer.
-const LOOKED_AT_MAX: usize = 100_000;
+/// The maximum number of instances that are scanned for one response.
+const SCANNED_MAX: usize = 100_000;
 
 async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
-    let asked = |name| x.query.get(name).map(std::borrow::Cow::into_owned);
-    let (wanted, name, after) = (asked("status"), asked("name"), asked("after"));
+    let param = |name| x.query.get(name).map(std::borrow::Cow::into_owned);
+    let (wanted, name, after) = (param("status"), param("name"), param("after"));
     let tags = x.query.prefixed("tag.");
-    let time = |name| asked(name).map(|text| past(&*x.host.world, &text)).transpose();
+    let time = |name| param(name).map(|text| past(&*x.host.world, &text)).transpose();
     let created = time("since")?.unwrap_or(Wall(0))..time("until")?.unwrap_or(Wall(u64::MAX));
-    let limit = asked("limit").and_then(|text| text.parse().ok()).unwrap_or(100_usize);
-    let workflows = find(x.host, asked("appID").as_deref())?;
-    let status_asked = wanted.as_deref().and_then(status_named);
-    let (mut found, mut after, mut looked, mut size) = (Vec::new(), after, 0, limit);
+    let limit = param("limit").and_then(|text| text.parse().ok()).unwrap_or(100_usize);
+    let workflows = find(x.host, param("appID").as_deref())?;
+    let status_filter = wanted.as_deref().and_then(status_named);
+    let (mut found, mut after, mut scanned, mut size) = (Vec::new(), after, 0, limit);
     let next = loop {
-        let listed = workflows.list(after.as_deref(), size, status_asked).await;
+        let listed = workflows.list(after.as_deref(), size, status_filter).await;
         let (page, more) = listed.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
-        looked += page.len();
+        scanned += page.len();
         for (id, instance) in page {
-            let is_meant =
+            let is_match =
                 wanted.as_deref().is_none_or(|one| one.eq_ignore_ascii_case(status(&instance)))
                     && name.as_deref().is_none_or(|one| one == instance.name)
                     && created.contains(&Wall(instance.created_us / 1_000))
                     && tags.iter().all(|(name, value)| instance.tags.get(name) == Some(value));
-            if is_meant {
+            if is_match {
                 found.push(to_json(&id, &instance));
             }
             after = Some(id);
@@ -136,7 +136,7 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
                 break;
             }
         }
-        if found.len() >= limit || looked >= LOOKED_AT_MAX {
+        if found.len() >= limit || scanned >= SCANNED_MAX {
             break after;
         }
         if !more {
@@ -149,11 +149,11 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
 
 async fn stuck(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let found = find(x.host, x.query.get("appID").as_deref())?.stuck().await;
-    let (stuck, is_all) = found.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
+    let (stuck, is_complete) = found.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
     let to_json = stuck.into_iter().map(|Stuck { id, name, why }| {
         json!({ "instanceID": id, "workflowName": name, "why": why.to_string() })
     });
-    json(&json!({ "workflows": to_json.collect::<Vec<_>>(), "all": is_all }))
+    json(&json!({ "workflows": to_json.collect::<Vec<_>>(), "all": is_complete }))
 }
 
 async fn history(x: &Exchange<'_>) -> Result<Reply, Fault> {
@@ -175,23 +175,23 @@ any_case! {
 async fn rerun(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [_, id] = x.names()?;
     let body = x.read(body).await?;
-    let asked: RerunBody<'_> = parse(&body)?;
+    let parsed: RerunBody<'_> = parse(&body)?;
     let rerun = Rerun {
         of: id.into_owned(),
-        event: asked.event.unwrap_or_default(),
-        id: asked.id.unwrap_or_default(),
-        input: asked.input.map(|input| Some(input.to_string())),
+        event: parsed.event.unwrap_or_default(),
+        id: parsed.id.unwrap_or_default(),
+        input: parsed.input.map(|input| Some(input.to_string())),
         child: None,
     };
-    let begun = find(x.host, x.query.get("appID").as_deref())?.rerun(rerun).await;
-    let id = begun.map_err(|error| fault(&catalogue::WORKFLOW_START, &error))?;
+    let started = find(x.host, x.query.get("appID").as_deref())?.rerun(rerun).await;
+    let id = started.map_err(|error| fault(&catalogue::WORKFLOW_START, &error))?;
     json_as(StatusCode::ACCEPTED, &json!({ "instanceID": id }))
 }
 
-async fn steer(x: &Exchange<'_>) -> Result<Reply, Fault> {
+async fn control(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [_, id] = x.names()?;
     let workflows = find(x.host, x.query.get("appID").as_deref())?;
-    // Those that it started share its fate, unless the request says otherwise.
+    // Terminate and purge include child workflows, unless the request says otherwise.
     let recurse = x.query.get("non_recursive").is_none_or(|text| text != "true");
     let deep = x.query.get("recursive").is_some_and(|text| text == "true");
     let force = x.query.get("force").is_some_and(|text| text == "true");

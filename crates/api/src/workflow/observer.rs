@@ -11,7 +11,7 @@ use outrigger_proto::workflows as pb;
 use outrigger_workflow::{Instance, Observer};
 use std::{sync::Arc, time::Duration};
 
-/// Tells metrics and traces of one app.
+/// Records the metrics and spans of one app's workflows.
 pub(crate) struct Telemetry {
     world: Arc<dyn World>,
     app_id: Arc<str>,
@@ -53,7 +53,7 @@ impl Telemetry {
     }
 }
 
-/// The span of a workflow, if it is recorded, and the one that it is below.
+/// The context of a workflow's span and the id of its parent span, if the trace is sampled.
 fn recorded(trace: Option<&pb::TraceContext>) -> Option<(TraceContext, Option<u64>)> {
     let trace = trace?;
     let context = TraceContext::parse(&trace.trace_parent).filter(|context| context.sampled)?;
@@ -64,19 +64,20 @@ impl Observer for Telemetry {
     fn ended(&self, id: &str, instance: &Instance) {
         let took = Duration::from_micros(instance.ended_us.saturating_sub(instance.created_us));
         self.metrics.workflow_ended(&instance.name, status(instance), took);
-        if let Some(place) = recorded(instance.trace.as_ref()) {
+        if let Some(ids) = recorded(instance.trace.as_ref()) {
             let failure = instance.failure.as_ref().map(|failure| failure.error_message.clone());
-            self.span(format!("workflow/{}", instance.name), place, took, id, failure);
+            self.span(format!("workflow/{}", instance.name), ids, took, id, failure);
         }
     }
 
-    fn activity_ended(&self, asked: &pb::ActivityRequest, is_done: bool, took: Duration) {
-        self.metrics.activity_ended(&asked.name, is_done, took);
-        if let Some((workflow, _)) = recorded(asked.parent_trace_context.as_ref()) {
-            let place = (workflow.child(&*self.world), Some(workflow.span_id));
-            let id = asked.workflow_instance.as_ref().map_or("", |instance| &instance.instance_id);
-            let failure = (!is_done).then(|| "the activity failed".to_owned());
-            self.span(format!("activity/{}", asked.name), place, took, id, failure);
+    fn activity_ended(&self, request: &pb::ActivityRequest, succeeded: bool, took: Duration) {
+        self.metrics.activity_ended(&request.name, succeeded, took);
+        if let Some((workflow, _)) = recorded(request.parent_trace_context.as_ref()) {
+            let ids = (workflow.child(&*self.world), Some(workflow.span_id));
+            let id =
+                request.workflow_instance.as_ref().map_or("", |instance| &instance.instance_id);
+            let failure = (!succeeded).then(|| "the activity failed".to_owned());
+            self.span(format!("activity/{}", request.name), ids, took, id, failure);
         }
     }
 }

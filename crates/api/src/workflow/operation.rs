@@ -17,10 +17,10 @@ pub(super) fn find(host: &Host, app: Option<&str>) -> Result<Workflows, Fault> {
     let own = host.workflows.get().ok_or_else(|| {
         Fault::new(&catalogue::WORKFLOW_ENGINE, "the workflow engine has no store")
     })?;
-    Ok(own.at(app))
+    Ok(own.for_app(app))
 }
 
-/// The place in a trace of a workflow that a request starts: below the request.
+/// The trace context for a workflow that a request starts: a child span of the request.
 pub(super) fn trace(host: &Host, of: &Trace) -> Option<TraceContext> {
     let state = of.state_text().map(ToOwned::to_owned);
     let span_id = format!("{:016x}", of.context.span_id);
@@ -28,30 +28,31 @@ pub(super) fn trace(host: &Host, of: &Trace) -> Option<TraceContext> {
     Some(TraceContext { trace_parent: own.to_string(), span_id, trace_state: state })
 }
 
-/// Why something could not be done, under the code of what was asked.
+/// Converts a workflow error to a fault. `entry` is the operation's code, used unless the error has its own.
 pub(super) fn fault(entry: &'static Entry, error: &WorkflowError) -> Fault {
-    let told = Fault::new(entry, error.to_string());
+    let fault = Fault::new(entry, error.to_string());
     match error {
         WorkflowError::Id(_) => Fault::new(&catalogue::WORKFLOW_ID, error.to_string()),
         WorkflowError::Unnamed => Fault::new(&catalogue::WORKFLOW_UNNAMED, error.to_string()),
         WorkflowError::NotFound(_) => Fault::new(&catalogue::WORKFLOW_NOT_FOUND, error.to_string()),
-        WorkflowError::Exists(_) => told.status(StatusCode::CONFLICT, Code::AlreadyExists),
-        WorkflowError::NotEnded(_) => told.status(StatusCode::CONFLICT, Code::FailedPrecondition),
+        WorkflowError::Exists(_) => fault.status(StatusCode::CONFLICT, Code::AlreadyExists),
+        WorkflowError::NotEnded(_) => fault.status(StatusCode::CONFLICT, Code::FailedPrecondition),
         WorkflowError::NoEvent { .. } => {
-            told.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
+            fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)
         }
         WorkflowError::Store(failure @ StoreFault::Unavailable(_)) if !failure.lacks_majority() => {
-            told.status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
+            fault
+                .status(StatusCode::SERVICE_UNAVAILABLE, Code::Unavailable)
                 .retry_after(Duration::from_secs(1))
         }
-        WorkflowError::Store(failure) => told.of_store(failure),
+        WorkflowError::Store(failure) => fault.of_store(failure),
     }
 }
 
-/// What the names of statuses begin with in the protocol.
+/// The prefix of status names in the protocol.
 const STATUS: &str = "ORCHESTRATION_STATUS_";
 
-/// Where an instance is in its life, as clients know it: `RUNNING`.
+/// The status of an instance as clients name it, such as `RUNNING`.
 pub(super) fn status(instance: &Instance) -> &'static str {
     let name = instance.status().as_str_name();
     name.strip_prefix(STATUS).unwrap_or(name)
@@ -62,7 +63,7 @@ pub(super) fn status_named(name: &str) -> Option<OrchestrationStatus> {
     OrchestrationStatus::from_str_name(&format!("{STATUS}{}", name.to_ascii_uppercase()))
 }
 
-/// What else is known of an instance.
+/// The input, output, custom status and failure of an instance, as response properties.
 pub(super) fn properties(found: &Found) -> BTreeMap<String, String> {
     let Found { instance, input } = found;
     let failure = instance.failure.as_ref();
@@ -78,7 +79,7 @@ pub(super) fn properties(found: &Found) -> BTreeMap<String, String> {
     known.collect()
 }
 
-/// The request names a workflow of which there is nothing to be seen.
+/// The error for an instance that does not exist.
 pub(super) fn unknown(id: &str) -> Fault {
     fault(&catalogue::WORKFLOW_GET, &WorkflowError::NotFound(id.to_owned()))
 }

@@ -9,10 +9,11 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use outrigger_kernel::within;
 use outrigger_proto::workflows::{
-    self as pb, purge_instances_request as asked_purge, workflow_action::WorkflowActionType,
+    self as pb, purge_instances_request as purge_request, workflow_action::WorkflowActionType,
 };
 use outrigger_workflow::{
-    AT_ONCE, Found, Purge, Rerun, Start, Until, WorkItem, WorkflowError, micros, timestamp,
+    Found, Purge, Rerun, Start, Until, WORKER_CONCURRENCY, WorkItem, WorkflowError, micros,
+    timestamp,
 };
 use std::{fmt, pin::Pin};
 use tonic::{Request, Response, Status};
@@ -43,17 +44,17 @@ pub(crate) static RPCS: &[Rpc] = &[
     rpc("GetInstanceHistory", "workflows", |x, request| x.unary(request, history)),
 ];
 
-/// Most ids of an answer, where the request says no number.
-const IDS: usize = 1_000;
+/// The default page size of `ListInstanceIDs`.
+const DEFAULT_PAGE_SIZE: usize = 1_000;
 
-/// `GetInstanceHistoryResponse` with events as they are kept.
+/// `GetInstanceHistoryResponse` with events in their stored encoding.
 #[derive(Clone, PartialEq, prost::Message)]
 struct History {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     events: Vec<Bytes>,
 }
 
-/// The app that a request is about, if it is not the one that sends it.
+/// The target app of a request, if it names one.
 fn target(router: Option<&pb::TaskRouter>) -> Option<&str> {
     router?.target_app_id.as_deref()
 }
@@ -66,16 +67,16 @@ async fn start(
     x: Call,
     request: Request<pb::CreateInstanceRequest>,
 ) -> Answer<pb::CreateInstanceResponse> {
-    let asked = request.into_inner();
-    let workflows = find(&x.host, target(asked.router.as_ref()))?;
+    let request = request.into_inner();
+    let workflows = find(&x.host, target(request.router.as_ref()))?;
     let start = Start {
-        id: asked.instance_id,
-        name: asked.name,
-        version: asked.version,
-        input: asked.input,
-        at: asked.scheduled_start_timestamp,
-        tags: asked.tags,
-        is_unique: asked.enforce_unique_instance_id,
+        id: request.instance_id,
+        name: request.name,
+        version: request.version,
+        input: request.input,
+        at: request.scheduled_start_timestamp,
+        tags: request.tags,
+        is_unique: request.enforce_unique_instance_id,
         trace: trace(&x.host, &x.trace),
     };
     let instance_id = workflows.start(start).await;
@@ -103,26 +104,26 @@ async fn completed(
 
 async fn find_instance(
     x: &Call,
-    asked: pb::GetInstanceRequest,
+    request: pb::GetInstanceRequest,
     until: Until,
 ) -> Answer<pb::GetInstanceResponse> {
-    let workflows = find(&x.host, target(asked.router.as_ref()))?;
-    let with_payloads = asked.get_inputs_and_outputs;
-    let finding = workflows.get(&asked.instance_id, until, with_payloads);
+    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let with_payloads = request.get_inputs_and_outputs;
+    let finding = workflows.get(&request.instance_id, until, with_payloads);
     let found = match x.named_deadline {
         None => finding.await,
         Some(deadline) => within(&*x.host.world, deadline, finding).await.map_err(|_| {
-            let message = format!("{:?} is not there yet", asked.instance_id);
+            let message = format!("{:?} is not there yet", request.instance_id);
             Fault::new(&catalogue::TIMEOUT, message)
         })?,
     };
     let found = found.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
-    let workflow_state = found.map(|found| state(asked.instance_id, found, with_payloads));
+    let workflow_state = found.map(|found| state(request.instance_id, found, with_payloads));
     let exists = workflow_state.is_some();
     Ok(Response::new(pb::GetInstanceResponse { exists, workflow_state }))
 }
 
-/// An instance as clients have it.
+/// An instance in its wire form.
 fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::WorkflowState {
     let Found { instance, input } = found;
     let at = |us: u64| (us > 0).then(|| timestamp(us));
@@ -151,9 +152,9 @@ fn state(instance_id: String, found: Found, with_payloads: bool) -> pb::Workflow
 }
 
 async fn raise(x: Call, request: Request<pb::RaiseEventRequest>) -> Answer<pb::RaiseEventResponse> {
-    let asked = request.into_inner();
-    let workflows = find(&x.host, target(asked.router.as_ref()))?;
-    let raised = workflows.raise(&asked.instance_id, &asked.name, asked.input).await;
+    let request = request.into_inner();
+    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let raised = workflows.raise(&request.instance_id, &request.name, request.input).await;
     raised.map_err(|error| fault(&catalogue::WORKFLOW_RAISE, &error))?;
     Ok(Response::new(pb::RaiseEventResponse {}))
 }
@@ -162,25 +163,25 @@ async fn terminate(
     x: Call,
     request: Request<pb::TerminateRequest>,
 ) -> Answer<pb::TerminateResponse> {
-    let asked = request.into_inner();
-    let workflows = find(&x.host, target(asked.router.as_ref()))?;
-    let ended = workflows.terminate(&asked.instance_id, asked.output, asked.recursive).await;
+    let request = request.into_inner();
+    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let ended = workflows.terminate(&request.instance_id, request.output, request.recursive).await;
     ended.map_err(|error| fault(&catalogue::WORKFLOW_TERMINATE, &error))?;
     Ok(Response::new(pb::TerminateResponse {}))
 }
 
 async fn suspend(x: Call, request: Request<pb::SuspendRequest>) -> Answer<pb::SuspendResponse> {
-    let asked = request.into_inner();
-    let workflows = find(&x.host, target(asked.router.as_ref()))?;
-    let suspended = workflows.suspend(&asked.instance_id, asked.reason).await;
+    let request = request.into_inner();
+    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let suspended = workflows.suspend(&request.instance_id, request.reason).await;
     suspended.map_err(|error| fault(&catalogue::WORKFLOW_PAUSE, &error))?;
     Ok(Response::new(pb::SuspendResponse {}))
 }
 
 async fn resume(x: Call, request: Request<pb::ResumeRequest>) -> Answer<pb::ResumeResponse> {
-    let asked = request.into_inner();
-    let workflows = find(&x.host, target(asked.router.as_ref()))?;
-    let resumed = workflows.resume(&asked.instance_id, asked.reason).await;
+    let request = request.into_inner();
+    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let resumed = workflows.resume(&request.instance_id, request.reason).await;
     resumed.map_err(|error| fault(&catalogue::WORKFLOW_RESUME, &error))?;
     Ok(Response::new(pb::ResumeResponse {}))
 }
@@ -189,14 +190,14 @@ async fn purge(
     x: Call,
     request: Request<pb::PurgeInstancesRequest>,
 ) -> Answer<pb::PurgeInstancesResponse> {
-    let asked = request.into_inner();
-    let workflows = find(&x.host, target(asked.router.as_ref()))?;
-    let force = asked.force.unwrap_or_default();
-    let count = match asked.request {
-        Some(asked_purge::Request::InstanceId(id)) => {
-            workflows.purge(&id, asked.recursive, force).await.map(|count| (count, true))
+    let request = request.into_inner();
+    let workflows = find(&x.host, target(request.router.as_ref()))?;
+    let force = request.force.unwrap_or_default();
+    let count = match request.request {
+        Some(purge_request::Request::InstanceId(id)) => {
+            workflows.purge(&id, request.recursive, force).await.map(|count| (count, true))
         }
-        Some(asked_purge::Request::PurgeInstanceFilter(filter)) => {
+        Some(purge_request::Request::PurgeInstanceFilter(filter)) => {
             let states = filter.runtime_status().collect();
             let from_us = filter.created_time_from.as_ref().map(micros);
             let to_us = filter.created_time_to.as_ref().map(micros);
@@ -204,30 +205,30 @@ async fn purge(
         }
         None => Err(WorkflowError::Id(0)),
     };
-    let (count, is_all) = count.map_err(|error| fault(&catalogue::WORKFLOW_PURGE, &error))?;
+    let (count, is_complete) = count.map_err(|error| fault(&catalogue::WORKFLOW_PURGE, &error))?;
     Ok(Response::new(pb::PurgeInstancesResponse {
         deleted_instance_count: i32::try_from(count).unwrap_or(i32::MAX),
-        is_complete: Some(is_all),
+        is_complete: Some(is_complete),
     }))
 }
 
-/// The work of a worker, for as long as it is connected.
+/// The stream of work items for a connected worker.
 type Items = Pin<Box<dyn Stream<Item = Result<WorkItem, Status>> + Send>>;
 
-/// The worker of the JavaScript SDK drops what it is sent beyond 110 turns and activities.
-const AT_ONCE_JAVASCRIPT: [usize; 2] = [32, 64];
+/// The JavaScript SDK's worker drops work items beyond 110 turns and activities in flight.
+const JAVASCRIPT_CONCURRENCY: [usize; 2] = [32, 64];
 
 async fn work(x: Call, request: Request<pb::GetWorkItemsRequest>) -> Answer<Items> {
     let workflows = find(&x.host, None)?;
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok());
     let is_javascript = agent.is_some_and(|agent| agent.contains("grpc-node-js"));
-    let at_once = if is_javascript { AT_ONCE_JAVASCRIPT } else { AT_ONCE };
-    let items = workflows.connect(&request.into_inner().capabilities, at_once);
+    let concurrency = if is_javascript { JAVASCRIPT_CONCURRENCY } else { WORKER_CONCURRENCY };
+    let items = workflows.connect(&request.into_inner().capabilities, concurrency);
     Ok(Response::new(Box::pin(items.map(Ok).take_until(x.stop.clone().cancelled_owned()))))
 }
 
-/// Takes away a result that is larger than a request body; answers why. Workers do nothing about an answer that is refused, so
-/// their workflow has to hear of it.
+/// Removes a result that exceeds the body limit, and returns the failure to report instead. Workers ignore a rejected
+/// response, so the failure has to reach their workflow.
 fn take_too_large(x: &Call, result: &mut Option<String>) -> Option<pb::TaskFailureDetails> {
     let limit = x.host.settings.max_body_bytes;
     let bytes = result.take_if(|result| result.len() > limit)?.len();
@@ -244,18 +245,18 @@ async fn activity_done(
     x: Call,
     request: Request<pb::ActivityResponse>,
 ) -> Answer<pb::CompleteTaskResponse> {
-    let mut answer = request.into_inner();
-    if let Some(failure) = take_too_large(&x, &mut answer.result) {
-        answer.failure_details = Some(failure);
+    let mut response = request.into_inner();
+    if let Some(failure) = take_too_large(&x, &mut response.result) {
+        response.failure_details = Some(failure);
     }
-    let (instance, task) = (answer.instance_id.clone(), answer.task_id);
-    if !find(&x.host, None)?.activity_done(answer) {
+    let (instance, task) = (response.instance_id.clone(), response.task_id);
+    if !find(&x.host, None)?.activity_done(response) {
         return Err(unexpected(format_args!("{instance:.200}/{task}")));
     }
     Ok(Response::new(pb::CompleteTaskResponse {}))
 }
 
-/// An answer that is late, repeated or for other work was discarded. The SDKs recognise the first words as harmless.
+/// The error for a response that is late, repeated or for other work. The SDKs recognise its first words as harmless.
 fn unexpected(work: fmt::Arguments<'_>) -> Status {
     let message = format!("unknown instance ID/task ID combo: {work}");
     Fault::new(&catalogue::WORKFLOW_ANSWER, message).into()
@@ -265,8 +266,8 @@ async fn turn_done(
     x: Call,
     request: Request<pb::WorkflowResponse>,
 ) -> Answer<pb::CompleteTaskResponse> {
-    let mut answer = request.into_inner();
-    for action in &mut answer.actions {
+    let mut response = request.into_inner();
+    for action in &mut response.actions {
         if let Some(WorkflowActionType::CompleteWorkflow(done)) = &mut action.workflow_action_type
             && let Some(failure) = take_too_large(&x, &mut done.result)
         {
@@ -274,8 +275,8 @@ async fn turn_done(
             done.failure_details = Some(failure);
         }
     }
-    let instance = answer.instance_id.clone();
-    if !find(&x.host, None)?.turn_done(answer) {
+    let instance = response.instance_id.clone();
+    if !find(&x.host, None)?.turn_done(response) {
         return Err(unexpected(format_args!("{instance:.200}")));
     }
     Ok(Response::new(pb::CompleteTaskResponse {}))
@@ -285,14 +286,14 @@ async fn rerun(
     x: Call,
     request: Request<pb::RerunWorkflowFromEventRequest>,
 ) -> Answer<pb::RerunWorkflowFromEventResponse> {
-    let asked = request.into_inner();
-    let workflows = find(&x.host, target(asked.router.as_ref()))?;
+    let request = request.into_inner();
+    let workflows = find(&x.host, target(request.router.as_ref()))?;
     let rerun = Rerun {
-        of: asked.source_instance_id,
-        event: asked.event_id,
-        id: asked.new_instance_id.unwrap_or_default(),
-        input: asked.overwrite_input.then_some(asked.input),
-        child: asked.new_child_workflow_instance_id,
+        of: request.source_instance_id,
+        event: request.event_id,
+        id: request.new_instance_id.unwrap_or_default(),
+        input: request.overwrite_input.then_some(request.input),
+        child: request.new_child_workflow_instance_id,
     };
     let begun = workflows.rerun(rerun).await;
     let new_instance_id = begun.map_err(|error| fault(&catalogue::WORKFLOW_START, &error))?;
@@ -303,9 +304,10 @@ async fn list(
     x: Call,
     request: Request<pb::ListInstanceIDsRequest>,
 ) -> Answer<pb::ListInstanceIDsResponse> {
-    let asked = request.into_inner();
-    let max = asked.page_size.and_then(|size| usize::try_from(size).ok()).unwrap_or(IDS);
-    let after = asked.continuation_token;
+    let request = request.into_inner();
+    let max =
+        request.page_size.and_then(|size| usize::try_from(size).ok()).unwrap_or(DEFAULT_PAGE_SIZE);
+    let after = request.continuation_token;
     let listed = find(&x.host, None)?.list(after.as_deref(), max, None).await;
     let (instances, more) = listed.map_err(|error| fault(&catalogue::WORKFLOW_GET, &error))?;
     let instance_ids: Vec<String> = instances.into_iter().map(|(id, _)| id).collect();

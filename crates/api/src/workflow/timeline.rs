@@ -12,19 +12,19 @@ use prost::Message;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
-/// The last day of the year 9999, when the timer of a wait without an end is due.
+/// The last day of the year 9999, which is the due time of a wait without a timeout.
 const NEVER_US: u64 = 253_402_214_400_000_000;
 
 /// One entry for each event, in their order.
 pub(super) fn timeline(events: &[Bytes]) -> Vec<Value> {
     let events = events.iter().filter_map(|event| HistoryEvent::decode(event.clone()).ok());
-    let mut asked: HashMap<i32, (u64, String)> = HashMap::new();
+    let mut scheduled: HashMap<i32, (u64, String)> = HashMap::new();
     let mut out = Vec::new();
     for event in events {
         let at_us = event.timestamp.as_ref().map(micros).unwrap_or_default();
-        let Some((what, number, name, said, error)) = summary(&event) else { continue };
-        let mut entry = json!({ "at": rfc3339(Wall(at_us / 1_000)), "event": what });
-        let begun = number.and_then(|number| asked.get(&number).cloned());
+        let Some((kind, number, name, data, error)) = summary(&event) else { continue };
+        let mut entry = json!({ "at": rfc3339(Wall(at_us / 1_000)), "event": kind });
+        let begun = number.and_then(|number| scheduled.get(&number).cloned());
         let name =
             if name.is_empty() { begun.as_ref().map(|one| one.1.clone()) } else { Some(name) };
         if let Some(name) = &name {
@@ -37,12 +37,12 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<Value> {
             }
             (Some(number), None) => {
                 entry["number"] = number.into();
-                asked.insert(number, (at_us, name.unwrap_or_default()));
+                scheduled.insert(number, (at_us, name.unwrap_or_default()));
             }
             (None, _) => {}
         }
-        if let Some(said) = said {
-            entry["data"] = said.into();
+        if let Some(data) = data {
+            entry["data"] = data.into();
         }
         if let Some(error) = error {
             entry["error"] = error.into();
@@ -52,7 +52,7 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<Value> {
     out
 }
 
-/// What happened, the number it goes by, a name, what was said, and what failed.
+/// An event's kind, number, name, data and error.
 type EventSummary = (&'static str, Option<i32>, String, Option<String>, Option<String>);
 
 fn summary(event: &HistoryEvent) -> Option<EventSummary> {
@@ -63,7 +63,7 @@ fn summary(event: &HistoryEvent) -> Option<EventSummary> {
         Some(format!("{}: {}", details.error_type, details.error_message))
     };
     Some(match event.event_type.as_ref()? {
-        // These only say that a turn began or ended.
+        // These only mark the start or end of a turn.
         EventType::WorkflowStarted(_) | EventType::WorkflowCompleted(_) => return None,
         EventType::ExecutionStarted(it) => {
             ("started", None, it.name.clone(), it.input.clone(), None)
@@ -108,7 +108,7 @@ fn summary(event: &HistoryEvent) -> Option<EventSummary> {
     })
 }
 
-/// A timer that the code set, or one that bounds its wait for an event.
+/// A timer that the code set, or the timeout of its wait for an event.
 fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> EventSummary {
     let due_us = set.fire_at.as_ref().map(micros);
     let until = |due_us| rfc3339(Wall(due_us / 1_000));
@@ -132,7 +132,7 @@ mod tests {
     use prost::Message;
     use serde_json::{Value, json};
 
-    /// What is said of a timer that is due then.
+    /// The timeline entry of a timer with this due time.
     fn summary(due_us: u64, origin: Option<Origin>) -> Value {
         let set =
             TimerCreatedEvent { fire_at: Some(timestamp(due_us)), origin, ..Default::default() };
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_for_an_event_is_told_from_a_timer() {
+    fn a_wait_for_an_event_differs_from_a_timer() {
         let awaited =
             || Some(Origin::ExternalEvent(TimerOriginExternalEvent { name: "packed".to_owned() }));
         let soon = "1970-01-01T00:00:01Z";
