@@ -1,4 +1,4 @@
-//! Apps that the host calls: one that echoes over HTTP, one that answers over gRPC. Both tell what they were sent.
+//! Test apps that the host calls: an HTTP echo server and a gRPC server. Both record the requests that they receive.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
@@ -25,7 +25,7 @@ use tokio::{
 use tonic::{Status, body::Body as GrpcBody};
 use tower_service::Service;
 
-/// A request as the app got it.
+/// A request as the app received it.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) method: String,
@@ -44,12 +44,12 @@ impl Seen {
     }
 }
 
-/// An app that runs.
+/// A running test app.
 pub(crate) struct App {
     pub(crate) port: u16,
     pub(crate) protocol: AppProtocol,
     requests: mpsc::Receiver<Seen>,
-    /// While false, `/slow` does not answer.
+    /// While false, `/slow` does not respond.
     pub(crate) release: watch::Sender<bool>,
     task: Option<TaskHandle>,
 }
@@ -63,24 +63,24 @@ impl Drop for App {
 }
 
 impl App {
-    /// An app that speaks HTTP. `subscriptions` is what it answers when asked for them.
+    /// An HTTP app. `subscriptions` is its response at `/dapr/subscribe`.
     pub(crate) async fn http(world: &Arc<dyn World>, subscriptions: &'static str) -> Self {
         let (seen, requests) = mpsc::channel(1024);
         let (release, open) = watch::channel(false);
-        let answer = move |request: Request<Incoming>| {
+        let handler = move |request: Request<Incoming>| {
             let (seen, open) = (seen.clone(), open.clone());
             async move { echo(request, subscriptions, &seen, open).await }
         };
-        let (port, task) = serve(world, answer).await;
+        let (port, task) = serve(world, handler).await;
         Self { port, protocol: AppProtocol::Http, requests, release, task: Some(task) }
     }
 
-    /// An app that speaks gRPC.
+    /// A gRPC app.
     pub(crate) async fn grpc(world: &Arc<dyn World>) -> Self {
         let (seen, requests) = mpsc::channel(1024);
         let callback = AppCallbackServer::new(Callback { seen: seen.clone() });
-        let health = AppCallbackHealthCheckServer::new(Well);
-        let answer = move |request: Request<Incoming>| {
+        let health = AppCallbackHealthCheckServer::new(Healthy);
+        let handler = move |request: Request<Incoming>| {
             let (mut callback, mut health) = (callback.clone(), health.clone());
             let seen = seen.clone();
             async move {
@@ -94,7 +94,7 @@ impl App {
                 foreign(request, &seen).await
             }
         };
-        let (port, task) = serve(world, answer).await;
+        let (port, task) = serve(world, handler).await;
         let (release, _) = watch::channel(true);
         Self { port, protocol: AppProtocol::Grpc, requests, release, task: Some(task) }
     }
@@ -110,7 +110,7 @@ impl App {
     }
 }
 
-pub(crate) async fn serve<F, Fut, B>(world: &Arc<dyn World>, answer: F) -> (u16, TaskHandle)
+pub(crate) async fn serve<F, Fut, B>(world: &Arc<dyn World>, handler: F) -> (u16, TaskHandle)
 where
     F: Fn(Request<Incoming>) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output = Response<B>> + Send + 'static,
@@ -123,10 +123,10 @@ where
     let accept = async move {
         while let Ok((stream, _)) = listener.accept().await {
             stream.set_nodelay(true).unwrap();
-            let answer = answer.clone();
+            let handler = handler.clone();
             let service = service_fn(move |request| {
-                let answer = answer(request);
-                async move { Ok::<_, Infallible>(answer.await) }
+                let response = handler(request);
+                async move { Ok::<_, Infallible>(response.await) }
             });
             let serving = async move {
                 let builder = auto::Builder::new(TokioExecutor::new());
@@ -150,12 +150,12 @@ async fn echo(
     let path = head.uri.path().to_owned();
     let full = |body: Bytes| Full::new(body).boxed_unsync();
     let status = |status: u16, body: &'static str| {
-        let mut answer = Response::new(full(Bytes::from_static(body.as_bytes())));
-        *answer.status_mut() = ::http::StatusCode::from_u16(status).unwrap();
-        answer
+        let mut response = Response::new(full(Bytes::from_static(body.as_bytes())));
+        *response.status_mut() = ::http::StatusCode::from_u16(status).unwrap();
+        response
     };
     if path == "/stream" {
-        // Sends back what comes, as it comes.
+        // Echoes the body frame by frame.
         let frames = http_body_util::BodyStream::new(body);
         let frames = futures_util::StreamExt::map(frames, |frame| {
             Ok(frame.unwrap_or_else(|_| Frame::data(Bytes::new())))
@@ -164,19 +164,19 @@ async fn echo(
     }
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let told = Seen {
+    let received = Seen {
         method: head.method.to_string(),
         path: format!("{path}{query}"),
         headers: head.headers,
         body: body.clone(),
     };
-    drop(seen.send(told).await);
+    drop(seen.send(received).await);
     match path.as_str() {
         "/echo" => {
-            let mut answer = Response::new(full(body));
-            *answer.status_mut() = ::http::StatusCode::CREATED;
-            answer.headers_mut().insert("x-echo", ::http::HeaderValue::from_static("yes"));
-            answer
+            let mut response = Response::new(full(body));
+            *response.status_mut() = ::http::StatusCode::CREATED;
+            response.headers_mut().insert("x-echo", ::http::HeaderValue::from_static("yes"));
+            response
         }
         "/endless" => {
             let piece = || Ok(Frame::data(Bytes::from(vec![b'x'; 64 * 1024])));
@@ -195,7 +195,7 @@ async fn echo(
     }
 }
 
-/// Any other service, as an app has them: says which method was called and gives the message back.
+/// Serves any other gRPC service of the app: records the call and echoes the message.
 async fn foreign(request: Request<Incoming>, seen: &mpsc::Sender<Seen>) -> Response<GrpcBody> {
     let (head, body) = request.into_parts();
     let path = head.uri.path().to_owned();
@@ -215,11 +215,11 @@ async fn foreign(request: Request<Incoming>, seen: &mpsc::Sender<Seen>) -> Respo
     let mut trailers = ::http::HeaderMap::new();
     trailers.insert("grpc-status", ::http::HeaderValue::from_static("0"));
     let frames = [Ok::<_, Infallible>(Frame::data(body)), Ok(Frame::trailers(trailers))];
-    let mut answer =
+    let mut response =
         Response::new(GrpcBody::new(StreamBody::new(futures_util::stream::iter(frames))));
     let grpc = ::http::HeaderValue::from_static("application/grpc");
-    answer.headers_mut().insert("content-type", grpc);
-    answer
+    response.headers_mut().insert("content-type", grpc);
+    response
 }
 
 #[derive(Clone)]
@@ -228,10 +228,10 @@ struct Callback {
 }
 
 impl Callback {
-    async fn tell<T>(&self, path: &str, request: &tonic::Request<T>, body: Bytes) {
+    async fn record<T>(&self, path: &str, request: &tonic::Request<T>, body: Bytes) {
         let headers = request.metadata().as_ref().clone();
-        let told = Seen { method: "POST".to_owned(), path: path.to_owned(), headers, body };
-        drop(self.seen.send(told).await);
+        let received = Seen { method: "POST".to_owned(), path: path.to_owned(), headers, body };
+        drop(self.seen.send(received).await);
     }
 }
 
@@ -242,16 +242,16 @@ impl AppCallback for Callback {
         request: tonic::Request<common::InvokeRequest>,
     ) -> Result<tonic::Response<common::InvokeResponse>, Status> {
         let body = Bytes::from(request.get_ref().data.clone().unwrap_or_default().value);
-        self.tell(&request.get_ref().method, &request, body).await;
-        let asked = request.into_inner();
-        if asked.method == "refuse" {
+        self.record(&request.get_ref().method, &request, body).await;
+        let request = request.into_inner();
+        if request.method == "refuse" {
             return Err(Status::not_found("no such thing"));
         }
-        if asked.method == "wait" {
+        if request.method == "wait" {
             std::future::pending::<()>().await;
         }
-        let content_type = asked.content_type;
-        Ok(tonic::Response::new(common::InvokeResponse { data: asked.data, content_type }))
+        let content_type = request.content_type;
+        Ok(tonic::Response::new(common::InvokeResponse { data: request.data, content_type }))
     }
 
     async fn list_topic_subscriptions(
@@ -272,7 +272,7 @@ impl AppCallback for Callback {
         request: tonic::Request<pb::TopicEventRequest>,
     ) -> Result<tonic::Response<pb::TopicEventResponse>, Status> {
         let body = request.get_ref().data.clone();
-        self.tell("OnTopicEvent", &request, body).await;
+        self.record("OnTopicEvent", &request, body).await;
         Ok(tonic::Response::new(pb::TopicEventResponse::default()))
     }
 
@@ -306,10 +306,10 @@ impl AppCallback for Callback {
 }
 
 #[derive(Clone)]
-struct Well;
+struct Healthy;
 
 #[tonic::async_trait]
-impl AppCallbackHealthCheck for Well {
+impl AppCallbackHealthCheck for Healthy {
     async fn health_check(
         &self,
         _request: tonic::Request<()>,

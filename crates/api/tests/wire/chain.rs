@@ -1,8 +1,8 @@
-//! Three runtimes in a row, each of which tries again: how often the last app is asked.
+//! Retry amplification: how often the last app is called in a chain of three runtimes that all retry.
 
 use crate::{
     http::send,
-    node::{Node, Plan},
+    node::{Node, NodeOptions},
 };
 use outrigger_api::{CallPolicies, Components};
 use outrigger_calls::{AppProtocol, CallPolicy};
@@ -18,21 +18,21 @@ use std::{
     time::Duration,
 };
 
-/// An app that answers requests without a body: `answer` is given the `traceparent` and says the status.
+/// An app for requests without a body: `status_for` maps the `traceparent` to the response status.
 #[expect(clippy::disallowed_methods, reason = "apps are processes of their own")]
-fn app(answer: impl Fn(&str) -> u16 + Send + Sync + 'static) -> u16 {
+fn app(status_for: impl Fn(&str) -> u16 + Send + Sync + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, answer) = (listener.local_addr().unwrap().port(), Arc::new(answer));
+    let (port, status_for) = (listener.local_addr().unwrap().port(), Arc::new(status_for));
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let answer = Arc::clone(&answer);
-            std::thread::spawn(move || serve(stream, &*answer));
+            let status_for = Arc::clone(&status_for);
+            std::thread::spawn(move || serve(stream, &*status_for));
         }
     });
     port
 }
 
-fn serve(mut stream: TcpStream, answer: &dyn Fn(&str) -> u16) {
+fn serve(mut stream: TcpStream, status_for: &dyn Fn(&str) -> u16) {
     let mut reading = BufReader::new(stream.try_clone().unwrap());
     loop {
         let mut trace = String::new();
@@ -48,16 +48,16 @@ fn serve(mut stream: TcpStream, answer: &dyn Fn(&str) -> u16) {
                 break;
             }
         }
-        let answer = format!("HTTP/1.1 {} Told\r\ncontent-length: 0\r\n\r\n", answer(&trace));
-        stream.write_all(answer.as_bytes()).unwrap();
+        let response = format!("HTTP/1.1 {} Told\r\ncontent-length: 0\r\n\r\n", status_for(&trace));
+        stream.write_all(response.as_bytes()).unwrap();
     }
 }
 
-/// A runtime that tries everything three times, by the rules.
+/// A runtime that makes up to three attempts, with the default restraint on retries.
 async fn runtime(id: &str, app: Option<u16>) -> Node {
     let node = Node::start_as(
         id,
-        Plan { app: app.map(|port| (port, AppProtocol::Http)), ..Plan::default() },
+        NodeOptions { app: app.map(|port| (port, AppProtocol::Http)), ..NodeOptions::default() },
     )
     .await;
     let retry = Retry {
@@ -74,14 +74,14 @@ async fn runtime(id: &str, app: Option<u16>) -> Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attempts_do_not_multiply_where_apps_pass_on_the_trace_and_nothing_else() {
-    let asked = Arc::new(AtomicUsize::new(0));
-    let counts = Arc::clone(&asked);
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counts = Arc::clone(&calls);
     let stock = app(move |_| {
         counts.fetch_add(1, Ordering::Relaxed);
         500
     });
-    let beside = Arc::new(OnceLock::new());
-    let port = Arc::clone(&beside);
+    let sidecar_port = Arc::new(OnceLock::new());
+    let port = Arc::clone(&sidecar_port);
     let shop = app(move |trace| {
         let headers = [("traceparent", trace)];
         let path = "/v1.0/invoke/stock/method/count";
@@ -89,17 +89,17 @@ async fn attempts_do_not_multiply_where_apps_pass_on_the_trace_and_nothing_else(
     });
     let (stock, shop) = (runtime("stock", Some(stock)).await, runtime("shop", Some(shop)).await);
     let web = runtime("web", None).await;
-    beside.set(shop.http).unwrap();
+    sidecar_port.set(shop.http).unwrap();
     let found = |at: &Node, app: &Node, id| {
         at.host.directory.register(id, "", Arc::clone(app.host.app.as_ref().unwrap()))
     };
     let _known = [found(&shop, &stock, "stock"), found(&web, &shop, "shop")];
 
     let port = web.http;
-    let answer = tokio::task::spawn_blocking(move || {
+    let response = tokio::task::spawn_blocking(move || {
         send(port, "GET", "/v1.0/invoke/shop/method/buy", &[], b"").unwrap()
     });
-    let answer = answer.await.unwrap();
-    assert_eq!((answer.status, answer.header("outrigger-retry")), (500, Some("no")));
-    assert_eq!(asked.load(Ordering::Relaxed), 3, "three times, and not three times three");
+    let response = response.await.unwrap();
+    assert_eq!((response.status, response.header("outrigger-retry")), (500, Some("no")));
+    assert_eq!(calls.load(Ordering::Relaxed), 3, "three times, and not three times three");
 }

@@ -1,15 +1,15 @@
-//! Events from a publish to an app and back: over HTTP, over gRPC, down a stream.
+//! Delivery of published events to an app: over HTTP, over gRPC, and on a streaming subscription.
 
 use crate::{
     app::App,
     http::send,
-    node::{Node, Plan, world},
+    node::{Node, NodeOptions, world},
 };
 use outrigger_api::trace::SpanKind;
 use outrigger_proto::runtime::v1::{
     self as pb, dapr_client::DaprClient,
-    subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as Say,
-    subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as Told,
+    subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestType,
+    subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseType,
     topic_event_response::TopicEventResponseStatus,
 };
 use tokio::sync::mpsc;
@@ -24,10 +24,12 @@ async fn publish(port: u16, path: &'static str, content_type: &'static str, body
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn to_an_app_that_speaks_http() {
-    let wants = r#"[{"pubsubname":"pubsub","topic":"orders","route":"/events"}]"#;
-    let mut app = App::http(&world(), wants).await;
-    let node = Node::start(Plan { app: Some((app.port, app.protocol)), ..Plan::default() }).await;
+async fn events_reach_an_http_app() {
+    let subscriptions = r#"[{"pubsubname":"pubsub","topic":"orders","route":"/events"}]"#;
+    let mut app = App::http(&world(), subscriptions).await;
+    let node =
+        Node::start(NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() })
+            .await;
     node.host.subscriptions.start(Vec::new(), node.host.components.load_full(), None).await;
     publish(node.http, "/v1.0/publish/pubsub/orders", "application/json", r#"{"n":1}"#).await;
     let seen = app.next().await;
@@ -57,9 +59,11 @@ async fn to_an_app_that_speaks_http() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn to_an_app_that_speaks_grpc() {
+async fn events_reach_a_grpc_app() {
     let mut app = App::grpc(&world()).await;
-    let node = Node::start(Plan { app: Some((app.port, app.protocol)), ..Plan::default() }).await;
+    let node =
+        Node::start(NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() })
+            .await;
     node.host.subscriptions.start(Vec::new(), node.host.components.load_full(), None).await;
     publish(node.http, "/v1.0/publish/pubsub/orders", "text/plain", "hello").await;
     let seen = app.next().await;
@@ -69,44 +73,44 @@ async fn to_an_app_that_speaks_grpc() {
 }
 
 struct Stream {
-    say: mpsc::Sender<pb::SubscribeTopicEventsRequestAlpha1>,
-    hear: Streaming<pb::SubscribeTopicEventsResponseAlpha1>,
+    requests: mpsc::Sender<pb::SubscribeTopicEventsRequestAlpha1>,
+    responses: Streaming<pb::SubscribeTopicEventsResponseAlpha1>,
 }
 
 impl Stream {
     async fn open(client: &mut DaprClient<Channel>, topic: &str) -> Result<Self, tonic::Status> {
-        let (say, said) = mpsc::channel(16);
+        let (requests, receiver) = mpsc::channel(16);
         let initial = pb::SubscribeTopicEventsRequestInitialAlpha1 {
             pubsub_name: "pubsub".to_owned(),
             topic: topic.to_owned(),
             ..pb::SubscribeTopicEventsRequestInitialAlpha1::default()
         };
-        say.send(message(Say::InitialRequest(initial))).await.unwrap();
-        let answer = client.subscribe_topic_events_alpha1(ReceiverStream::new(said)).await?;
-        let mut hear = answer.into_inner();
-        let first = hear.message().await?.unwrap().subscribe_topic_events_response_type;
-        assert!(matches!(first, Some(Told::InitialResponse(_))));
-        Ok(Self { say, hear })
+        requests.send(message(RequestType::InitialRequest(initial))).await.unwrap();
+        let response = client.subscribe_topic_events_alpha1(ReceiverStream::new(receiver)).await?;
+        let mut responses = response.into_inner();
+        let first = responses.message().await?.unwrap().subscribe_topic_events_response_type;
+        assert!(matches!(first, Some(ResponseType::InitialResponse(_))));
+        Ok(Self { requests, responses })
     }
 
     async fn next(&mut self) -> pb::TopicEventRequest {
-        let message = self.hear.message().await.unwrap().unwrap();
+        let message = self.responses.message().await.unwrap().unwrap();
         match message.subscribe_topic_events_response_type {
-            Some(Told::EventMessage(event)) => event,
+            Some(ResponseType::EventMessage(event)) => event,
             other => panic!("not an event: {other:?}"),
         }
     }
 
-    async fn answer(&self, id: &str, status: TopicEventResponseStatus) {
+    async fn respond(&self, id: &str, status: TopicEventResponseStatus) {
         let status = Some(pb::TopicEventResponse { status: status.into() });
         let processed =
             pb::SubscribeTopicEventsRequestProcessedAlpha1 { id: id.to_owned(), status };
-        self.say.send(message(Say::EventProcessed(processed))).await.unwrap();
+        self.requests.send(message(RequestType::EventProcessed(processed))).await.unwrap();
     }
 }
 
-fn message(say: Say) -> pb::SubscribeTopicEventsRequestAlpha1 {
-    pb::SubscribeTopicEventsRequestAlpha1 { subscribe_topic_events_request_type: Some(say) }
+fn message(request: RequestType) -> pb::SubscribeTopicEventsRequestAlpha1 {
+    pb::SubscribeTopicEventsRequestAlpha1 { subscribe_topic_events_request_type: Some(request) }
 }
 
 async fn client(port: u16) -> DaprClient<Channel> {
@@ -115,8 +119,8 @@ async fn client(port: u16) -> DaprClient<Channel> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn down_a_stream() {
-    let node = Node::start(Plan::default()).await;
+async fn a_stream_receives_events_and_unacknowledged_ones_are_redelivered() {
+    let node = Node::start(NodeOptions::default()).await;
     let mut client = client(node.grpc).await;
     let mut first = Stream::open(&mut client, "orders").await.unwrap();
     let listed = client.get_metadata(pb::GetMetadataRequest {}).await.unwrap().into_inner();
@@ -125,39 +129,39 @@ async fn down_a_stream() {
     publish(node.http, "/v1.0/publish/pubsub/orders", "application/json", r#"{"n":1}"#).await;
     let event = first.next().await;
     assert_eq!((event.topic.as_str(), &*event.data), ("orders", &br#"{"n":1}"#[..]));
-    first.answer(&event.id, TopicEventResponseStatus::Success).await;
+    first.respond(&event.id, TopicEventResponseStatus::Success).await;
     publish(node.http, "/v1.0/publish/pubsub/orders", "application/json", r#"{"n":2}"#).await;
-    let unanswered = first.next().await;
-    // The stream ends with an event unanswered; another one gets it.
+    let unacknowledged = first.next().await;
+    // The stream ends with an unacknowledged event, which goes to the next stream.
     drop(first);
     let mut second = Stream::open(&mut client, "orders").await.unwrap();
     let mut again = second.next().await;
     if again.id == event.id {
-        // At least once: the answer to the first one was perhaps not read before the stream ended.
-        second.answer(&again.id, TopicEventResponseStatus::Success).await;
+        // At least once: the first acknowledgement may not have been read before the stream ended.
+        second.respond(&again.id, TopicEventResponseStatus::Success).await;
         again = second.next().await;
     }
-    assert_eq!((again.id.as_str(), &*again.data), (unanswered.id.as_str(), &br#"{"n":2}"#[..]));
-    second.answer(&again.id, TopicEventResponseStatus::Success).await;
+    assert_eq!((again.id.as_str(), &*again.data), (unacknowledged.id.as_str(), &br#"{"n":2}"#[..]));
+    second.respond(&again.id, TopicEventResponseStatus::Success).await;
     node.stop.cancel();
-    // An answer that was on its way when a stream broke off may be lost, and its event comes again: at least once. But the
-    // port's end ends it.
+    // An acknowledgement that was in flight when a stream broke may be lost, so its event may be redelivered. But
+    // stopping the server ends the stream.
     let mut repeated = 0;
-    while let Ok(Some(_)) = second.hear.message().await {
+    while let Ok(Some(_)) = second.responses.message().await {
         repeated += 1;
         assert!(repeated <= 2, "more than there ever was");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_are_refused() {
-    let node = Node::start(Plan::default()).await;
+async fn invalid_streams_are_refused() {
+    let node = Node::start(NodeOptions::default()).await;
     let mut client = client(node.grpc).await;
     let refused = Stream::open(&mut client, "").await.err().unwrap();
     assert_eq!(refused.code(), Code::InvalidArgument);
-    let (say, said) = mpsc::channel(1);
+    let (requests, receiver) = mpsc::channel(1);
     let nothing = pb::SubscribeTopicEventsRequestProcessedAlpha1::default();
-    say.send(message(Say::EventProcessed(nothing))).await.unwrap();
-    let refused = client.subscribe_topic_events_alpha1(ReceiverStream::new(said)).await;
+    requests.send(message(RequestType::EventProcessed(nothing))).await.unwrap();
+    let refused = client.subscribe_topic_events_alpha1(ReceiverStream::new(receiver)).await;
     assert_eq!(refused.err().unwrap().code(), Code::InvalidArgument);
 }

@@ -1,9 +1,9 @@
-//! The gRPC port: the service, health, reflection, and calls that are passed on.
+//! The gRPC port: the service, health, reflection, and proxied calls.
 
 use crate::{
     app::App,
     http::send,
-    node::{Node, Plan, world},
+    node::{Node, NodeOptions, world},
 };
 use outrigger_api::{BodyMemory, Settings};
 use outrigger_proto::{
@@ -52,19 +52,19 @@ async fn get(client: &mut DaprClient<Channel>, key: &str) -> pb::GetStateRespons
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_that_are_not_read_have_one_bound() {
+async fn unread_responses_count_against_the_body_memory() {
     let body_memory = Arc::new(BodyMemory::new(1));
     let settings = Settings { body_memory, ..Settings::default() };
-    let node = Node::start(Plan { settings, ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { settings, ..NodeOptions::default() }).await;
     let mut client = client(&node).await;
     let large = common::StateItem { value: vec![7; 1024 * 1024].into(), ..item("large", b"") };
     save(&mut client, vec![large]).await.unwrap();
-    let asked = || pb::GetStateRequest {
+    let get_request = || pb::GetStateRequest {
         store_name: "statestore".to_owned(),
         key: "large".to_owned(),
         ..pb::GetStateRequest::default()
     };
-    // It takes only so much of an answer that it does not read.
+    // With small windows, this client accepts only part of a response that it does not read.
     let windows = 64 * 1024;
     let narrow = endpoint(&node).initial_stream_window_size(windows);
     let narrow = narrow.initial_connection_window_size(windows).connect().await.unwrap();
@@ -72,14 +72,14 @@ async fn answers_that_are_not_read_have_one_bound() {
     other.ready().await.unwrap();
     let path = ::http::uri::PathAndQuery::from_static("/dapr.proto.runtime.v1.Dapr/GetState");
     let codec = tonic_prost::ProstCodec::<_, pb::GetStateResponse>::default();
-    let unread = other.server_streaming(Request::new(asked()), path, codec).await.unwrap();
-    let refused = client.get_state(asked()).await.unwrap_err();
+    let unread = other.server_streaming(Request::new(get_request()), path, codec).await.unwrap();
+    let refused = client.get_state(get_request()).await.unwrap_err();
     assert_eq!(
         (refused.code(), reason(&refused).as_str()),
         (Code::ResourceExhausted, "ERR_BODY_MEMORY")
     );
     drop(unread);
-    while client.get_state(asked()).await.is_err() {
+    while client.get_state(get_request()).await.is_err() {
         tokio::task::yield_now().await;
     }
 }
@@ -94,7 +94,7 @@ fn reason(status: &Status) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state() {
-    let node = Node::start(Plan::default()).await;
+    let node = Node::start(NodeOptions::default()).await;
     let mut client = client(&node).await;
     save(&mut client, vec![item("a", b"one"), item("b", b"\xff\x00")]).await.unwrap();
     let a = get(&mut client, "a").await;
@@ -144,8 +144,8 @@ async fn state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn state_said_to_be_json_is_json() {
-    let node = Node::start(Plan::default()).await;
+async fn state_with_a_json_content_type_is_validated() {
+    let node = Node::start(NodeOptions::default()).await;
     let mut client = client(&node).await;
     let json = |value: &'static [u8]| common::StateItem {
         metadata: BTreeMap::from([("contentType".to_owned(), "application/json".to_owned())]),
@@ -166,7 +166,7 @@ async fn state_said_to_be_json_is_json() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_carry_their_reason() {
-    let node = Node::start(Plan::default()).await;
+    let node = Node::start(NodeOptions::default()).await;
     let mut client = client(&node).await;
     let request =
         pb::GetStateRequest { store_name: "no".to_owned(), ..pb::GetStateRequest::default() };
@@ -205,8 +205,8 @@ async fn refusals_carry_their_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bulk_publish_takes_entries_with_ids_of_their_own() {
-    let node = Node::start(Plan::default()).await;
+async fn bulk_publish_requires_unique_entry_ids() {
+    let node = Node::start(NodeOptions::default()).await;
     let mut client = client(&node).await;
     let entry = |id: &str| pb::BulkPublishRequestEntry {
         entry_id: id.to_owned(),
@@ -219,8 +219,8 @@ async fn bulk_publish_takes_entries_with_ids_of_their_own() {
         entries,
         metadata: BTreeMap::new(),
     };
-    let answer = client.bulk_publish_event(bulk(vec![entry("1"), entry("2")])).await.unwrap();
-    assert!(answer.into_inner().failed_entries.is_empty());
+    let response = client.bulk_publish_event(bulk(vec![entry("1"), entry("2")])).await.unwrap();
+    assert!(response.into_inner().failed_entries.is_empty());
     let refused = client.bulk_publish_event(bulk(vec![entry("1"), entry("1")])).await.unwrap_err();
     assert_eq!(reason(&refused), "DAPR_PUBSUB_MARSHAL_EVENTS");
 }
@@ -228,7 +228,7 @@ async fn bulk_publish_takes_entries_with_ids_of_their_own() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_and_health() {
     let settings = Settings { api_token: Some("right".to_owned()), ..Settings::default() };
-    let node = Node::start(Plan { settings, ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { settings, ..NodeOptions::default() }).await;
     let mut client = client(&node).await;
     let refused = client.get_metadata(pb::GetMetadataRequest {}).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unauthenticated);
@@ -250,7 +250,7 @@ async fn tokens_and_health() {
     assert_eq!(watch.message().await.unwrap().unwrap().status, 2);
 }
 
-/// Calls any method with any bytes, as they are.
+/// Calls any method with a fixed message, through the proxy if `app` is set.
 async fn raw(
     node: &Node,
     path: &'static str,
@@ -266,13 +266,15 @@ async fn raw(
     }
     let codec = tonic_prost::ProstCodec::<prost_types::Any, prost_types::Any>::default();
     let path = ::http::uri::PathAndQuery::from_static(path);
-    grpc.unary(request, path, codec).await.map(|answer| answer.into_inner().value)
+    grpc.unary(request, path, codec).await.map(|response| response.into_inner().value)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn other_services_are_passed_on() {
+async fn other_services_are_proxied() {
     let mut app = App::grpc(&world()).await;
-    let node = Node::start(Plan { app: Some((app.port, app.protocol)), ..Plan::default() }).await;
+    let node =
+        Node::start(NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() })
+            .await;
     assert_eq!(raw(&node, "/shop.Orders/Place", Some("compat")).await.unwrap(), b"hi");
     let seen = app.next().await;
     assert_eq!(seen.path, "/shop.Orders/Place");
@@ -300,30 +302,30 @@ async fn other_services_are_passed_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_call_ends_without_a_client_deadline() {
-    let plan = |app: &App| {
+    let options = |app: &App| {
         let settings = Settings {
             call_timeout: Duration::from_millis(100),
             stream_idle_timeout: Duration::from_millis(200),
             ..Settings::default()
         };
-        Plan { settings, app: Some((app.port, app.protocol)), ..Plan::default() }
+        NodeOptions { settings, app: Some((app.port, app.protocol)), ..NodeOptions::default() }
     };
     let over_http = |node: &Node, method: &str| {
         let (port, path) = (node.http, format!("/v1.0/invoke/compat/method/{method}"));
         async move {
-            let asking = tokio::task::spawn_blocking(move || send(port, "GET", &path, &[], b""));
-            asking.await.unwrap().unwrap().status
+            let sending = tokio::task::spawn_blocking(move || send(port, "GET", &path, &[], b""));
+            sending.await.unwrap().unwrap().status
         }
     };
     let app = App::http(&world(), "").await;
-    let node = Node::start(plan(&app)).await;
+    let node = Node::start(options(&app)).await;
     assert_eq!(over_http(&node, "slow").await, 504);
     let message = invoke("slow", Verb::Get, "");
     let late = client(&node).await.invoke_service(message).await.unwrap_err();
     assert_eq!(late.code(), Code::DeadlineExceeded);
 
     let app = App::grpc(&world()).await;
-    let node = Node::start(plan(&app)).await;
+    let node = Node::start(options(&app)).await;
     assert_eq!(over_http(&node, "wait").await, 504);
     let message = invoke("wait", Verb::Get, "");
     let late = client(&node).await.invoke_service(message).await.unwrap_err();
@@ -335,7 +337,7 @@ async fn every_call_ends_without_a_client_deadline() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_too_large_and_keys_too_short() {
     let settings = Settings { max_body_bytes: 1000, ..Settings::default() };
-    let node = Node::start(Plan { settings, ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { settings, ..NodeOptions::default() }).await;
     let mut client = client(&node).await;
     let refused = save(&mut client, vec![item("a", &[b'x'; 2000])]).await.unwrap_err();
     assert_eq!(
@@ -365,12 +367,14 @@ fn invoke(method: &str, verb: Verb, data: &str) -> pb::InvokeServiceRequest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invoke_service_of_an_app_that_speaks_http() {
     let mut app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: Some((app.port, app.protocol)), ..Plan::default() }).await;
+    let node =
+        Node::start(NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() })
+            .await;
     let mut client = client(&node).await;
-    let answer = client.invoke_service(invoke("echo", Verb::Put, "hi")).await.unwrap();
-    assert_eq!(answer.metadata().get("x-echo").unwrap(), "yes");
-    assert_eq!(answer.metadata().get("dapr-http-status").unwrap(), "201");
-    assert_eq!(answer.into_inner().data.unwrap().value, b"hi");
+    let response = client.invoke_service(invoke("echo", Verb::Put, "hi")).await.unwrap();
+    assert_eq!(response.metadata().get("x-echo").unwrap(), "yes");
+    assert_eq!(response.metadata().get("dapr-http-status").unwrap(), "201");
+    assert_eq!(response.into_inner().data.unwrap().value, b"hi");
     let seen = app.next().await;
     assert_eq!((seen.method.as_str(), seen.path.as_str()), ("PUT", "/echo?a=1"));
     assert_eq!(seen.header("content-type"), "text/plain");
@@ -392,11 +396,14 @@ async fn invoke_service_of_an_app_that_speaks_http() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invoke_service_of_an_app_that_speaks_grpc() {
     let mut app = App::grpc(&world()).await;
-    let node = Node::start(Plan { app: Some((app.port, app.protocol)), ..Plan::default() }).await;
+    let node =
+        Node::start(NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() })
+            .await;
     let mut client = client(&node).await;
-    let answer = client.invoke_service(invoke("do", Verb::Post, "hi")).await.unwrap().into_inner();
+    let response =
+        client.invoke_service(invoke("do", Verb::Post, "hi")).await.unwrap().into_inner();
     assert_eq!(
-        (answer.data.unwrap().value, answer.content_type),
+        (response.data.unwrap().value, response.content_type),
         (b"hi".to_vec(), "text/plain".to_owned())
     );
     let seen = app.next().await;
@@ -404,8 +411,8 @@ async fn invoke_service_of_an_app_that_speaks_grpc() {
     let mut typed = invoke("do", Verb::Post, "hi");
     let type_url = "type.googleapis.com/shop.Order".to_owned();
     typed.message.as_mut().unwrap().data.as_mut().unwrap().type_url.clone_from(&type_url);
-    let answer = client.invoke_service(typed).await.unwrap().into_inner();
-    assert_eq!(answer.data.unwrap().type_url, type_url);
+    let response = client.invoke_service(typed).await.unwrap().into_inner();
+    assert_eq!(response.data.unwrap().type_url, type_url);
     let refused = client.invoke_service(invoke("refuse", Verb::Post, "")).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::NotFound, "no such thing"));
 }
@@ -413,19 +420,21 @@ async fn invoke_service_of_an_app_that_speaks_grpc() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reflection_in_both_versions() {
     use tonic_reflection::pb::{v1, v1alpha};
-    let node = Node::start(Plan::default()).await;
+    let node = Node::start(NodeOptions::default()).await;
     let mut client =
         v1::server_reflection_client::ServerReflectionClient::new(channel(&node).await);
     let list = v1::server_reflection_request::MessageRequest::ListServices(String::new());
-    let ask = v1::ServerReflectionRequest { host: String::new(), message_request: Some(list) };
-    let stream = tokio_stream::once(ask);
-    let answer = client.server_reflection_info(stream).await.unwrap().into_inner().message().await;
-    assert!(format!("{:?}", answer.unwrap().unwrap()).contains("dapr.proto.runtime.v1.Dapr"));
+    let request = v1::ServerReflectionRequest { host: String::new(), message_request: Some(list) };
+    let stream = tokio_stream::once(request);
+    let response =
+        client.server_reflection_info(stream).await.unwrap().into_inner().message().await;
+    assert!(format!("{:?}", response.unwrap().unwrap()).contains("dapr.proto.runtime.v1.Dapr"));
     let mut client =
         v1alpha::server_reflection_client::ServerReflectionClient::new(channel(&node).await);
     let list = v1alpha::server_reflection_request::MessageRequest::ListServices(String::new());
-    let ask = v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(list) };
-    let answer = client.server_reflection_info(tokio_stream::once(ask)).await.unwrap();
-    let answer = answer.into_inner().message().await.unwrap().unwrap();
-    assert!(format!("{answer:?}").contains("dapr.proto.runtime.v1.Dapr"));
+    let request =
+        v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(list) };
+    let response = client.server_reflection_info(tokio_stream::once(request)).await.unwrap();
+    let response = response.into_inner().message().await.unwrap().unwrap();
+    assert!(format!("{response:?}").contains("dapr.proto.runtime.v1.Dapr"));
 }

@@ -13,8 +13,8 @@ use outrigger_calls::{
     body,
 };
 use outrigger_identity::{
-    AUTHORITY_NAME, Authority, AuthoritySettings, ENROL_PATH, EnrolAnswer, EnrolRequest, Identity,
-    KeyRequest, SealKey, Workload, joining,
+    AUTHORITY_NAME, Authority, AuthoritySettings, ENROL_PATH, EnrolRequest, EnrolResponse,
+    Identity, KeyRequest, SealKey, Workload, joining,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::{Space, memory::Memory};
@@ -26,13 +26,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::App;
 
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A trust domain with a host in it that has the apps `b` and `other`.
 struct Hosts {
     world: Arc<SimWorld>,
     authority: Authority,
-    keeper: Arc<Keeper>,
+    resolver: Arc<Resolver>,
     directory: Arc<Directory>,
     port: u16,
     stop: CancellationToken,
@@ -40,12 +40,12 @@ struct Hosts {
 }
 
 #[derive(Debug)]
-struct Keeper {
+struct Resolver {
     apps: Vec<Arc<Workload>>,
     authority: Authority,
 }
 
-impl SniResolver for Keeper {
+impl SniResolver for Resolver {
     fn resolve(&self, name: &str) -> BoxFuture<'_, Option<SniTarget>> {
         if name == AUTHORITY_NAME {
             return Box::pin(async {
@@ -67,14 +67,14 @@ impl SniResolver for Keeper {
     }
 }
 
-/// A line of a head.
-type Line = (&'static str, &'static str);
+/// A header name and value.
+type Header = (&'static str, &'static str);
 
-/// What a calling process has.
+/// The credentials of a calling process.
 #[derive(Debug)]
-struct Proof(Arc<Workload>);
+struct TestCredentials(Arc<Workload>);
 
-impl PeerCredentials for Proof {
+impl PeerCredentials for TestCredentials {
     fn tls(&self, caller: &Caller, namespace: &str, app: &str) -> Result<Arc<ClientTls>, String> {
         assert_eq!(caller.app_id, self.0.identity().app_id());
         let config = self.0.calling(namespace, app).unwrap();
@@ -102,13 +102,13 @@ impl Hosts {
             }
             registrations.push(directory.register(name, "", channel));
         }
-        let keeper = Arc::new(Keeper { apps, authority: authority.clone() });
+        let resolver = Arc::new(Resolver { apps, authority: authority.clone() });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let stop = CancellationToken::new();
         let relay = Arc::new(Relay::new(directory.clone(), invoker(&world)));
         let serve = serve_hosts(
-            keeper.clone(),
+            resolver.clone(),
             relay,
             world.clone(),
             Listener::Tcp(listener),
@@ -116,10 +116,10 @@ impl Hosts {
             Duration::from_secs(1),
         );
         drop(world.spawn("hosts", Box::pin(serve)));
-        Self { world, authority, keeper, directory, port, stop, _registrations: registrations }
+        Self { world, authority, resolver, directory, port, stop, _registrations: registrations }
     }
 
-    fn place(&self) -> PeerAddress {
+    fn address(&self) -> PeerAddress {
         PeerAddress { host: "127.0.0.1".to_owned(), port: self.port }
     }
 
@@ -128,7 +128,7 @@ impl Hosts {
         Workload::new(own, self.world.clone()).unwrap()
     }
 
-    /// Calls `callee` in order, as `caller`.
+    /// Makes a well-formed call to `callee` as `caller`.
     async fn call(
         &self,
         caller: &str,
@@ -136,13 +136,13 @@ impl Hosts {
         path: &str,
     ) -> Result<Response<Body>, CallError> {
         let front = Directory::new();
-        let proof = Arc::new(Proof(self.workload(caller).await));
+        let credentials = Arc::new(TestCredentials(self.workload(caller).await));
         let app = ("default", callee);
         let channel = AppChannel::to_remote_peer(
             AppProtocol::H2c,
-            self.place(),
+            self.address(),
             app,
-            proof,
+            credentials,
             self.world.clone(),
         );
         front.set_peer_instances(vec![PeerInstance {
@@ -169,17 +169,17 @@ impl Hosts {
                 policy: None,
                 alternates: None,
                 reconnect: None,
-                timeouts: Timeouts::until(Deadline::after(&*self.world, SOON)),
+                timeouts: Timeouts::until(Deadline::after(&*self.world, TIMEOUT)),
             })
             .await
     }
 
-    /// Sends whatever a host with a proper certificate of `caller` likes, on a connection for `callee`.
+    /// Sends an arbitrary request with a valid certificate of `caller`, on a connection for `callee`.
     async fn raw(&self, caller: &str, callee: &str, request: Request<Body>) -> Response<Body> {
         let config = self.workload(caller).await.calling("", callee).unwrap();
         let tls = ClientTls::mutual(config, &Identity::server_name("", callee)).unwrap();
-        let channel = AppChannel::secured(self.place(), tls, self.world.clone());
-        channel.send(request, Deadline::after(&*self.world, SOON)).await.unwrap()
+        let channel = AppChannel::secured(self.address(), tls, self.world.clone());
+        channel.send(request, Deadline::after(&*self.world, TIMEOUT)).await.unwrap()
     }
 }
 
@@ -223,77 +223,77 @@ fn request(
     request
 }
 
-fn refused(answer: &Response<Body>) -> &str {
-    let verdict = answer.headers().get("outrigger-peer-refused");
+fn refused(response: &Response<Body>) -> &str {
+    let verdict = response.headers().get("outrigger-peer-refused");
     verdict.and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 #[tokio::test]
-async fn who_calls_is_proved_and_an_access_list_knows_it() {
+async fn the_access_list_checks_the_authenticated_caller() {
     let world = SimWorld::new(7);
     let app = App::http(&(world.clone() as Arc<dyn World>), "[]").await;
     let hosts = Hosts::new(&world, &app).await;
-    let answer = hosts.call("a", "b", "/path").await.unwrap();
-    assert_eq!(answer.status(), 200);
+    let response = hosts.call("a", "b", "/path").await.unwrap();
+    assert_eq!(response.status(), 200);
     for (caller, path) in [("a", "/closed"), ("c", "/path"), ("b", "/path")] {
         let error = hosts.call(caller, "b", path).await.unwrap_err();
         assert_eq!(error.kind(), outrigger_kernel::Kind::Forbidden, "{caller} {path}: {error}");
     }
-    // Another app is behind that name; nothing was sent, so that another place can be tried.
+    // The host has no such app. Nothing was sent, so another instance can be tried.
     let error = hosts.call("a", "missing", "/path").await.unwrap_err();
     assert!(matches!(error, CallError::Tls { .. }) && error.nothing_sent(), "{error}");
-    assert_eq!(hosts.keeper.apps.len(), 2);
+    assert_eq!(hosts.resolver.apps.len(), 2);
     assert_eq!(hosts.directory.apps().len(), 2);
 }
 
-/// The runtime itself answers, whatever the access list of the app says, and tells its own time.
+/// The runtime itself responds, regardless of the app's access list, and reports its own time.
 #[tokio::test]
-async fn a_host_says_what_its_app_speaks_and_what_time_it_is() {
+async fn a_host_reports_its_apps_protocol_and_its_clock() {
     let (here, there) = (SimWorld::new(7), SimWorld::new(8));
     there.jump_wall(-90_000);
     let app = App::http(&(there.clone() as Arc<dyn World>), "[]").await;
     let hosts = Hosts::new(&there, &app).await;
-    let proof = Arc::new(Proof(hosts.workload("c").await));
+    let credentials = Arc::new(TestCredentials(hosts.workload("c").await));
     let b = ("default", "b");
     let channel =
-        AppChannel::to_remote_peer(AppProtocol::H2c, hosts.place(), b, proof, here.clone());
+        AppChannel::to_remote_peer(AppProtocol::H2c, hosts.address(), b, credentials, here.clone());
     let before = there.wall();
-    let told = channel.learn(by("c"), Deadline::after(&*here, SOON)).await.unwrap();
-    assert_eq!((told.protocol, channel.protocol()), (app.protocol, app.protocol));
-    assert!((before..=there.wall()).contains(&told.clock.unwrap()), "{told:?}");
+    let reply = channel.learn(by("c"), Deadline::after(&*here, TIMEOUT)).await.unwrap();
+    assert_eq!((reply.protocol, channel.protocol()), (app.protocol, app.protocol));
+    assert!((before..=there.wall()).contains(&reply.clock.unwrap()), "{reply:?}");
 }
 
 #[tokio::test]
-async fn nothing_that_a_host_writes_changes_who_it_is_or_what_is_judged() {
+async fn forged_headers_change_neither_identity_nor_access_checks() {
     let world = SimWorld::new(7);
     let mut app = App::http(&(world.clone() as Arc<dyn World>), "[]").await;
     let hosts = Hosts::new(&world, &app).await;
     let callee = ("outrigger-peer-callee", "default/b");
-    let lies: [(&str, &str, &[Line], &str); 5] = [
+    let forgeries: [(&str, &str, &[Header], &str); 5] = [
         ("c", "/path", &[("outrigger-peer-caller", "public/default/a")], "forbidden"),
         ("a", "/closed", &[("outrigger-peer-operation", "%2Fpath")], "forbidden"),
         ("c", "/path", &[("dapr-caller-app-id", "a")], "forbidden"),
         ("a", "/path/../closed", &[], "invalid"),
         ("a", "/path", &[("outrigger-peer-due", "never")], "invalid"),
     ];
-    for (caller, path, more, verdict) in lies {
+    for (caller, path, more, verdict) in forgeries {
         let headers: Vec<_> = more.iter().copied().chain([callee]).collect();
-        let answer = hosts.raw(caller, "b", request(path, &headers, body::empty())).await;
-        assert!(refused(&answer).starts_with(verdict), "{caller} {path} {more:?}: {answer:?}");
-        assert!(refused(&answer).ends_with("unseen"));
+        let response = hosts.raw(caller, "b", request(path, &headers, body::empty())).await;
+        assert!(refused(&response).starts_with(verdict), "{caller} {path} {more:?}: {response:?}");
+        assert!(refused(&response).ends_with("unseen"));
     }
     // A connection is for one app.
-    let answer = hosts.raw("a", "other", request("/closed", &[callee], body::empty())).await;
-    assert!(refused(&answer).starts_with("invalid"), "{answer:?}");
-    // The app is told who calls by its own runtime.
+    let response = hosts.raw("a", "other", request("/closed", &[callee], body::empty())).await;
+    assert!(refused(&response).starts_with("invalid"), "{response:?}");
+    // The app's own runtime sets the caller headers.
     let headers = [
         callee,
         ("dapr-caller-app-id", "root"),
         ("dapr-caller-namespace", "system"),
         ("dapr-api-token", "guess"),
     ];
-    let answer = hosts.raw("a", "b", request("/path", &headers, body::empty())).await;
-    assert_eq!((answer.status().as_u16(), refused(&answer)), (200, ""));
+    let response = hosts.raw("a", "b", request("/path", &headers, body::empty())).await;
+    assert_eq!((response.status().as_u16(), refused(&response)), (200, ""));
     let seen = app.next().await;
     assert_eq!(seen.header("dapr-caller-app-id"), "a");
     assert_eq!(seen.header("dapr-caller-namespace"), "default");
@@ -304,7 +304,7 @@ async fn nothing_that_a_host_writes_changes_who_it_is_or_what_is_judged() {
 }
 
 #[tokio::test]
-async fn an_invocation_by_message_is_judged_by_its_message() {
+async fn a_grpc_invocation_is_checked_by_the_method_in_its_message() {
     let world = SimWorld::new(7);
     let app = App::grpc(&(world.clone() as Arc<dyn World>)).await;
     let hosts = Hosts::new(&world, &app).await;
@@ -324,59 +324,60 @@ async fn an_invocation_by_message_is_judged_by_its_message() {
         ("outrigger-peer-operation", "%2Fopen"),
         ("content-type", "application/grpc"),
     ];
-    let ask = async |content: Vec<u8>| {
+    let send = async |content: Vec<u8>| {
         let path = "/dapr.proto.runtime.v1.AppCallback/OnInvoke";
         let mut request = request(path, &headers, body::full(Bytes::from(content)));
         *request.method_mut() = Method::POST;
-        let answer = hosts.raw("a", "b", request).await;
-        refused(&answer).split(';').next().unwrap().to_owned()
+        let response = hosts.raw("a", "b", request).await;
+        refused(&response).split(';').next().unwrap().to_owned()
     };
-    assert_eq!(ask(message("open")).await, "");
-    assert_eq!(ask(message("closed")).await, "forbidden");
-    assert_eq!(ask(message("open/../closed")).await, "invalid");
+    assert_eq!(send(message("open")).await, "");
+    assert_eq!(send(message("closed")).await, "forbidden");
+    assert_eq!(send(message("open/../closed")).await, "invalid");
     let mut compressed = message("open");
     compressed[0] = 1;
     let (short, two) =
         (message("open")[..4].to_vec(), [message("open"), message("closed")].concat());
     for bad in [compressed, short, two, Vec::new(), b"\0\0\0\0\x02\xff\xff".to_vec()] {
-        assert_eq!(ask(bad).await, "invalid");
+        assert_eq!(send(bad).await, "invalid");
     }
 }
 
 #[tokio::test]
-async fn the_authority_answers_only_callers_with_a_token() {
+async fn the_authority_enrols_only_callers_with_a_token() {
     let world = SimWorld::new(7);
     let app = App::http(&(world.clone() as Arc<dyn World>), "[]").await;
     let hosts = Hosts::new(&world, &app).await;
     let token = hosts.authority.token("", "a").await.unwrap();
-    let ask = async |asked: Vec<u8>, path: &'static str| {
+    let send = async |enrolment: Vec<u8>, path: &'static str| {
         let config = joining(&token, hosts.world.clone()).unwrap();
         let tls = ClientTls::mutual(config, AUTHORITY_NAME).unwrap();
-        let channel = AppChannel::secured(hosts.place(), tls, hosts.world.clone());
-        let mut request = request(path, &[], body::full(Bytes::from(asked)));
+        let channel = AppChannel::secured(hosts.address(), tls, hosts.world.clone());
+        let mut request = request(path, &[], body::full(Bytes::from(enrolment)));
         *request.method_mut() = Method::POST;
-        let answer = channel.send(request, Deadline::after(&*hosts.world, SOON)).await.unwrap();
-        let status = answer.status().as_u16();
-        let read = answer.into_body().collect().await.unwrap().to_bytes();
-        (status, EnrolAnswer::decode(read).unwrap_or_default())
+        let response =
+            channel.send(request, Deadline::after(&*hosts.world, TIMEOUT)).await.unwrap();
+        let status = response.status().as_u16();
+        let read = response.into_body().collect().await.unwrap().to_bytes();
+        (status, EnrolResponse::decode(read).unwrap_or_default())
     };
     let key = KeyRequest::new().unwrap();
-    let asked = EnrolRequest {
+    let enrolment = EnrolRequest {
         secret: token.secret().to_vec(),
         key_request: key.request().to_vec(),
         app_id: "a".to_owned(),
         ..EnrolRequest::default()
     };
-    let guessed = EnrolRequest { secret: vec![1; 32], ..asked.clone() };
-    let without = EnrolRequest { secret: Vec::new(), ..asked.clone() };
-    let told = ask(guessed.encode_to_vec(), ENROL_PATH).await;
-    assert_eq!((told.0, told.1.code.as_str()), (403, "ERR_IDENTITY_TOKEN_UNKNOWN"));
-    let told = ask(without.encode_to_vec(), ENROL_PATH).await;
-    assert_eq!((told.0, told.1.code.as_str()), (403, "ERR_IDENTITY_NO_PROOF"));
-    assert_eq!(ask(b"\xff\xff\xff".to_vec(), ENROL_PATH).await.0, 400);
-    assert_eq!(ask(vec![0; 300 * 1024], ENROL_PATH).await.0, 400);
-    assert_eq!(ask(asked.encode_to_vec(), "/v1.0/metadata").await.0, 404);
-    let (status, answer) = ask(asked.encode_to_vec(), ENROL_PATH).await;
-    assert_eq!(status, 200, "{answer:?}");
-    assert_eq!(key.answered(answer, "", "a").unwrap().identity().app_id(), "a");
+    let guessed = EnrolRequest { secret: vec![1; 32], ..enrolment.clone() };
+    let without = EnrolRequest { secret: Vec::new(), ..enrolment.clone() };
+    let reply = send(guessed.encode_to_vec(), ENROL_PATH).await;
+    assert_eq!((reply.0, reply.1.code.as_str()), (403, "ERR_IDENTITY_TOKEN_UNKNOWN"));
+    let reply = send(without.encode_to_vec(), ENROL_PATH).await;
+    assert_eq!((reply.0, reply.1.code.as_str()), (403, "ERR_IDENTITY_NO_PROOF"));
+    assert_eq!(send(b"\xff\xff\xff".to_vec(), ENROL_PATH).await.0, 400);
+    assert_eq!(send(vec![0; 300 * 1024], ENROL_PATH).await.0, 400);
+    assert_eq!(send(enrolment.encode_to_vec(), "/v1.0/metadata").await.0, 404);
+    let (status, response) = send(enrolment.encode_to_vec(), ENROL_PATH).await;
+    assert_eq!(status, 200, "{response:?}");
+    assert_eq!(key.into_credentials(response, "", "a").unwrap().identity().app_id(), "a");
 }

@@ -1,9 +1,9 @@
-//! Calling apps: what goes along, what comes back, what is refused.
+//! Service invocation: forwarded headers and paths, responses, and refusals.
 
 use crate::{
     app::App,
     http::{Response, send},
-    node::{Node, Plan, world},
+    node::{Node, NodeOptions, world},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use outrigger_api::{AppConnection, AppHealthCheck, CallPolicies, Components, Settings, watch_app};
@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-async fn ask(
+async fn call_api(
     port: u16,
     method: &'static str,
     path: &'static str,
@@ -44,8 +44,13 @@ fn of(app: &App) -> Option<(u16, outrigger_calls::AppProtocol)> {
 async fn headers_towards_the_app() {
     let mut app = App::http(&world(), "").await;
     let settings = Settings { api_token: Some("ours".to_owned()), ..Settings::default() };
-    let plan = Plan { settings, app: of(&app), app_token: Some("theirs"), ..Plan::default() };
-    let node = Node::start(plan).await;
+    let options = NodeOptions {
+        settings,
+        app: of(&app),
+        app_token: Some("theirs"),
+        ..NodeOptions::default()
+    };
+    let node = Node::start(options).await;
     let traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let headers = vec![
         ("dapr-api-token", "ours".to_owned()),
@@ -57,11 +62,11 @@ async fn headers_towards_the_app() {
         ("x-public", "2".to_owned()),
         ("dapr-caller-app-id", "somebody-else".to_owned()),
     ];
-    let answer =
-        ask(node.http, "POST", "/v1.0/invoke/compat/method/echo?a=1", headers, "hello").await;
-    assert_eq!((answer.status, answer.text().as_str()), (201, "hello"));
-    let told = answer.header("traceparent").unwrap();
-    assert!(told.starts_with("00-4bf92f3577b34da6a3ce929d0e0e4736-"), "{told}");
+    let response =
+        call_api(node.http, "POST", "/v1.0/invoke/compat/method/echo?a=1", headers, "hello").await;
+    assert_eq!((response.status, response.text().as_str()), (201, "hello"));
+    let returned = response.header("traceparent").unwrap();
+    assert!(returned.starts_with("00-4bf92f3577b34da6a3ce929d0e0e4736-"), "{returned}");
     let seen = app.next().await;
     assert_eq!((seen.method.as_str(), seen.path.as_str()), ("POST", "/echo?a=1"));
     assert_eq!(seen.header("dapr-api-token"), "theirs");
@@ -82,35 +87,35 @@ async fn headers_towards_the_app() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_target_by_header_and_by_basic_authentication() {
     let mut app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let named = vec![("dapr-app-id", "compat".to_owned())];
-    assert_eq!(ask(node.http, "GET", "/path?x=%20", named, "").await.text(), "/path?x=%20");
+    assert_eq!(call_api(node.http, "GET", "/path?x=%20", named, "").await.text(), "/path?x=%20");
     assert_eq!(app.next().await.header("dapr-app-id"), "");
     let basic = format!("Basic {}", STANDARD.encode("dapr-app-id:compat"));
     let basic = vec![("authorization", basic)];
-    assert_eq!(ask(node.http, "GET", "/path", basic, "").await.text(), "/path");
+    assert_eq!(call_api(node.http, "GET", "/path", basic, "").await.text(), "/path");
     assert_eq!(app.next().await.header("authorization"), "");
-    // The client's own credentials are no target.
+    // The client's own Basic credentials do not name a target.
     let own = vec![("authorization", format!("Basic {}", STANDARD.encode("user:secret")))];
-    assert_eq!(ask(node.http, "GET", "/path", own, "").await.status, 404);
-    // A route is a route, whatever the header says.
+    assert_eq!(call_api(node.http, "GET", "/path", own, "").await.status, 404);
+    // An API route takes precedence over the header.
     let named = vec![("dapr-app-id", "compat".to_owned())];
-    assert_eq!(ask(node.http, "GET", "/v1.0/healthz", named, "").await.status, 204);
+    assert_eq!(call_api(node.http, "GET", "/v1.0/healthz", named, "").await.status, 204);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_path_arrives_as_it_was_sent() {
     let mut app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     for (path, arrives) in [
         ("/v1.0/invoke/compat/method/path", "/path"),
-        // Of an address that ends in a slash, and a path that begins with one.
+        // As joined from a base URL that ends in a slash and a path that starts with one.
         ("//v1.0/invoke/compat/method/path", "/path"),
         ("/v1.0//invoke/compat//method//path", "/path"),
         ("/v1.0/invoke/compat/method/path//b/", "/path//b/"),
         ("/v1.0/invoke/compat/method/path/http://x/y", "/path/http://x/y"),
     ] {
-        ask(node.http, "GET", path, vec![], "").await;
+        call_api(node.http, "GET", path, vec![], "").await;
         assert_eq!(app.next().await.path, arrives, "{path}");
     }
 }
@@ -118,11 +123,12 @@ async fn the_path_arrives_as_it_was_sent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_absolute_url() {
     let mut app = App::http(&world(), "").await;
-    let node = Node::start(Plan::default()).await;
+    let node = Node::start(NodeOptions::default()).await;
     let path: &'static str =
         format!("/v1.0/invoke/http%3A%2F%2F127.0.0.1%3A{}/method/path?b=2", app.port).leak();
-    let answer = ask(node.http, "GET", path, vec![("dapr-api-token", "x".to_owned())], "").await;
-    assert_eq!(answer.text(), "/path?b=2");
+    let response =
+        call_api(node.http, "GET", path, vec![("dapr-api-token", "x".to_owned())], "").await;
+    assert_eq!(response.text(), "/path?b=2");
     let seen = app.next().await;
     assert_eq!((seen.header("dapr-api-token"), seen.header("dapr-caller-app-id")), ("", ""));
 }
@@ -130,10 +136,10 @@ async fn an_absolute_url() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bodies_stream_both_ways() {
     let app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let port = node.http;
-    // The app sends back what comes as it comes. The first piece is there before the second is sent, and in the end more
-    // has gone through than any buffer on the way may hold.
+    // The app echoes the body as it arrives. The first chunk comes back before the second is sent, and the total
+    // exceeds any buffer on the way.
     tokio::task::spawn_blocking(move || {
         let mut writing = TcpStream::connect(("127.0.0.1", port)).unwrap();
         let mut reading = BufReader::new(writing.try_clone().unwrap());
@@ -145,7 +151,7 @@ async fn bodies_stream_both_ways() {
             line.clear();
             assert_ne!(reading.read_line(&mut line).unwrap(), 0, "the answer ended early");
         }
-        let came = std::thread::scope(|threads| {
+        let received = std::thread::scope(|threads| {
             let writer = threads.spawn(move || {
                 let piece = vec![b'x'; 1 << 20];
                 for _ in 0..32 {
@@ -155,16 +161,16 @@ async fn bodies_stream_both_ways() {
                 }
                 writing.write_all(b"0\r\n\r\n").unwrap();
             });
-            let mut came = 0_usize;
+            let mut received = 0_usize;
             let mut buffer = vec![0; 1 << 16];
-            while came < 32 << 20 {
+            while received < 32 << 20 {
                 let count = reading.read(&mut buffer).unwrap();
-                came += buffer[..count].iter().filter(|byte| **byte == b'x').count();
+                received += buffer[..count].iter().filter(|byte| **byte == b'x').count();
             }
             writer.join().unwrap();
-            came
+            received
         });
-        assert_eq!(came, 32 << 20);
+        assert_eq!(received, 32 << 20);
     })
     .await
     .unwrap();
@@ -173,27 +179,32 @@ async fn bodies_stream_both_ways() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_app_that_speaks_grpc() {
     let mut app = App::grpc(&world()).await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let headers = vec![("content-type", "text/plain".to_owned()), ("x-mine", "1".to_owned())];
-    let answer = ask(node.http, "PUT", "/v1.0/invoke/compat/method/do?q=1", headers, "hi").await;
-    assert_eq!((answer.status, answer.text().as_str()), (200, "hi"));
-    assert_eq!(answer.header("content-type"), Some("text/plain"));
+    let response =
+        call_api(node.http, "PUT", "/v1.0/invoke/compat/method/do?q=1", headers, "hi").await;
+    assert_eq!((response.status, response.text().as_str()), (200, "hi"));
+    assert_eq!(response.header("content-type"), Some("text/plain"));
     let seen = app.next().await;
     assert_eq!((seen.path.as_str(), &*seen.body), ("do", &b"hi"[..]));
     assert_eq!((seen.header("dapr-caller-app-id"), seen.header("x-mine")), ("compat", "1"));
-    let answer = ask(node.http, "GET", "/v1.0/invoke/compat/method/refuse", vec![], "").await;
-    assert_eq!((answer.status, answer.json()["message"].as_str()), (404, Some("no such thing")));
+    let response =
+        call_api(node.http, "GET", "/v1.0/invoke/compat/method/refuse", vec![], "").await;
+    assert_eq!(
+        (response.status, response.json()["message"].as_str()),
+        (404, Some("no such thing"))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn access_lists_and_health_refuse() {
     let app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let channel = node.host.app.clone().unwrap();
     channel.set_access(Some(Arc::new(AccessList::new(Some(Action::Deny), Vec::new()))));
-    let answer = ask(node.http, "GET", "/v1.0/invoke/compat/method/path", vec![], "").await;
-    assert_eq!((answer.status, answer.code().as_str()), (403, "ERR_DIRECT_INVOKE"));
-    // A policy names its caller whole; without a namespace of its own an app is in "default".
+    let response = call_api(node.http, "GET", "/v1.0/invoke/compat/method/path", vec![], "").await;
+    assert_eq!((response.status, response.code().as_str()), (403, "ERR_DIRECT_INVOKE"));
+    // A policy names its caller in full; an app without a namespace is in "default".
     let operation =
         Operation { name: "/teapot".to_owned(), verbs: Vec::new(), action: Action::Deny };
     let policy = CallerPolicy {
@@ -206,26 +217,28 @@ async fn access_lists_and_health_refuse() {
         operations: vec![operation],
     };
     channel.set_access(Some(Arc::new(AccessList::new(None, vec![policy]))));
-    let answer = ask(node.http, "GET", "/v1.0/invoke/compat/method/teapot", vec![], "").await;
-    assert_eq!((answer.status, answer.code().as_str()), (403, "ERR_DIRECT_INVOKE"));
-    let answer = ask(node.http, "GET", "/v1.0/invoke/compat/method/path", vec![], "").await;
-    assert_eq!(answer.status, 200);
+    let response =
+        call_api(node.http, "GET", "/v1.0/invoke/compat/method/teapot", vec![], "").await;
+    assert_eq!((response.status, response.code().as_str()), (403, "ERR_DIRECT_INVOKE"));
+    let response = call_api(node.http, "GET", "/v1.0/invoke/compat/method/path", vec![], "").await;
+    assert_eq!(response.status, 200);
     channel.set_access(None);
     channel.set_healthy(false);
-    let answer = ask(node.http, "GET", "/v1.0/invoke/compat/method/path", vec![], "").await;
-    assert_eq!((answer.status, answer.code().as_str()), (500, "ERR_DIRECT_INVOKE"));
-    assert!(answer.text().contains("app is not in a healthy state"), "{}", answer.text());
+    let response = call_api(node.http, "GET", "/v1.0/invoke/compat/method/path", vec![], "").await;
+    assert_eq!((response.status, response.code().as_str()), (500, "ERR_DIRECT_INVOKE"));
+    assert!(response.text().contains("app is not in a healthy state"), "{}", response.text());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_is_asked_over_both_protocols() {
+async fn health_is_probed_over_both_protocols() {
     let world = world();
     for app in [App::http(&world, "").await, App::grpc(&world).await] {
         let check =
             AppHealthCheck { interval: Duration::from_millis(10), ..AppHealthCheck::default() };
         let connection = AppConnection { health: Some(check), ..AppConnection::default() };
         let settings = Settings { app: connection, ..Settings::default() };
-        let node = Node::start(Plan { settings, app: of(&app), ..Plan::default() }).await;
+        let node =
+            Node::start(NodeOptions { settings, app: of(&app), ..NodeOptions::default() }).await;
         let health = watch_app(&node.host).expect("the settings ask for it");
         let mut verdicts = health.subscribe();
         let healthy = verdicts.wait_for(|verdict| *verdict == outrigger_calls::Health::Healthy);
@@ -235,21 +248,21 @@ async fn health_is_asked_over_both_protocols() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deadline_named_by_the_client_is_kept() {
+async fn the_clients_timeout_is_enforced() {
     let app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let headers = vec![("request-timeout", "0.05".to_owned())];
-    let answer = ask(node.http, "GET", "/v1.0/invoke/compat/method/slow", headers, "").await;
-    assert_eq!((answer.status, answer.code().as_str()), (504, "ERR_DIRECT_INVOKE"));
-    let later = ask(node.http, "GET", "/v1.0/invoke/compat/method/slow", vec![], "");
+    let response = call_api(node.http, "GET", "/v1.0/invoke/compat/method/slow", headers, "").await;
+    assert_eq!((response.status, response.code().as_str()), (504, "ERR_DIRECT_INVOKE"));
+    let later = call_api(node.http, "GET", "/v1.0/invoke/compat/method/slow", vec![], "");
     app.release.send_replace(true);
     assert_eq!(later.await.text(), "at last");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_policies_do_is_counted() {
+async fn policy_activations_are_counted() {
     let app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let retry = Retry {
         backoff: Backoff::Constant { delay: Duration::from_millis(1) },
         max_retries: Some(2),
@@ -260,8 +273,9 @@ async fn what_policies_do_is_counted() {
     components.resiliencies = vec!["rules".to_owned()];
     components.calls = CallPolicies::new(BTreeMap::new(), Some(CallPolicy::new(policy, 100)));
     node.host.use_components(Arc::new(components));
-    let answer = ask(node.http, "GET", "/v1.0/invoke/compat/method/teapot", vec![], "").await;
-    assert_eq!(answer.status, 418);
+    let response =
+        call_api(node.http, "GET", "/v1.0/invoke/compat/method/teapot", vec![], "").await;
+    assert_eq!(response.status, 418);
     let text = node.host.metrics.node().text();
     let labels = "app_id=\"compat\",namespace=\"\",flow_direction=\"outbound\",name=\"rules\",policy=\"retry\",status=\"\",target=\"app_compat\"";
     for line in [
@@ -276,9 +290,9 @@ async fn what_policies_do_is_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_over_its_limit_is_told_when_to_come_back() {
+async fn a_rate_limited_call_gets_retry_after() {
     let app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let limited =
         Policy { rate: Some(Quota::new(1, Duration::from_secs(3_600))), ..Policy::default() };
     let under = |policy: Policy| {
@@ -288,7 +302,7 @@ async fn a_call_over_its_limit_is_told_when_to_come_back() {
         node.host.use_components(Arc::new(components));
     };
     under(limited.clone());
-    let call = || ask(node.http, "GET", "/v1.0/invoke/compat/method/echo", vec![], "");
+    let call = || call_api(node.http, "GET", "/v1.0/invoke/compat/method/echo", vec![], "");
     assert_eq!(call().await.status, 201);
     let refused = call().await;
     assert_eq!((refused.status, refused.code().as_str()), (429, "ERR_DIRECT_INVOKE"));
@@ -297,7 +311,7 @@ async fn a_call_over_its_limit_is_told_when_to_come_back() {
         refused.header("ratelimit").is_some_and(|value| value.starts_with("\"compat\";r=0;t="))
     );
     assert!(refused.header("retry-after").is_some_and(|value| value.parse::<u64>().is_ok()));
-    // Reading the same once more, or more of it, does not let any caller in.
+    // Reloading the policy, even with other changes, does not reset the rate limit.
     under(Policy { timeout: Some(Duration::from_secs(5)), ..limited });
     assert_eq!(call().await.status, 429);
     let counted = "outrigger_policy_decisions_total{app_id=\"compat\",namespace=\"\",flow_direction=\"outbound\",reason=\"rate.limited\",target=\"app_compat\"} 2\n";
@@ -308,15 +322,15 @@ async fn a_call_over_its_limit_is_told_when_to_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_app_that_starts_again_is_not_missed() {
+async fn a_call_waits_for_an_app_that_is_restarting() {
     let reserved = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = reserved.local_addr().unwrap();
     drop(reserved);
     let app = Some((address.port(), outrigger_calls::AppProtocol::Http));
-    let node = Node::start(Plan { app, ..Plan::default() }).await;
-    let asking = ask(node.http, "POST", "/v1.0/invoke/compat/method/echo", vec![], "hello");
-    let (answer, ()) = tokio::join!(asking, async {
-        // Long enough for the first attempt to find no listener; were it not, the test would only say less.
+    let node = Node::start(NodeOptions { app, ..NodeOptions::default() }).await;
+    let calling = call_api(node.http, "POST", "/v1.0/invoke/compat/method/echo", vec![], "hello");
+    let (response, ()) = tokio::join!(calling, async {
+        // Long enough for the first attempt to find no listener. If not, the test is weaker but still passes.
         node.world.sleep(Duration::from_millis(200)).await;
         let listener = std::net::TcpListener::bind(address).unwrap();
         let serving = tokio::task::spawn_blocking(move || {
@@ -331,15 +345,15 @@ async fn an_app_that_starts_again_is_not_missed() {
         });
         serving.await.unwrap();
     });
-    assert_eq!((answer.status, answer.text().as_str()), (200, "back"));
+    assert_eq!((response.status, response.text().as_str()), (200, "back"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_takes_nothing_of_its_answer_is_given_up() {
+async fn a_caller_that_does_not_read_its_response_times_out() {
     let app = App::http(&world(), "").await;
     let settings =
         Settings { stream_idle_timeout: Duration::from_millis(200), ..Settings::default() };
-    let node = Node::start(Plan { settings, app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { settings, app: of(&app), ..NodeOptions::default() }).await;
     let socket = tokio::net::TcpStream::connect(("127.0.0.1", node.http)).await.unwrap();
     let io = hyper_util::rt::TokioIo::new(socket);
     let spawner = hyper_util::rt::TokioExecutor::new();
@@ -350,20 +364,20 @@ async fn a_caller_that_takes_nothing_of_its_answer_is_given_up() {
     let uri = "http://x/v1.0/invoke/compat/method/endless";
     let body = http_body_util::Empty::<bytes::Bytes>::new();
     let request = ::http::Request::get(uri).body(body).unwrap();
-    let answer = caller.send_request(request).await.unwrap();
-    assert_eq!(answer.status(), 200);
+    let response = caller.send_request(request).await.unwrap();
+    assert_eq!(response.status(), 200);
     let channel = node.host.app.clone().unwrap();
     assert_eq!(channel.calls(), 1);
     while channel.calls() > 0 {
         node.world.sleep(Duration::from_millis(20)).await;
     }
-    drop(answer);
+    drop(response);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_has_gone_is_not_worked_for() {
+async fn a_disconnected_callers_call_is_cancelled() {
     let mut app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: of(&app), ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let mut caller = TcpStream::connect(("127.0.0.1", node.http)).unwrap();
     caller.write_all(b"GET /v1.0/invoke/compat/method/slow HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
     assert_eq!(app.next().await.path, "/slow");

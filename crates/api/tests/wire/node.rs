@@ -28,7 +28,7 @@ use std::{
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// Keeps every span it is given.
+/// A sink that records every span.
 #[derive(Default)]
 pub(crate) struct Spans(pub(crate) Mutex<Vec<FinishedSpan>>);
 
@@ -38,7 +38,7 @@ impl TelemetrySink for Spans {
     }
 }
 
-/// A host that serves.
+/// A running host.
 pub(crate) struct Node {
     pub(crate) host: Arc<Host>,
     pub(crate) world: Arc<dyn World>,
@@ -51,28 +51,29 @@ pub(crate) struct Node {
     tasks: Vec<TaskHandle>,
 }
 
-/// What a node is made of, apart from the defaults.
+/// The options of a node that differ from the defaults.
 #[derive(Default)]
-pub(crate) struct Plan {
+pub(crate) struct NodeOptions {
     pub(crate) settings: Settings,
     pub(crate) configuration: Configuration,
     pub(crate) app: Option<(u16, AppProtocol)>,
-    /// Token that the app wants to see.
+    /// The token that is sent to the app.
     pub(crate) app_token: Option<&'static str>,
 }
 
 impl Node {
     /// A node called `compat`.
-    pub(crate) async fn start(plan: Plan) -> Self {
-        Self::start_as("compat", plan).await
+    pub(crate) async fn start(options: NodeOptions) -> Self {
+        Self::start_as("compat", options).await
     }
 
-    pub(crate) async fn start_as(app_id: &str, plan: Plan) -> Self {
+    pub(crate) async fn start_as(app_id: &str, options: NodeOptions) -> Self {
         let world = world();
         let directory = Directory::new();
-        let mut settings = plan.settings;
-        let app = plan.app.map(|(port, protocol)| channel(port, protocol, plan.app_token, &world));
-        if let Some((port, protocol)) = plan.app {
+        let mut settings = options.settings;
+        let app =
+            options.app.map(|(port, protocol)| channel(port, protocol, options.app_token, &world));
+        if let Some((port, protocol)) = options.app {
             settings.app = AppConnection {
                 port: Some(port),
                 address: "127.0.0.1".to_owned(),
@@ -95,7 +96,7 @@ impl Node {
             forwarding: None,
             app,
             settings,
-            configuration: plan.configuration,
+            configuration: options.configuration,
             metrics: metrics.for_app(app_id, ""),
             telemetry: Arc::clone(&spans) as Arc<dyn TelemetrySink>,
             on_shutdown: Box::new(move |how| seen.lock().unwrap().push(how)),

@@ -1,8 +1,8 @@
-//! Transactions that publish what they set.
+//! The transactional outbox: state transactions that publish the values they set.
 
 use crate::{
     http::{Response, send},
-    node::{Node, Plan},
+    node::{Node, NodeOptions},
 };
 use outrigger_api::{ComponentPolicy, Components, Outbox, OutboxPublisher, StateComponent};
 use outrigger_events::{
@@ -31,10 +31,10 @@ impl Consumer for Events {
     }
 }
 
-/// A store of our own that looks like another system's.
-struct Elsewhere(Store);
+/// An embedded store that poses as an external one.
+struct FakeExternalStore(Store);
 
-impl ExternalStore for Elsewhere {
+impl ExternalStore for FakeExternalStore {
     fn get_many<'a>(
         &'a self,
         keys: &'a [String],
@@ -60,25 +60,25 @@ impl ExternalStore for Elsewhere {
     }
 }
 
-/// What is kept elsewhere.
+/// Which part is outside the embedded store.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Away {
+enum External {
     Nothing,
     Topic,
     State,
 }
 
-/// A node whose store publishes to `orders`, and the events that come there.
-async fn node(away: Away) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
-    let node = Node::start(Plan::default()).await;
+/// A node whose store publishes to `orders`, and the events that arrive there.
+async fn node(external: External) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
+    let node = Node::start(NodeOptions::default()).await;
     let mut components = Components::clone(&node.host.components.load_full());
     let store = components.state["statestore"].store.clone();
     let AnyStore::Embedded(embedded) = store else { panic!("not embedded") };
     let elsewhere = Space::new(Memory::new(Arc::clone(&node.world)), Arc::clone(&node.world));
-    let space = if away == Away::Topic { elsewhere } else { embedded.space().clone() };
+    let space = if external == External::Topic { elsewhere } else { embedded.space().clone() };
     let open = |space: &Space, name| Broker::open(space.clone(), name, BrokerSettings::default());
     let broker = open(&space, "events");
-    let relay = if away == Away::Topic {
+    let relay = if external == External::Topic {
         let (here, world) = (open(embedded.space(), "outbox"), Arc::clone(&node.world));
         Some(Relay::start(here, "orders", Arc::clone(&broker).into(), world).await.unwrap())
     } else {
@@ -96,8 +96,8 @@ async fn node(away: Away) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
         deduplication_window: Duration::from_secs(60),
     };
     let (mut store, mut publisher) = (AnyStore::Embedded(embedded.clone()), None);
-    if away == Away::State {
-        let outside: Arc<dyn ExternalStore> = Arc::new(Elsewhere(embedded));
+    if external == External::State {
+        let outside: Arc<dyn ExternalStore> = Arc::new(FakeExternalStore(embedded));
         let to = (Arc::clone(&broker).into(), "orders".to_owned());
         let world = Arc::clone(&node.world);
         publisher = Some(OutboxPublisher::start(Arc::clone(&outside), to, "compat", world));
@@ -114,10 +114,10 @@ async fn node(away: Away) -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
     components.pubsub.insert("pubsub".to_owned(), Arc::new(pubsub));
     components.state.insert("statestore".to_owned(), Arc::new(state));
     node.host.use_components(Arc::new(components));
-    let (give, take) = mpsc::channel(16);
+    let (sender, receiver) = mpsc::channel(16);
     let options = SubscribeOptions::new("orders", "g");
-    let handle = broker.subscribe(options, Arc::new(Events(give))).await.unwrap();
-    (node, take, handle)
+    let handle = broker.subscribe(options, Arc::new(Events(sender))).await.unwrap();
+    (node, receiver, handle)
 }
 
 async fn transact(node: &Node, operations: Value) -> Response {
@@ -132,17 +132,17 @@ fn upsert(request: Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_set_is_published_and_what_is_refused_is_not() {
-    publishes(Away::Nothing).await;
+async fn only_committed_transactions_are_published() {
+    publishes(External::Nothing).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_of_another_system_does_the_same() {
-    publishes(Away::State).await;
+async fn the_outbox_works_with_an_external_store() {
+    publishes(External::State).await;
 }
 
-async fn publishes(away: Away) {
-    let (node, mut events, _subscription) = node(away).await;
+async fn publishes(external: External) {
+    let (node, mut events, _subscription) = node(external).await;
     let late = upsert(json!({ "key": "a", "value": 0, "etag": "77" }));
     assert_eq!(transact(&node, json!([upsert(json!({ "key": "b" })), late])).await.status, 409);
     let named = json!({ "key": "a", "value": { "n": 1 }, "metadata": { "cloudevent.type": "paid", "ttlInSeconds": "60" } });
@@ -152,7 +152,7 @@ async fn publishes(away: Away) {
     assert_eq!((&event["data"], &event["type"]), (&json!({ "n": 1 }), &json!("paid")));
     assert_eq!((&event["topic"], &event["source"]), (&json!("orders"), &json!("compat")));
 
-    // What is published may be another thing than what is saved.
+    // With a projection, the published value differs from the saved one.
     let projection =
         |key| json!({ "key": key, "value": "told", "metadata": { "outbox.projection": true } });
     let refused = transact(&node, json!([upsert(projection("c"))])).await;
@@ -166,8 +166,8 @@ async fn publishes(away: Away) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_get_to_a_topic_elsewhere() {
-    let (node, mut events, _subscription) = node(Away::Topic).await;
+async fn events_are_relayed_to_a_topic_in_another_store() {
+    let (node, mut events, _subscription) = node(External::Topic).await;
     for n in 0..3 {
         let set = upsert(json!({ "key": "a", "value": n }));
         assert_eq!(transact(&node, json!([set])).await.status, 204);

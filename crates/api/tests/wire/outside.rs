@@ -1,9 +1,9 @@
-//! What stands around the operations: tokens, origins, lists, metrics, drain, other listeners.
+//! Server features around the operations: tokens, CORS, allow and deny lists, metrics, drain, other listeners.
 
 use crate::{
     app::App,
     http::{Connection, Response, send},
-    node::{Node, Plan, listen, world},
+    node::{Node, NodeOptions, listen, world},
 };
 use outrigger_api::{Listener, Settings, Shutdown, Surface, serve_http, serve_metrics};
 use outrigger_resources::{ApiAccess, ApiProtocol, ApiRule, Configuration};
@@ -13,24 +13,29 @@ use tokio_util::sync::CancellationToken;
 
 type Headers = &'static [(&'static str, &'static str)];
 
-async fn ask(port: u16, method: &'static str, path: &'static str, headers: Headers) -> Response {
-    let asked = move || send(port, method, path, headers, b"").unwrap();
-    tokio::task::spawn_blocking(asked).await.unwrap()
+async fn call_api(
+    port: u16,
+    method: &'static str,
+    path: &'static str,
+    headers: Headers,
+) -> Response {
+    let request = move || send(port, method, path, headers, b"").unwrap();
+    tokio::task::spawn_blocking(request).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens() {
     let settings = Settings { api_token: Some("right".to_owned()), ..Settings::default() };
-    let node = Node::start(Plan { settings, ..Plan::default() }).await;
+    let node = Node::start(NodeOptions { settings, ..NodeOptions::default() }).await;
     let state = "/v1.0/state/statestore/a";
     for wrong in [&[][..], &[("dapr-api-token", "wrong")], &[("dapr-api-token", "")]] {
-        let answer = ask(node.http, "GET", state, wrong).await;
-        assert_eq!((answer.status, answer.text().as_str()), (401, "invalid api token"));
+        let response = call_api(node.http, "GET", state, wrong).await;
+        assert_eq!((response.status, response.text().as_str()), (401, "invalid api token"));
     }
-    assert_eq!(ask(node.http, "GET", state, &[("dapr-api-token", "right")]).await.status, 204);
-    assert_eq!(ask(node.http, "GET", "/v1.0/healthz", &[]).await.status, 204);
-    assert_eq!(ask(node.http, "GET", "/v1.0/healthz/outbound", &[]).await.status, 204);
-    assert_eq!(ask(node.http, "GET", "/v1.0/metadata", &[]).await.status, 401);
+    assert_eq!(call_api(node.http, "GET", state, &[("dapr-api-token", "right")]).await.status, 204);
+    assert_eq!(call_api(node.http, "GET", "/v1.0/healthz", &[]).await.status, 204);
+    assert_eq!(call_api(node.http, "GET", "/v1.0/healthz/outbound", &[]).await.status, 204);
+    assert_eq!(call_api(node.http, "GET", "/v1.0/metadata", &[]).await.status, 401);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,25 +44,26 @@ async fn origins() {
         allowed_origins: vec!["https://good.example".to_owned()],
         ..Settings::default()
     };
-    let node = Node::start(Plan { settings, ..Plan::default() }).await;
-    let allow = |answer: &Response| answer.header("access-control-allow-origin").map(str::to_owned);
+    let node = Node::start(NodeOptions { settings, ..NodeOptions::default() }).await;
+    let allow =
+        |response: &Response| response.header("access-control-allow-origin").map(str::to_owned);
     const PREFLIGHT: Headers = &[
         ("origin", "https://good.example"),
         ("access-control-request-method", "POST"),
         ("access-control-request-headers", "content-type"),
     ];
-    let answer = ask(node.http, "OPTIONS", "/v1.0/state/statestore", PREFLIGHT).await;
-    assert_eq!((answer.status, allow(&answer).as_deref()), (204, Some("https://good.example")));
-    assert_eq!(answer.header("access-control-allow-headers"), Some("content-type"));
+    let response = call_api(node.http, "OPTIONS", "/v1.0/state/statestore", PREFLIGHT).await;
+    assert_eq!((response.status, allow(&response).as_deref()), (204, Some("https://good.example")));
+    assert_eq!(response.header("access-control-allow-headers"), Some("content-type"));
     let good: Headers = &[("origin", "https://good.example")];
-    let answer = ask(node.http, "GET", "/v1.0/healthz", good).await;
-    assert!(allow(&answer).is_some());
-    // A script reads no other header, an ETag for example, unless told so.
-    assert_eq!(answer.header("access-control-expose-headers"), Some("*"));
+    let response = call_api(node.http, "GET", "/v1.0/healthz", good).await;
+    assert!(allow(&response).is_some());
+    // Without this header, a script cannot read others such as ETag.
+    assert_eq!(response.header("access-control-expose-headers"), Some("*"));
     let bad: Headers = &[("origin", "https://bad.example")];
-    assert!(allow(&ask(node.http, "GET", "/v1.0/healthz", bad).await).is_none());
-    let silent = Node::start(Plan::default()).await;
-    assert!(allow(&ask(silent.http, "GET", "/v1.0/healthz", good).await).is_none());
+    assert!(allow(&call_api(node.http, "GET", "/v1.0/healthz", bad).await).is_none());
+    let silent = Node::start(NodeOptions::default()).await;
+    assert!(allow(&call_api(silent.http, "GET", "/v1.0/healthz", good).await).is_none());
 }
 
 fn rule(name: &str, protocol: ApiProtocol) -> ApiRule {
@@ -65,55 +71,55 @@ fn rule(name: &str, protocol: ApiProtocol) -> ApiRule {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists() {
+async fn api_allow_and_deny_lists() {
     let allowed = Some(vec![rule("state", ApiProtocol::Http), rule("metadata", ApiProtocol::Http)]);
     let denied = Some(vec![rule("metadata", ApiProtocol::Http)]);
     let configuration =
         Configuration { api: ApiAccess { allowed, denied }, ..Configuration::default() };
-    let node = Node::start(Plan { configuration, ..Plan::default() }).await;
-    assert_eq!(ask(node.http, "GET", "/v1.0/state/statestore/a", &[]).await.status, 204);
-    assert_eq!(ask(node.http, "GET", "/v1.0/metadata", &[]).await.status, 404);
-    assert_eq!(ask(node.http, "POST", "/v1.0/publish/pubsub/a", &[]).await.status, 404);
-    assert_eq!(ask(node.http, "GET", "/v1.0/healthz", &[]).await.status, 204);
-    // With invocation off the list, a header does not bring it back.
+    let node = Node::start(NodeOptions { configuration, ..NodeOptions::default() }).await;
+    assert_eq!(call_api(node.http, "GET", "/v1.0/state/statestore/a", &[]).await.status, 204);
+    assert_eq!(call_api(node.http, "GET", "/v1.0/metadata", &[]).await.status, 404);
+    assert_eq!(call_api(node.http, "POST", "/v1.0/publish/pubsub/a", &[]).await.status, 404);
+    assert_eq!(call_api(node.http, "GET", "/v1.0/healthz", &[]).await.status, 204);
+    // If invocation is not allowed, the app id header does not enable it.
     for path in ["/v1.0/metadata", "/anything"] {
-        let answer = ask(node.http, "GET", path, &[("dapr-app-id", "compat")]).await;
-        assert_eq!(answer.status, 404, "{}", answer.text());
+        let response = call_api(node.http, "GET", path, &[("dapr-app-id", "compat")]).await;
+        assert_eq!(response.status, 404, "{}", response.text());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_public_port_shows_little() {
-    let node = Node::start(Plan::default()).await;
+    let node = Node::start(NodeOptions::default()).await;
     let (port, listener) = listen().await;
     let serving = serve_http(Arc::clone(&node.host), Surface::Public, listener, node.stop.clone());
     let _task = node.world.spawn("public", Box::pin(serving));
-    assert_eq!(ask(port, "GET", "/v1.0/healthz", &[]).await.status, 204);
-    assert_eq!(ask(port, "HEAD", "/v1.0/healthz", &[]).await.status, 204);
-    assert_eq!(ask(port, "GET", "/v1.0/metadata", &[]).await.status, 200);
-    assert_eq!(ask(port, "GET", "/v1.0/state/statestore/a", &[]).await.status, 404);
-    assert_eq!(ask(port, "POST", "/v1.0/shutdown", &[]).await.status, 404);
+    assert_eq!(call_api(port, "GET", "/v1.0/healthz", &[]).await.status, 204);
+    assert_eq!(call_api(port, "HEAD", "/v1.0/healthz", &[]).await.status, 204);
+    assert_eq!(call_api(port, "GET", "/v1.0/metadata", &[]).await.status, 200);
+    assert_eq!(call_api(port, "GET", "/v1.0/state/statestore/a", &[]).await.status, 404);
+    assert_eq!(call_api(port, "POST", "/v1.0/shutdown", &[]).await.status, 404);
     assert_eq!(
-        ask(port, "GET", "/x", &[("dapr-app-id", "compat")]).await.code(),
+        call_api(port, "GET", "/x", &[("dapr-app-id", "compat")]).await.code(),
         "ERR_DIRECT_INVOKE"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shutdown_is_asked_for() {
-    let node = Node::start(Plan::default()).await;
-    assert_eq!(ask(node.http, "POST", "/v1.0/shutdown", &[]).await.status, 204);
+async fn shutdown_requests_reach_the_host() {
+    let node = Node::start(NodeOptions::default()).await;
+    assert_eq!(call_api(node.http, "POST", "/v1.0/shutdown", &[]).await.status, 204);
     let force: Headers = &[("dapr-force-shutdown", "true")];
-    assert_eq!(ask(node.http, "POST", "/v1.0/shutdown", force).await.status, 204);
+    assert_eq!(call_api(node.http, "POST", "/v1.0/shutdown", force).await.status, 204);
     assert_eq!(*node.shutdowns.lock().unwrap(), [Shutdown::Graceful, Shutdown::Force]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_count_what_happened() {
-    let node = Node::start(Plan::default()).await;
-    ask(node.http, "GET", "/v1.0/state/statestore/a", &[]).await;
-    ask(node.http, "GET", "/v1.0/state/nowhere/a", &[]).await;
-    ask(node.http, "POST", "/v1.0/publish/pubsub/orders", &[]).await;
+async fn metrics_count_requests_operations_and_errors() {
+    let node = Node::start(NodeOptions::default()).await;
+    call_api(node.http, "GET", "/v1.0/state/statestore/a", &[]).await;
+    call_api(node.http, "GET", "/v1.0/state/nowhere/a", &[]).await;
+    call_api(node.http, "POST", "/v1.0/publish/pubsub/orders", &[]).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let metrics = Arc::clone(node.host.metrics.node());
@@ -122,8 +128,8 @@ async fn metrics_count_what_happened() {
     // A client that connects and sends nothing blocks no other.
     let silent = (0..100).map(|_| std::net::TcpStream::connect(("127.0.0.1", port)).unwrap());
     let _silent: Vec<_> = silent.collect();
-    let answer = ask(port, "GET", "/metrics", &[]).await;
-    let text = answer.text();
+    let response = call_api(port, "GET", "/metrics", &[]).await;
+    let text = response.text();
     for expected in [
         "dapr_http_server_request_count{app_id=\"compat\",method=\"GET\",path=\"/v1.0/state/{store}/{key}\"} 2",
         "dapr_http_server_response_count{app_id=\"compat\",method=\"GET\",path=\"/v1.0/state/{store}/{key}\",status=\"400\"} 1",
@@ -135,14 +141,16 @@ async fn metrics_count_what_happened() {
     ] {
         assert!(text.contains(expected), "{expected}\nin\n{text}");
     }
-    assert_eq!(answer.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
-    assert_eq!(ask(port, "GET", "/elsewhere", &[]).await.status, 404);
+    assert_eq!(response.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
+    assert_eq!(call_api(port, "GET", "/elsewhere", &[]).await.status, 404);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_lets_requests_finish() {
     let mut app = App::http(&world(), "").await;
-    let node = Node::start(Plan { app: Some((app.port, app.protocol)), ..Plan::default() }).await;
+    let node =
+        Node::start(NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() })
+            .await;
     let (port, listener) = listen().await;
     let stop = CancellationToken::new();
     let serving = serve_http(Arc::clone(&node.host), Surface::Full, listener, stop.clone());
@@ -152,24 +160,24 @@ async fn a_drain_lets_requests_finish() {
         done.send(()).unwrap();
     };
     let _task = node.world.spawn("drained", Box::pin(serving));
-    let asked = move || {
+    let request = move || {
         let mut idle = Connection::open(port).unwrap();
         let mut busy = Connection::open(port).unwrap();
         assert_eq!(idle.request("GET", "/v1.0/healthz", &[], b"").unwrap().status, 204);
         busy.request("GET", "/v1.0/invoke/compat/method/slow", &[], b"").unwrap().text()
     };
-    let asked = tokio::task::spawn_blocking(asked);
+    let request = tokio::task::spawn_blocking(request);
     assert_eq!(app.next().await.path, "/slow");
     stop.cancel();
     app.release.send_replace(true);
-    assert_eq!(asked.await.unwrap(), "at last");
+    assert_eq!(request.await.unwrap(), "at last");
     drained.await.expect("the server returns once everything has ended");
     assert!(Connection::open(port).is_err(), "nothing new is accepted");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_unix_socket() {
-    let node = Node::start(Plan::default()).await;
+    let node = Node::start(NodeOptions::default()).await;
     let path = std::env::temp_dir().join(format!("outrigger-api-{}.socket", node.http));
     let listener = Listener::Unix(tokio::net::UnixListener::bind(&path).unwrap());
     let serving = serve_http(Arc::clone(&node.host), Surface::Full, listener, node.stop.clone());
@@ -177,17 +185,16 @@ async fn a_unix_socket() {
     let mut stream = tokio::net::UnixStream::connect(&path).await.unwrap();
     let request = b"GET /v1.0/healthz HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
     stream.write_all(request).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 204"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 204"), "{response}");
     std::fs::remove_file(path).unwrap();
 }
 
-/// A connection polls itself as often as it has to, and no more: what must not happen is that it waits for a wake-up that
-/// was saved.
+/// A connection skips unnecessary wake-ups. However a body is split, it must never wait for one that was skipped.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn however_a_body_comes() {
-    let node = Node::start(Plan::default()).await;
+async fn a_body_is_read_however_it_is_split() {
+    let node = Node::start(NodeOptions::default()).await;
     let port = node.http;
     tokio::task::spawn_blocking(move || {
         let item = br#"[{"key":"a","value":1}]"#;
@@ -196,26 +203,26 @@ async fn however_a_body_comes() {
         };
         let sized = head(&format!("content-length: {}", item.len()));
         let mut connection = Connection::open(port).unwrap();
-        let mut answered = |pieces: &[&[u8]], answers: usize| {
+        let mut exchange = |pieces: &[&[u8]], responses: usize| {
             for piece in pieces {
                 connection.raw(piece).unwrap();
             }
-            for _ in 0..answers {
+            for _ in 0..responses {
                 assert_eq!(connection.response(false).unwrap().status, 204, "{pieces:?}");
             }
         };
         let whole = [sized.as_bytes(), item].concat();
         for round in 1..item.len() {
-            answered(&[sized.as_bytes(), &item[..round], &item[round..]], 1);
-            answered(&[&whole[..round], &whole[round..]], 1);
+            exchange(&[sized.as_bytes(), &item[..round], &item[round..]], 1);
+            exchange(&[&whole[..round], &whole[round..]], 1);
         }
-        answered(&[&whole.repeat(20)], 20);
+        exchange(&[&whole.repeat(20)], 20);
         let chunked = [head("transfer-encoding: chunked").as_bytes(), b"17\r\n", item].concat();
-        answered(&[&chunked, b"\r\n", b"0\r\n\r\n"], 1);
-        answered(&[&[&chunked[..], b"\r\n0\r\n\r\n"].concat().repeat(20)], 20);
+        exchange(&[&chunked, b"\r\n", b"0\r\n\r\n"], 1);
+        exchange(&[&[&chunked[..], b"\r\n0\r\n\r\n"].concat().repeat(20)], 20);
         let waits = head(&format!("content-length: {}\r\nexpect: 100-continue", item.len()));
-        answered(&[waits.as_bytes(), item], 1);
-        answered(&[&[waits.as_bytes(), item].concat()], 1);
+        exchange(&[waits.as_bytes(), item], 1);
+        exchange(&[&[waits.as_bytes(), item].concat()], 1);
     })
     .await
     .unwrap();

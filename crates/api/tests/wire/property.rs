@@ -1,6 +1,6 @@
-//! Whatever a client sends, it is answered: no input reaches a panic.
+//! Every request gets a response: no input causes a panic.
 
-use crate::node::{Node, Plan};
+use crate::node::{Node, NodeOptions};
 use ::http::{Method, Request, Uri};
 use http_body_util::BodyExt;
 use outrigger_api::{Surface, handle};
@@ -70,11 +70,11 @@ fn request() -> impl Strategy<Value = (usize, Vec<&'static str>, String, Vec<u8>
 }
 
 #[test]
-fn every_request_is_answered() {
+fn every_request_gets_a_response() {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.unwrap();
-    let node = runtime.block_on(Node::start(Plan::default()));
+    let node = runtime.block_on(Node::start(NodeOptions::default()));
     let methods = ["GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", "BREW"];
     proptest!(ProptestConfig::with_cases(3_000), |((method, words, query, body, kind) in request())| {
         let path = format!("/{}?{query}", words.join("/"));
@@ -88,10 +88,10 @@ fn every_request_is_answered() {
         if kind > 200 {
             request.headers_mut().insert("dapr-app-id", "nobody".parse().unwrap());
         }
-        let answer = runtime.block_on(handle(Arc::clone(&node.host), Surface::Full, request));
-        let status = answer.status();
-        let body = runtime.block_on(answer.into_body().collect()).unwrap().to_bytes();
-        // The answer to a HEAD has no body.
+        let response = runtime.block_on(handle(Arc::clone(&node.host), Surface::Full, request));
+        let status = response.status();
+        let body = runtime.block_on(response.into_body().collect()).unwrap().to_bytes();
+        // The response to a HEAD has no body.
         let failed = status.is_client_error() || status.is_server_error();
         if failed && methods[method] != "HEAD" {
             let error: serde_json::Value = serde_json::from_slice(&body).unwrap();

@@ -2,7 +2,7 @@
 
 use crate::{
     app::App,
-    node::{Node, Plan, world},
+    node::{Node, NodeOptions, world},
     scenario,
 };
 use std::path::Path;
@@ -13,8 +13,8 @@ async fn play(file: &str) {
     let text = std::fs::read_to_string(root.join(file)).unwrap();
     let exchanges = scenario::parse(&text).unwrap();
     let app = App::http(&world(), "").await;
-    let plan = Plan { app: Some((app.port, app.protocol)), ..Plan::default() };
-    let node = Node::start(plan).await;
+    let options = NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() };
+    let node = Node::start(options).await;
     let port = node.http;
     let differences = tokio::task::spawn_blocking(move || {
         let mut names = scenario::Names::new();

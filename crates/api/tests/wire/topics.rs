@@ -2,7 +2,7 @@
 
 use crate::{
     http::{Response, send},
-    node::{Node, Plan},
+    node::{Node, NodeOptions},
 };
 use outrigger_events::{
     AnyBroker, Consumer, Delivery, NewMessage, SubscribeOptions, SubscriptionHandle, Verdict,
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-/// Drops what it is given, unless it was edited.
+/// A consumer that drops every event unless its data has `good: true`.
 struct Picky(mpsc::Sender<Value>);
 
 impl Consumer for Picky {
@@ -26,22 +26,22 @@ impl Consumer for Picky {
     }
 }
 
-async fn ask(node: &Node, method: &'static str, path: &str, body: Value) -> Response {
+async fn call_api(node: &Node, method: &'static str, path: &str, body: Value) -> Response {
     let (port, path) = (node.http, format!("/v1.0-alpha1/{path}"));
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let sent = move || send(port, method, &path, &[], body.as_bytes()).unwrap();
     tokio::task::spawn_blocking(sent).await.unwrap()
 }
 
-/// A node with two events in the topic `dead`, and what comes to the group that gave them up.
+/// A node with two dead letters in the topic `dead`, and the events that their consumer group receives.
 async fn node() -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
-    let node = Node::start(Plan::default()).await;
+    let node = Node::start(NodeOptions::default()).await;
     let components = node.host.components.load_full();
     let AnyBroker::Embedded(broker) = &components.pubsub["pubsub"].broker else { panic!() };
-    let (give, mut take) = mpsc::channel(16);
+    let (sender, mut receiver) = mpsc::channel(16);
     let dead_letter_topic = Some("dead".to_owned());
     let options = SubscribeOptions { dead_letter_topic, ..SubscribeOptions::new("orders", "g") };
-    let handle = broker.subscribe(options, Arc::new(Picky(give))).await.unwrap();
+    let handle = broker.subscribe(options, Arc::new(Picky(sender))).await.unwrap();
     for id in 1..=2 {
         let event =
             json!({ "id": "e", "data": { "id": id }, "datacontenttype": "application/json" });
@@ -52,16 +52,16 @@ async fn node() -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
         };
         let due = Deadline::after(&*node.world, Duration::from_secs(60));
         broker.publish("orders", vec![message], due).await.unwrap();
-        take.recv().await.unwrap();
+        receiver.recv().await.unwrap();
     }
-    (node, take, handle)
+    (node, receiver, handle)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_letters_are_listed_edited_and_redriven() {
     let (node, mut events, _subscription) = node().await;
     let letters = loop {
-        let listed = ask(&node, "GET", "dead-letters/pubsub/dead?group=g", Value::Null).await;
+        let listed = call_api(&node, "GET", "dead-letters/pubsub/dead?group=g", Value::Null).await;
         let letters = listed.json()["deadLetters"].as_array().unwrap().clone();
         if letters.len() == 2 {
             break letters;
@@ -73,10 +73,12 @@ async fn dead_letters_are_listed_edited_and_redriven() {
         (&json!("no good"), &json!("dropped"))
     );
     let id = letters[0]["id"].as_str().unwrap();
-    let one = ask(&node, "GET", &format!("dead-letters/pubsub/dead?id={id}"), Value::Null).await;
+    let one =
+        call_api(&node, "GET", &format!("dead-letters/pubsub/dead?id={id}"), Value::Null).await;
     assert_eq!(one.json()["message"]["data"], json!({ "id": 1 }));
 
-    let redrive = async |body| ask(&node, "POST", "dead-letters/pubsub/dead/redrive", body).await;
+    let redrive =
+        async |body| call_api(&node, "POST", "dead-letters/pubsub/dead/redrive", body).await;
     for wrong in [json!({}), json!({ "all": true, "data": 1 }), json!({ "rate": 0, "all": true })] {
         assert_eq!(redrive(wrong.clone()).await.status, 400, "{wrong}");
     }
@@ -86,14 +88,14 @@ async fn dead_letters_are_listed_edited_and_redriven() {
     let again = redrive(edited).await;
     assert_eq!((again.status, &*again.code()), (404, "ERR_DEAD_LETTER_NOT_FOUND"));
     let all = json!({ "reason": "good" });
-    let gone = ask(&node, "POST", "dead-letters/pubsub/dead/discard", all).await;
+    let gone = call_api(&node, "POST", "dead-letters/pubsub/dead/discard", all).await;
     assert_eq!(gone.json()["discarded"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_are_listed_and_groups_set_to_another_place() {
+async fn topics_are_listed_and_groups_are_repositioned() {
     let (node, _events, _subscription) = node().await;
-    let listed = ask(&node, "GET", "topics/pubsub", Value::Null).await.json();
+    let listed = call_api(&node, "GET", "topics/pubsub", Value::Null).await.json();
     let topics: Vec<&str> = listed["topics"]
         .as_array()
         .unwrap()
@@ -101,41 +103,41 @@ async fn topics_are_listed_and_groups_set_to_another_place() {
         .filter_map(|one| one["topic"].as_str())
         .collect();
     assert!(topics.contains(&"orders"), "{listed}");
-    let one = ask(&node, "GET", "topics/pubsub/orders", Value::Null).await.json();
+    let one = call_api(&node, "GET", "topics/pubsub/orders", Value::Null).await.json();
     assert_eq!((&one["published"], &one["groups"][0]["group"]), (&json!(2), &json!("g")));
-    let replay = async |body| ask(&node, "POST", "topics/pubsub/orders/replay", body).await;
+    let replay = async |body| call_api(&node, "POST", "topics/pubsub/orders/replay", body).await;
     let set = replay(json!({ "group": "g", "place": "end" })).await;
     assert_eq!((set.status, &set.json()["offset"]), (200, &json!(2)));
     assert_eq!(replay(json!({ "group": "g" })).await.status, 400);
     assert_eq!(replay(json!({ "group": "none", "offset": 1 })).await.status, 404);
-    // What the app may not subscribe to, it may not look into.
-    let scoped = ask(&node, "GET", "topics/scoped/secret", Value::Null).await;
+    // The app may not inspect a topic that it may not subscribe to.
+    let scoped = call_api(&node, "GET", "topics/scoped/secret", Value::Null).await;
     assert_eq!((scoped.status, &*scoped.code()), (403, "ERR_PUBSUB_FORBIDDEN"));
-    assert_eq!(ask(&node, "GET", "topics/pubsub/none", Value::Null).await.status, 404);
+    assert_eq!(call_api(&node, "GET", "topics/pubsub/none", Value::Null).await.status, 404);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_are_pulled_and_settled() {
-    let node = Node::start(Plan::default()).await;
-    let ask = async |verb: &str, body| {
-        ask(&node, "POST", &format!("topics/pubsub/work/{verb}"), body).await
+    let node = Node::start(NodeOptions::default()).await;
+    let call_api = async |verb: &str, body| {
+        call_api(&node, "POST", &format!("topics/pubsub/work/{verb}"), body).await
     };
-    let none = ask("receive", json!({ "waitInSeconds": 0 })).await;
+    let none = call_api("receive", json!({ "waitInSeconds": 0 })).await;
     assert_eq!((none.status, none.json()), (200, json!({ "events": [] })));
     let port = node.http;
     let publish = move || send(port, "POST", "/v1.0/publish/pubsub/work", &[], b"7").unwrap();
     assert_eq!(tokio::task::spawn_blocking(publish).await.unwrap().status, 204);
-    let first = ask("receive", json!({ "max": 5 })).await.json();
+    let first = call_api("receive", json!({ "max": 5 })).await.json();
     let event = &first["events"][0];
     assert_eq!((&event["message"]["data"], &event["attempt"]), (&json!("7"), &json!(1)), "{first}");
-    let extended = ask("extend", json!({ "receipts": [event["receipt"]] })).await.json();
+    let extended = call_api("extend", json!({ "receipts": [event["receipt"]] })).await.json();
     assert_eq!(extended, json!({ "done": 1, "unknown": [] }));
     let failed = json!({ "receipts": [event["receipt"], "x"], "status": "RETRY" });
-    assert_eq!(ask("settle", failed).await.json(), json!({ "done": 1, "unknown": ["x"] }));
-    let again = ask("receive", json!({})).await.json();
+    assert_eq!(call_api("settle", failed).await.json(), json!({ "done": 1, "unknown": ["x"] }));
+    let again = call_api("receive", json!({})).await.json();
     assert_eq!(again["events"][0]["attempt"], 2, "{again}");
     let done = json!({ "receipts": [again["events"][0]["receipt"]], "status": "SUCCESS" });
-    assert_eq!(ask("settle", done).await.json()["done"], 1);
+    assert_eq!(call_api("settle", done).await.json()["done"], 1);
     for (verb, wrong) in [
         ("receive", json!({ "max": 0 })),
         ("receive", json!({ "leaseInSeconds": -1 })),
@@ -143,7 +145,7 @@ async fn events_are_pulled_and_settled() {
         ("settle", json!({ "receipts": [], "status": "success?" })),
         ("extend", json!({ "receipts": "all" })),
     ] {
-        assert_eq!(ask(verb, wrong.clone()).await.status, 400, "{verb} {wrong}");
+        assert_eq!(call_api(verb, wrong.clone()).await.status, 400, "{verb} {wrong}");
     }
 }
 
@@ -152,18 +154,18 @@ async fn a_group_is_paused_and_resumed() {
     let (node, _events, _subscription) = node().await;
     for (verb, paused) in [("pause", true), ("resume", false)] {
         let path = format!("topics/pubsub/orders/{verb}");
-        let set = ask(&node, "POST", &path, json!({ "group": "g" })).await;
+        let set = call_api(&node, "POST", &path, json!({ "group": "g" })).await;
         assert_eq!(set.json(), json!({ "group": "g", "paused": paused }));
-        let one = ask(&node, "GET", "topics/pubsub/orders", Value::Null).await.json();
+        let one = call_api(&node, "GET", "topics/pubsub/orders", Value::Null).await.json();
         assert_eq!(one["groups"][0]["paused"], paused);
-        assert_eq!(ask(&node, "POST", &path, json!({ "group": "none" })).await.status, 404);
+        assert_eq!(call_api(&node, "POST", &path, json!({ "group": "none" })).await.status, 404);
     }
 }
 
 /// A handler that gets an event twice changes its state once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_with_a_known_id_is_not_made_again() {
-    let node = Node::start(Plan::default()).await;
+async fn a_transaction_with_a_known_inbox_id_is_not_repeated() {
+    let node = Node::start(NodeOptions::default()).await;
     let commit = async |value: u32, id: &str| {
         let request = json!({ "key": "stock", "value": value });
         let body = json!({
@@ -175,8 +177,8 @@ async fn a_transaction_with_a_known_id_is_not_made_again() {
             let path = "/v1.0/state/statestore/transaction";
             send(port, "POST", path, &[], body.to_string().as_bytes()).unwrap()
         };
-        let answer = tokio::task::spawn_blocking(sent).await.unwrap();
-        (answer.status, answer.header("outrigger-already-done").map(str::to_owned))
+        let response = tokio::task::spawn_blocking(sent).await.unwrap();
+        (response.status, response.header("outrigger-already-done").map(str::to_owned))
     };
     let read = async |key: &'static str| {
         let (port, path) = (node.http, format!("/v1.0/state/statestore/{key}"));

@@ -1,8 +1,8 @@
-//! The workers' side of the workflow protocol: answers that nothing waits for.
+//! The workers' side of the workflow protocol: unexpected responses.
 
 use crate::{
     grpc::channel,
-    node::{Node, Plan},
+    node::{Node, NodeOptions},
 };
 use outrigger_keyspace::{Space, memory::Memory};
 use outrigger_proto::workflows::{
@@ -20,8 +20,8 @@ fn assert_unexpected(status: &Status) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_or_repeated_answer_is_refused_and_writes_no_history() {
-    let node = Node::start(Plan::default()).await;
+async fn a_wrong_or_repeated_response_is_refused_and_writes_no_history() {
+    let node = Node::start(NodeOptions::default()).await;
     let space = Space::new(Memory::new(Arc::clone(&node.world)), Arc::clone(&node.world));
     let workflows = node.host.workflows.get_or_init(|| Workflows::new(space, "compat"));
     let start = Start { id: "a".to_owned(), name: "order".to_owned(), ..Start::default() };
@@ -44,8 +44,8 @@ async fn a_wrong_or_repeated_answer_is_refused_and_writes_no_history() {
 
     let wrong = pb::WorkflowResponse { instance_id: "b".repeat(100_000), ..right.clone() };
     assert_unexpected(&client.complete_workflow_task(wrong).await.unwrap_err());
-    let unasked = pb::ActivityResponse { instance_id: "a".to_owned(), ..Default::default() };
-    assert_unexpected(&client.complete_activity_task(unasked).await.unwrap_err());
+    let unrequested = pb::ActivityResponse { instance_id: "a".to_owned(), ..Default::default() };
+    assert_unexpected(&client.complete_activity_task(unrequested).await.unwrap_err());
     assert!(workflows.history("a").await.unwrap().is_empty());
 
     client.complete_workflow_task(right.clone()).await.unwrap();
