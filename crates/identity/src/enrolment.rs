@@ -41,7 +41,7 @@ impl std::fmt::Debug for EnrolRequest {
 
 /// The response: certificates, or the reason for a refusal.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct EnrolResponse {
+pub struct EnrolAnswer {
     /// The app's certificate and its intermediates.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub chain: Vec<Vec<u8>>,
@@ -86,9 +86,9 @@ impl KeyRequest {
     ///
     /// # Errors
     /// [`Refused`] when the response is for another app, or has no certificate.
-    pub fn into_credentials(
+    pub fn answered(
         self,
-        response: EnrolResponse,
+        response: EnrolAnswer,
         namespace: &str,
         app_id: &str,
     ) -> Result<Credentials, Refused> {

@@ -46,7 +46,7 @@ mod workload;
 pub use authority::{
     Authority, AuthorityError, AuthoritySettings, AuthorityStatus, RootState, RootStatus,
 };
-pub use enrolment::{ENROL_PATH, EnrolRequest, EnrolResponse, KeyRequest, MESSAGE_BYTES_MAX};
+pub use enrolment::{ENROL_PATH, EnrolAnswer, EnrolRequest, KeyRequest, MESSAGE_BYTES_MAX};
 pub use id::{Identity, STORE};
 pub use refused::Refused;
 pub use sealing::SealKey;

@@ -13,8 +13,8 @@ use outrigger_calls::{
     body,
 };
 use outrigger_identity::{
-    AUTHORITY_NAME, Authority, AuthoritySettings, ENROL_PATH, EnrolRequest, EnrolResponse,
-    Identity, KeyRequest, SealKey, Workload, joining,
+    AUTHORITY_NAME, Authority, AuthoritySettings, ENROL_PATH, EnrolAnswer, EnrolRequest, Identity,
+    KeyRequest, SealKey, Workload, joining,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_keyspace::{Space, memory::Memory};
@@ -359,7 +359,7 @@ async fn the_authority_enrols_only_callers_with_a_token() {
             channel.send(request, Deadline::after(&*hosts.world, TIMEOUT)).await.unwrap();
         let status = response.status().as_u16();
         let read = response.into_body().collect().await.unwrap().to_bytes();
-        (status, EnrolResponse::decode(read).unwrap_or_default())
+        (status, EnrolAnswer::decode(read).unwrap_or_default())
     };
     let key = KeyRequest::new().unwrap();
     let enrolment = EnrolRequest {
@@ -379,5 +379,5 @@ async fn the_authority_enrols_only_callers_with_a_token() {
     assert_eq!(send(enrolment.encode_to_vec(), "/v1.0/metadata").await.0, 404);
     let (status, response) = send(enrolment.encode_to_vec(), ENROL_PATH).await;
     assert_eq!(status, 200, "{response:?}");
-    assert_eq!(key.into_credentials(response, "", "a").unwrap().identity().app_id(), "a");
+    assert_eq!(key.answered(response, "", "a").unwrap().identity().app_id(), "a");
 }

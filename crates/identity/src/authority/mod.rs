@@ -17,7 +17,7 @@ pub(crate) mod records;
 mod roots;
 
 use crate::{
-    Credentials, EnrolRequest, EnrolResponse, Identity, JoinToken, KeyRequest, Refused, SealKey,
+    Credentials, EnrolAnswer, EnrolRequest, Identity, JoinToken, KeyRequest, Refused, SealKey,
     Trust, Usage, fingerprint,
     id::in_default,
     signing::{self, RootKey, Span},
@@ -238,7 +238,7 @@ impl Authority {
             ..EnrolRequest::default()
         };
         let response = self.sign(&request, None, ttl.clamp(LEAF_TTL.0, LEAF_TTL.1)).await?;
-        Ok(key.into_credentials(response, namespace, app_id)?)
+        Ok(key.answered(response, namespace, app_id)?)
     }
 
     /// Handles a host's certificate request, which is authorised by a token's secret or by `authenticated`, the
@@ -250,7 +250,7 @@ impl Authority {
         &self,
         request: &EnrolRequest,
         authenticated: Option<&Identity>,
-    ) -> Result<EnrolResponse, AuthorityError> {
+    ) -> Result<EnrolAnswer, AuthorityError> {
         let ttl = self.settings.leaf_ttl;
         if !request.secret.is_empty() {
             return self.sign(request, Some(token_key(&request.secret)), ttl).await;
@@ -269,7 +269,7 @@ impl Authority {
         request: &EnrolRequest,
         token: Option<(String,)>,
         ttl: Duration,
-    ) -> Result<EnrolResponse, AuthorityError> {
+    ) -> Result<EnrolAnswer, AuthorityError> {
         let now = self.now();
         let token = &token;
         let body = async |tx: Tx| {
@@ -294,7 +294,7 @@ impl Authority {
         request: &EnrolRequest,
         now: Wall,
         ttl: Duration,
-    ) -> Result<EnrolResponse, AuthorityError> {
+    ) -> Result<EnrolAnswer, AuthorityError> {
         let (number, row) = roots.signing().ok_or(AuthorityError::Absent)?;
         let identity = Identity::new(&row.trust_domain, &request.namespace, &request.app_id)?;
         let ttl = ttl.min(roots::expires_at(row).since(now));
@@ -307,11 +307,11 @@ impl Authority {
         }
         let mut chain = vec![leaf.to_vec()];
         chain.extend(roots.cross_signatures(now));
-        Ok(EnrolResponse {
+        Ok(EnrolAnswer {
             chain,
             bundle: roots.bundle(now),
             skew_ms: u64::try_from(self.settings.skew.as_millis()).unwrap_or(0),
-            ..EnrolResponse::default()
+            ..EnrolAnswer::default()
         })
     }
 

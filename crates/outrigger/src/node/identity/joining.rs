@@ -3,7 +3,7 @@
 use http::{Method, Request, Uri};
 use outrigger_calls::{AppChannel, ClientTls, PeerAddress, body};
 use outrigger_identity::{
-    AUTHORITY_NAME, Credentials, ENROL_PATH, EnrolRequest, EnrolResponse, JoinToken, KeyRequest,
+    AUTHORITY_NAME, Credentials, ENROL_PATH, EnrolAnswer, EnrolRequest, JoinToken, KeyRequest,
     MESSAGE_BYTES_MAX, Refused, Workload, joining,
 };
 use outrigger_kernel::{Deadline, World, within};
@@ -110,10 +110,10 @@ async fn enrol(
     let read = within(&**world, deadline, read).await;
     let read =
         read.map_err(|_| unreachable(&"it took too long"))?.map_err(|error| unreachable(&error))?;
-    let response = EnrolResponse::decode(read);
+    let response = EnrolAnswer::decode(read);
     let response = response.map_err(|_| unreachable(&"what it says is not an answer"))?;
     match response.code.as_str() {
-        "" => Ok(key.into_credentials(response, namespace, app_id)?),
+        "" => Ok(key.answered(response, namespace, app_id)?),
         "ERR_IDENTITY_UNAVAILABLE" => Err(unreachable(&response.message)),
         code => Err(JoinError::Refused(format!("{} ({code})", response.message))),
     }
