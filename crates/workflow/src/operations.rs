@@ -132,9 +132,9 @@ impl Workflows {
         output: Option<String>,
         recurse: bool,
     ) -> Result<(), WorkflowError> {
-        let event_type = pb::ExecutionTerminatedEvent { input: output, recurse };
+        let event = pb::ExecutionTerminatedEvent { input: output, recurse };
         let ended = |instance: &Instance| instance.has_ended();
-        self.0.send_and_wait(id, EventType::ExecutionTerminated(event_type), ended).await
+        self.0.send_and_wait(id, EventType::ExecutionTerminated(event), ended).await
     }
 
     /// Suspends an instance. Returns once it is suspended or has ended.
@@ -142,9 +142,9 @@ impl Workflows {
     /// # Errors
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
     pub async fn suspend(&self, id: &str, reason: Option<String>) -> Result<(), WorkflowError> {
-        let event_type = pb::ExecutionSuspendedEvent { input: reason };
+        let event = pb::ExecutionSuspendedEvent { input: reason };
         let is_paused = |instance: &Instance| instance.is_suspended || instance.has_ended();
-        self.0.send_and_wait(id, EventType::ExecutionSuspended(event_type), is_paused).await
+        self.0.send_and_wait(id, EventType::ExecutionSuspended(event), is_paused).await
     }
 
     /// Resumes an instance. Returns once it is resumed or has ended.
@@ -152,9 +152,9 @@ impl Workflows {
     /// # Errors
     /// [`WorkflowError::NotFound`] where there is no such instance; see [`WorkflowError`].
     pub async fn resume(&self, id: &str, reason: Option<String>) -> Result<(), WorkflowError> {
-        let event_type = pb::ExecutionResumedEvent { input: reason };
+        let event = pb::ExecutionResumedEvent { input: reason };
         let is_resumed = |instance: &Instance| !instance.is_suspended || instance.has_ended();
-        self.0.send_and_wait(id, EventType::ExecutionResumed(event_type), is_resumed).await
+        self.0.send_and_wait(id, EventType::ExecutionResumed(event), is_resumed).await
     }
 
     /// Suspends or resumes an instance, and with `recurse` its descendants, each parent before its children.

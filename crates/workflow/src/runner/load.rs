@@ -157,7 +157,13 @@ impl Runner {
             } else if matches!(event.event_type, Some(EventType::ExecutionStarted(_))) {
                 let ancestry = message.ancestry;
                 let (is_unique, response, row) = (false, None, Some(row));
-                self.begins.push_back(StartRequest { event, is_unique, response, row, ancestry });
+                self.start_requests.push_back(StartRequest {
+                    event,
+                    is_unique,
+                    response,
+                    row,
+                    ancestry,
+                });
             } else {
                 self.unprocessed.push(NewEvent { event, run, row: Some(row) });
             }

@@ -106,7 +106,7 @@ pub(crate) struct Runner {
     signals: mpsc::UnboundedReceiver<Box<Signal>>,
     /// `None` until the instance is read; `Some(None)` if it does not exist.
     loaded: Option<Option<Loaded>>,
-    begins: VecDeque<StartRequest>,
+    start_requests: VecDeque<StartRequest>,
     unprocessed: Vec<NewEvent>,
     /// Activities that other apps requested: finished (`served`) and in flight (`serving`).
     served: Vec<(Bytes, Caller, HistoryEvent)>,
@@ -140,7 +140,7 @@ impl Runner {
             hub,
             signals,
             loaded: None,
-            begins: VecDeque::new(),
+            start_requests: VecDeque::new(),
             unprocessed: Vec::new(),
             served: Vec::new(),
             serving: HashSet::new(),
@@ -192,7 +192,7 @@ impl Runner {
             Signal::RemoteActivityDone(row, caller, event) => {
                 self.served.push((row, caller, event))
             }
-            Signal::Start(begin) => self.begins.push_back(begin),
+            Signal::Start(begin) => self.start_requests.push_back(begin),
             Signal::WorkersChanged => {
                 let (times, at) = self.refusals;
                 let is_same = times > 0 && self.hub.world().mono().since(at) < RECONNECTED_WITHIN;
@@ -243,7 +243,7 @@ impl Runner {
     fn invalidate(&mut self) {
         self.loaded = None;
         self.unprocessed.retain(|new| new.row.is_none());
-        self.begins.retain(|begin| begin.row.is_none());
+        self.start_requests.retain(|begin| begin.row.is_none());
         self.read = Stamp::default();
         self.has_unread = true;
     }
@@ -267,7 +267,7 @@ impl Runner {
         if !self.served.is_empty() {
             self.send_remote_results().await?;
         }
-        if let Some(begin) = self.begins.pop_front() {
+        if let Some(begin) = self.start_requests.pop_front() {
             return self.begin(begin).await;
         }
         let Some(Some(loaded)) = &self.loaded else { return self.tidy().await };
