@@ -1,7 +1,6 @@
 //! The access log: one log event and one span per request.
 //!
-//! At debug, or at info where API logging is on; always with the trace id, so that a line can be found from a trace and
-//! the other way round.
+//! At debug, or at info if API logging is on; always with the trace id, so that log lines and traces can be correlated.
 
 use crate::{
     host::Host,
@@ -16,7 +15,7 @@ use tonic::Code;
 /// Writes one event at info or at debug, with the same fields.
 macro_rules! event {
     ($host:expr, $($fields:tt)*) => {
-        if is_asked_for($host) {
+        if logs_at_info($host) {
             tracing::info!(target: "outrigger::api", $($fields)*);
         } else {
             tracing::debug!(target: "outrigger::api", $($fields)*);
@@ -25,16 +24,16 @@ macro_rules! event {
 }
 
 /// Whether requests are logged at info: by a flag, or by the configuration, which can be reloaded.
-fn is_asked_for(host: &Host) -> bool {
+fn logs_at_info(host: &Host) -> bool {
     let configured = || host.configuration.load().api_logging.enabled.unwrap_or_default();
     host.settings.log_requests || configured()
 }
 
-fn is_wanted(host: &Host) -> bool {
-    is_asked_for(host) || tracing::enabled!(target: "outrigger::api", tracing::Level::DEBUG)
+fn is_enabled(host: &Host) -> bool {
+    logs_at_info(host) || tracing::enabled!(target: "outrigger::api", tracing::Level::DEBUG)
 }
 
-/// After an HTTP request; `error` is the code of the error that it was answered with.
+/// Logs an HTTP request and records its span. `error` is the error code of the response.
 pub(crate) fn http(
     x: &Exchange<'_>,
     started: Started,
@@ -45,7 +44,7 @@ pub(crate) fn http(
     let (host, matched, method) = (x.host, x.matched, &x.parts.method);
     let logging = &host.configuration.load().api_logging;
     let muted = matched.is_probe() && logging.omit_health_checks.unwrap_or_default();
-    if !muted && is_wanted(host) {
+    if !muted && is_enabled(host) {
         let by_route = logging.obfuscate_urls.unwrap_or_default();
         event!(
             host,
@@ -76,10 +75,10 @@ pub(crate) fn http(
     });
 }
 
-/// After a gRPC call of our own service.
+/// Logs a gRPC call of our own service and records its span.
 pub(crate) fn grpc(x: &Call, operation: &'static str, took: Duration, code: Code, message: &str) {
     let host = &x.host;
-    if is_wanted(host) {
+    if is_enabled(host) {
         event!(
             host,
             app_id = &*host.app_id,
@@ -98,10 +97,10 @@ pub(crate) fn grpc(x: &Call, operation: &'static str, took: Duration, code: Code
     rpc_span(x, Cow::Borrowed(operation), took, status);
 }
 
-/// After a gRPC call that was passed on.
+/// Logs a proxied gRPC call and records its span.
 pub(crate) fn passed(x: &Call, path: &str, target: &str, took: Duration, status: SpanStatus) {
     let host = &x.host;
-    if is_wanted(host) {
+    if is_enabled(host) {
         event!(
             host,
             app_id = &*host.app_id,
@@ -122,7 +121,7 @@ fn rpc_span(x: &Call, name: Cow<'static, str>, took: Duration, status: SpanStatu
     });
 }
 
-/// Hands on the span of a request that is recorded.
+/// Sends the span of a request to the sink, if the request is sampled.
 fn span(
     host: &Host,
     trace: &Trace,

@@ -41,8 +41,8 @@ const SIZE_BYTES: &[f64] = &[
     4_294_967_296.0,
 ];
 
-/// Most values that one label of a family keeps, and most combinations of all its labels. What goes beyond, of what users
-/// choose (topics, app ids), is summed up as `other`: no caller fills the memory with names, nor a scrape with lines.
+/// The maximum number of values of one label in a family; `SERIES_MAX` limits the combinations. Further user-chosen
+/// values (topics, app ids) are aggregated as `other`, so that no caller can fill the memory or a scrape.
 const VALUES_MAX: usize = 200;
 const SERIES_MAX: usize = 2_000;
 
@@ -96,17 +96,17 @@ where
     }
 }
 
-/// What a family has seen so far.
+/// The label values that a family has seen so far.
 #[derive(Debug)]
 struct SeenLabels {
-    /// The values of each label that users choose.
+    /// The user-chosen values of each label.
     values: Vec<HashSet<Arc<str>>>,
-    /// How many combinations there are.
+    /// The number of label combinations.
     series: usize,
 }
 
 impl SeenLabels {
-    /// The set with `other` for values that there is no room for.
+    /// The set with `other` in place of values beyond the limit.
     fn bounded<const N: usize>(&mut self, mut set: LabelSet<N>) -> LabelSet<N> {
         for (value, known) in set.values.iter_mut().zip(&mut self.values) {
             replace_with_other(value, |text| {
@@ -121,10 +121,10 @@ impl SeenLabels {
     }
 }
 
-/// Turns a value that users choose into `other`, if it is too much.
-fn replace_with_other(value: &mut LabelValue, is_too_much: impl FnOnce(&Arc<str>) -> bool) {
+/// Replaces a user-chosen value with `other` if `is_over_limit` returns `true` for it.
+fn replace_with_other(value: &mut LabelValue, is_over_limit: impl FnOnce(&Arc<str>) -> bool) {
     if let LabelValue::Shared(text) = value
-        && is_too_much(text)
+        && is_over_limit(text)
     {
         *value = LabelValue::Static("other");
     }
@@ -140,7 +140,7 @@ const fn of_component<const N: usize>(names: [&'static str; N]) -> LabelNames<N>
 
 static APP: LabelNames<0> = plain([]);
 static ROUTE: LabelNames<2> = plain(["method", "path"]);
-static ANSWER: LabelNames<3> = plain(["method", "path", "status"]);
+static RESPONSE: LabelNames<3> = plain(["method", "path", "status"]);
 static STATUS: LabelNames<1> = plain(["status"]);
 static GRPC_SERVER: LabelNames<2> = plain(["grpc_server_method", "grpc_server_status"]);
 static GRPC_CLIENT: LabelNames<2> = plain(["grpc_client_method", "grpc_client_status"]);
@@ -156,9 +156,9 @@ static COMPONENT: LabelNames<1> = plain(["component"]);
 static COMPONENT_FAILED: LabelNames<2> = plain(["component", "reason"]);
 static TO_APP: LabelNames<2> = plain(["dst_app_id", "type"]);
 static FROM_APP: LabelNames<2> = plain(["src_app_id", "type"]);
-static ANSWER_TO: LabelNames<2> = plain(["dst_app_id", "status"]);
-static ANSWER_FROM: LabelNames<3> = plain(["src_app_id", "status", "type"]);
-static ANSWER_TIME: LabelNames<2> = plain(["src_app_id", "status"]);
+static RESPONSE_TO: LabelNames<2> = plain(["dst_app_id", "status"]);
+static RESPONSE_FROM: LabelNames<3> = plain(["src_app_id", "status", "type"]);
+static RESPONSE_TIME: LabelNames<2> = plain(["src_app_id", "status"]);
 static POLICIES: LabelNames<1> = of_component(["name"]);
 static POLICY: LabelNames<5> =
     of_component(["flow_direction", "name", "policy", "status", "target"]);
@@ -196,12 +196,12 @@ struct BucketBounds<'a> {
 
 families! {
     http_requests: Counters<2> = "dapr_http_server_request_count", ROUTE, "HTTP requests begun";
-    http_responses: Counters<3> = "dapr_http_server_response_count", ANSWER, "HTTP requests answered";
-    http_latency: Histograms<3> = "dapr_http_server_latency", ANSWER, latency_ms, "HTTP requests, in milliseconds";
+    http_responses: Counters<3> = "dapr_http_server_response_count", RESPONSE, "HTTP requests answered";
+    http_latency: Histograms<3> = "dapr_http_server_latency", RESPONSE, latency_ms, "HTTP requests, in milliseconds";
     http_request_bytes: Histograms<0> = "dapr_http_server_request_bytes", APP, size_bytes, "HTTP request bodies of known length";
     http_response_bytes: Histograms<0> = "dapr_http_server_response_bytes", APP, size_bytes, "HTTP response bodies of known length";
-    client_completed: Counters<3> = "dapr_http_client_completed_count", ANSWER, "Calls to the app answered";
-    client_latency: Histograms<3> = "dapr_http_client_roundtrip_latency", ANSWER, latency_ms, "Calls to the app, in milliseconds";
+    client_completed: Counters<3> = "dapr_http_client_completed_count", RESPONSE, "Calls to the app answered";
+    client_latency: Histograms<3> = "dapr_http_client_roundtrip_latency", RESPONSE, latency_ms, "Calls to the app, in milliseconds";
     client_sent_bytes: Histograms<0> = "dapr_http_client_sent_bytes", APP, size_bytes, "Bodies sent to the app, of known length";
     client_received_bytes: Histograms<0> = "dapr_http_client_received_bytes", APP, size_bytes, "Bodies received from the app, of known length";
     probes: Counters<1> = "dapr_http_healthprobes_completed_count", STATUS, "Health probes of the app";
@@ -227,7 +227,7 @@ families! {
     workflow: Counters<2> = "dapr_runtime_workflow_execution_count", WORKFLOW, "Workflows that have ended";
     workflow_latency: Histograms<2> = "dapr_runtime_workflow_execution_latency", WORKFLOW, latency_ms, "Workflows from their start to their end, in milliseconds";
     activity: Counters<2> = "dapr_runtime_workflow_activity_execution_count", ACTIVITY, "Activities of workflows that were run";
-    activity_latency: Histograms<2> = "dapr_runtime_workflow_activity_execution_latency", ACTIVITY, latency_ms, "Activities from when they were wanted to their end, in milliseconds";
+    activity_latency: Histograms<2> = "dapr_runtime_workflow_activity_execution_latency", ACTIVITY, latency_ms, "Activities from their scheduling to their end, in milliseconds";
     crypto: Counters<3> = "dapr_component_crypto_count", OPERATION, "Operations with keys";
     crypto_latency: Histograms<3> = "dapr_component_crypto_latencies", OPERATION, latency_ms, "Operations with keys, in milliseconds";
     egress: Counters<3> = "dapr_component_pubsub_egress_count", EGRESS, "Messages published";
@@ -235,7 +235,7 @@ families! {
     bulk_egress: Counters<3> = "dapr_component_pubsub_egress_bulk_count", EGRESS, "Bulk publish calls";
     bulk_egress_events: Counters<3> = "dapr_component_pubsub_egress_bulk_event_count", EGRESS, "Messages published in bulk";
     bulk_egress_latency: Histograms<3> = "dapr_component_pubsub_egress_bulk_latencies", EGRESS, latency_ms, "Bulk publishing, in milliseconds";
-    ingress: Counters<4> = "dapr_component_pubsub_ingress_count", INGRESS, "Messages delivered, by what became of them";
+    ingress: Counters<4> = "dapr_component_pubsub_ingress_count", INGRESS, "Messages delivered, by outcome";
     ingress_latency: Histograms<4> = "dapr_component_pubsub_ingress_latencies", INGRESS, latency_ms, "Handling of messages by the app, in milliseconds";
     bulk_ingress: Counters<3> = "dapr_component_pubsub_ingress_bulk_count", BULK_INGRESS, "Bulk deliveries";
     bulk_ingress_events: Counters<3> = "dapr_component_pubsub_ingress_bulk_event_count", BULK_INGRESS, "Messages delivered in bulk";
@@ -245,13 +245,13 @@ families! {
     component_init_failed: Counters<2> = "dapr_runtime_component_init_fail_total", COMPONENT_FAILED, "Components that failed to initialise";
     invoke_sent: Counters<2> = "dapr_runtime_service_invocation_req_sent_total", TO_APP, "Calls to other apps sent";
     invoke_received: Counters<2> = "dapr_runtime_service_invocation_req_recv_total", FROM_APP, "Calls from other apps received";
-    invoke_answered: Counters<2> = "dapr_runtime_service_invocation_res_sent_total", ANSWER_TO, "Calls from other apps answered";
-    invoke_answer_received: Counters<3> = "dapr_runtime_service_invocation_res_recv_total", ANSWER_FROM, "Answers of other apps received";
-    invoke_latency: Histograms<2> = "dapr_runtime_service_invocation_res_recv_latency_ms", ANSWER_TIME, latency_ms, "Calls to other apps, in milliseconds";
+    invoke_answered: Counters<2> = "dapr_runtime_service_invocation_res_sent_total", RESPONSE_TO, "Calls from other apps answered";
+    invoke_answer_received: Counters<3> = "dapr_runtime_service_invocation_res_recv_total", RESPONSE_FROM, "Responses from other apps received";
+    invoke_latency: Histograms<2> = "dapr_runtime_service_invocation_res_recv_latency_ms", RESPONSE_TIME, latency_ms, "Calls to other apps, in milliseconds";
     policies_loaded: Counters<1> = "dapr_resiliency_loaded", POLICIES, "Resiliency resources loaded";
-    policies_applied: Counters<5> = "dapr_resiliency_count", POLICY, "Calls and attempts that a policy looked after";
-    policies_activated: Counters<5> = "dapr_resiliency_activations_total", POLICY, "Times a policy did something: a timeout cut off, a retry was made, a breaker changed";
-    policy_decisions: Counters<3> = "outrigger_policy_decisions_total", DECISION, "Decisions of policies that are not the usual one, by reason";
+    policies_applied: Counters<5> = "dapr_resiliency_count", POLICY, "Calls and attempts that ran under a policy";
+    policies_activated: Counters<5> = "dapr_resiliency_activations_total", POLICY, "Policy activations: a timeout expired, a retry was made, a breaker changed state";
+    policy_decisions: Counters<3> = "outrigger_policy_decisions_total", DECISION, "Policy decisions other than the default, by reason";
     breaker_state: Gauges<5> = "dapr_resiliency_cb_state", POLICY, "1 for the state that a circuit breaker is in, 0 for the others";
-    errors: Counters<2> = "dapr_error_code_total", ERROR, "Errors answered, by code";
+    errors: Counters<2> = "dapr_error_code_total", ERROR, "Errors returned, by code";
 }

@@ -79,7 +79,7 @@ impl AtomicHistogram {
         Self(Arc::new(Buckets { bounds, counts, sum_milli: AtomicU64::new(0) }))
     }
 
-    /// Records how long something took, in milliseconds.
+    /// Records a duration, in milliseconds.
     pub(crate) fn observe(&self, took: Duration) {
         self.observe_milli(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
     }

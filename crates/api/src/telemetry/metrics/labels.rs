@@ -42,7 +42,7 @@ impl LabelValue {
         Self::Shared(text.into())
     }
 
-    /// Text and number, of which one is empty; equal for equal texts, static or not.
+    /// The value as text and number, one of which is empty or 0. Static and shared texts compare equal.
     pub(super) fn parts(&self) -> (&str, u16) {
         match self {
             Self::Static(text) => (text, 0),

@@ -10,19 +10,19 @@ use std::sync::Arc;
 /// `metrics.http` of a configuration.
 #[derive(Debug)]
 pub(crate) struct HttpLabels {
-    /// `increasedCardinality`: the path of each request, or none at all.
+    /// `increasedCardinality`: `true` labels with each request's path, `false` with an empty path.
     whole: Option<bool>,
-    /// `pathMatching`: the patterns by which paths are put together.
+    /// `pathMatching`: the patterns by which paths are grouped.
     patterns: Router<Arc<str>>,
-    /// Not `excludeVerbs`.
+    /// The opposite of `excludeVerbs`.
     pub(crate) has_methods: bool,
 }
 
 impl HttpLabels {
-    /// What `metrics` asks for; `None` where it asks for nothing.
+    /// The label settings of `metrics`; `None` if all have their defaults.
     ///
     /// # Errors
-    /// Which pattern makes no sense.
+    /// Describes the first invalid pattern.
     pub(crate) fn new(metrics: &Metrics) -> Result<Option<Self>, String> {
         let listed = metrics.path_matching.as_deref().unwrap_or_default();
         let has_methods = !metrics.exclude_verbs.unwrap_or_default();
@@ -37,7 +37,7 @@ impl HttpLabels {
             if !pattern.starts_with('/') {
                 return Err(bad(&"it must begin with a slash"));
             }
-            // As the reference has them: `{name...}` stands for all that follows, as a slash at the end does.
+            // As in Dapr, `{name...}` matches the rest of the path, and so does a trailing slash.
             let route = pattern.replace("{$}", "");
             let route = match route.rsplit_once('{') {
                 Some((head, name)) if name.ends_with("...}") => format!("{head}{{*rest}}"),
@@ -62,7 +62,7 @@ impl HttpLabels {
     }
 }
 
-/// The path as the reference has it: without the keys of state and secrets, and without the ids of actors.
+/// The path as Dapr labels it: without the keys of state and secrets, and without the ids of actors.
 fn without_keys(path: &str) -> String {
     let segments: Vec<&str> = path.trim_start_matches('/').splitn(6, '/').collect();
     match segments[..] {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_as_the_reference_has_them() {
+    fn paths_are_labelled_as_in_dapr() {
         let orders = ["/v1.0/invoke/{app}/method/orders/{id}", "/files/", "/all/{rest...}"];
         let order = "/v1.0/invoke/shop/method/orders/7";
         for whole in [None, Some(true), Some(false)] {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_asked_and_nonsense() {
+    fn defaults_need_no_labels_and_bad_patterns_fail() {
         assert!(HttpLabels::new(&Metrics::default()).unwrap().is_none());
         let path_matching = Some(vec!["GET /a".to_owned()]);
         assert!(HttpLabels::new(&Metrics { path_matching, ..Metrics::default() }).is_err());

@@ -20,7 +20,7 @@ struct PolicyWatch {
 }
 
 impl AppMetrics {
-    /// Counts what the policy for `target` does. `names` are those of the resources it comes from.
+    /// Counts what the policy for `target` does. `names` are the resources that define the policy.
     pub(crate) fn policy_watch(
         &self,
         names: &[String],

@@ -18,21 +18,21 @@ use std::{
 pub struct StoreReport {
     /// The data folder, where there is one.
     pub folder: Option<FolderReport>,
-    /// Every state store of every app: app, component, what an answered write has survived (`flush`, `relaxed`, or
-    /// `memory` where nothing is kept).
+    /// Every state store of every app: app, component, and durability (`flush`, `relaxed`, or `memory` if nothing is
+    /// persisted).
     pub components: Vec<(String, String, &'static str)>,
 }
 
 /// The metrics of the data folder.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FolderReport {
-    /// Whether this process holds the data folder; not, when it shares the one that another process holds.
+    /// Whether this process holds the data folder, rather than sharing another process's.
     pub holds: bool,
-    /// Whether the store has stopped for good.
+    /// Whether the store has failed permanently.
     pub failed: bool,
     /// Bytes on disk, as far as this process knows.
     pub disk_bytes: u64,
-    /// What the engine counts; only where this process holds the folder.
+    /// The engine's metrics; only if this process holds the folder.
     pub engine: Option<EngineReport>,
     /// Instead of `engine`, if the folder is a node of a cluster.
     pub cluster: Option<ClusterReport>,
@@ -41,9 +41,9 @@ pub struct FolderReport {
 /// The metrics of a cluster node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ClusterReport {
-    /// Whether it leads.
+    /// Whether the node is the leader.
     pub is_leader: bool,
-    /// Whether it is in contact with a leader, or is one with a majority.
+    /// Whether the node is in contact with a leader, or is a leader with a majority.
     pub has_leader: bool,
     /// The Raft term.
     pub term: u64,
@@ -51,11 +51,11 @@ pub struct ClusterReport {
     pub revision: u64,
     /// How many voters the cluster has.
     pub voters: u64,
-    /// A moving average of the time of a sync of its log.
+    /// The moving average of the duration of a log sync.
     pub sync_time: Duration,
 }
 
-/// What an engine counts since it was opened, and how large its parts are.
+/// The counters of an engine since it was opened, and the sizes of its parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct EngineReport {
     /// Commits that changed something.
@@ -64,41 +64,41 @@ pub struct EngineReport {
     pub flushes: u64,
     /// Bytes written into the log.
     pub log_bytes_written: u64,
-    /// Bytes written to have segments of the log ready.
+    /// Bytes written to preallocate log segments.
     pub log_bytes_prepared: u64,
     /// Bytes written into the index.
     pub index_bytes_written: u64,
-    /// Times that the index was brought up to the log.
+    /// The number of checkpoints, which bring the index up to date with the log.
     pub checkpoints: u64,
-    /// What the log takes on the disk.
+    /// The size of the log on disk.
     pub log_bytes: u64,
-    /// What the index takes on the disk.
+    /// The size of the index on disk.
     pub index_bytes: u64,
-    /// Changes that are in the log and not in the index yet, in memory.
+    /// Bytes of changes in memory that are in the log but not yet in the index.
     pub recent_bytes: u64,
-    /// Bytes of commits that wait for their turn.
+    /// Bytes of queued commits.
     pub queued_bytes: u64,
-    /// How long ago the index was last brought up to the log.
+    /// The time since the last checkpoint.
     pub checkpoint_age: Duration,
 }
 
 /// The membership metrics of this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodesReport {
-    /// Its incarnation number, which identifies one start.
+    /// The node's incarnation number, which identifies one start.
     pub incarnation: u64,
-    /// How many others there are.
+    /// The number of other nodes.
     pub others: usize,
-    /// How many of them are suspected to have failed.
+    /// The number of other nodes that are suspected to have failed.
     pub suspected: usize,
-    /// How often one of them was, since it is known.
+    /// How often another node has been suspected since this node learned of it.
     pub suspicions: u64,
     /// How often this node found that it had been paused, that its clock was set, or that its heartbeats reach no other
     /// process.
     pub doubts: u64,
-    /// How many stamps of other machines were too far in the future to be believed.
+    /// How many stamps from other machines were refused for being too far in the future.
     pub stamps_refused: u64,
-    /// How far the clocks of the others are from ours.
+    /// The clock skew of the other nodes relative to this one.
     pub skew: Option<Skew>,
     /// The hosts whose apps are called from here.
     pub hosts: Vec<HostStatus>,
@@ -106,17 +106,17 @@ pub struct NodesReport {
 
 type ReportFn<T> = dyn Fn() -> Option<T> + Send + Sync;
 
-/// Where a report comes from, once it is known.
+/// The callback that produces a report, once it is set.
 pub(super) struct Source<T>(Arc<OnceLock<Box<ReportFn<T>>>>);
 
 impl<T> Source<T> {
-    /// The first one stays.
-    pub(super) fn follow(&self, ask: Box<ReportFn<T>>) {
-        drop(self.0.set(ask));
+    /// Sets the callback. Only the first call has an effect.
+    pub(super) fn follow(&self, source: Box<ReportFn<T>>) {
+        drop(self.0.set(source));
     }
 
-    fn ask(&self) -> Option<T> {
-        self.0.get().and_then(|ask| ask())
+    fn report(&self) -> Option<T> {
+        self.0.get().and_then(|source| source())
     }
 }
 
@@ -168,11 +168,11 @@ fn counters(
 
 impl Collector for Source<StoreReport> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Some(report) = self.ask() else { return Ok(()) };
+        let Some(report) = self.report() else { return Ok(()) };
         if let Some(folder) = &report.folder {
             folder.encode(&mut encoder)?;
         }
-        let help = "What an answered write to a state store has survived: flush (a power cut), relaxed (the end of the process), memory (nothing).";
+        let help = "The failure that an acknowledged write to a state store survives: flush (a power cut), relaxed (the end of the process), memory (nothing).";
         let name = "outrigger_state_store_info";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (app, component, durability) in &report.components {
@@ -219,16 +219,16 @@ impl FolderReport {
         }
         let Some(engine) = &self.engine else { return Ok(()) };
         let recent = "Changes in the log and not yet in the index, in memory.";
-        let age = "How long ago the index was last brought up to the log.";
+        let age = "The time since the last checkpoint.";
         let rows = [
-            ("log_bytes", "What the log takes on the disk.", number(engine.log_bytes)),
-            ("index_bytes", "What the index takes on the disk.", number(engine.index_bytes)),
+            ("log_bytes", "The size of the log on disk.", number(engine.log_bytes)),
+            ("index_bytes", "The size of the index on disk.", number(engine.index_bytes)),
             ("recent_bytes", recent, number(engine.recent_bytes)),
-            ("queued_bytes", "Commits that wait for their turn.", number(engine.queued_bytes)),
+            ("queued_bytes", "Bytes of queued commits.", number(engine.queued_bytes)),
             ("checkpoint_age_seconds", age, engine.checkpoint_age.as_secs_f64()),
         ];
         gauges(encoder, PREFIX, &rows)?;
-        let prepared = "Bytes written to have log segments ready.";
+        let prepared = "Bytes written to preallocate log segments.";
         let rows = [
             ("commits", "Commits that changed something.", number(engine.commits)),
             ("flushes", "Flushes of the log that a commit waited for.", number(engine.flushes)),
@@ -241,7 +241,7 @@ impl FolderReport {
             ),
             (
                 "checkpoints",
-                "Times that the index was brought up to the log.",
+                "Checkpoints, which bring the index up to date with the log.",
                 number(engine.checkpoints),
             ),
         ];
@@ -252,10 +252,11 @@ impl FolderReport {
 impl Collector for Source<NodesReport> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         const PREFIX: &str = "outrigger_node_";
-        let Some(report) = self.ask() else { return Ok(()) };
+        let Some(report) = self.report() else { return Ok(()) };
         let count = |count: usize| number(u64::try_from(count).unwrap_or(u64::MAX));
-        let incarnation = "Which of all starts on this data folder this process is.";
-        let suspected = "Those of them that are silent, and passed over by calls.";
+        let incarnation = "The number of this process among all starts on this data folder.";
+        let suspected =
+            "Other processes that are suspected to have failed, and are skipped by calls.";
         let rows = [
             ("incarnation", incarnation, number(report.incarnation)),
             ("others", "Other processes that share the data folder.", count(report.others)),
@@ -263,8 +264,7 @@ impl Collector for Source<NodesReport> {
         ];
         gauges(&mut encoder, PREFIX, &rows)?;
         if let Some(skew) = report.skew {
-            let help =
-                "How far the clocks of others are ahead of this one, by the one in the middle.";
+            let help = "The median of how far the clocks of other processes are ahead of this one.";
             gauges(&mut encoder, PREFIX, &[("clock_skew_seconds", help, seconds(skew))])?;
         }
         let skews = report.hosts.iter().filter_map(|host| Some((&*host.address, host.skew?)));
@@ -279,7 +279,7 @@ impl Collector for Source<NodesReport> {
             }
         }
         let own = "Times that this process was paused, had its clock set, or its heartbeats reached no other process.";
-        let refused = "Stamps of other machines too far in the future to be believed: one of the clocks is wrong.";
+        let refused = "Stamps from other machines refused as too far in the future: one of the clocks is wrong.";
         let rows = [
             ("suspicions", "Times that another process fell silent.", number(report.suspicions)),
             ("self_suspicions", own, number(report.doubts)),
@@ -301,7 +301,7 @@ fn number(count: u64) -> f64 {
     count as f64
 }
 
-/// What `/proc/self` says at every scrape. Where there is none, there are no such metrics.
+/// Process metrics, read from `/proc/self` at every scrape. They are left out on systems without it.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) version: &'static str,

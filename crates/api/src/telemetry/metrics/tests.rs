@@ -1,4 +1,4 @@
-//! What a scrape says.
+//! The text of a scrape.
 
 use super::{Metrics, Served, families};
 use http::{Method, StatusCode};
@@ -36,7 +36,7 @@ fn exact_names_and_one_type_line_each() {
     );
     assert!(!text.contains("_total_total"));
     assert!(text.contains("_bucket{le=\"+Inf\",app_id="), "{text}");
-    // A counter's type line names what its value's line does.
+    // A counter has the same name in its type line and in its value lines.
     for head in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
         let (name, kind) = head.split_once(' ').unwrap();
         let value =
@@ -49,7 +49,7 @@ fn exact_names_and_one_type_line_each() {
 }
 
 #[test]
-fn what_users_name_is_summed_up_beyond_a_bound() {
+fn label_values_beyond_the_limit_are_aggregated() {
     let metrics = Metrics::new(None, "0.0.0");
     let app = metrics.for_app("a", "");
     for topic in 0..1_000 {
@@ -64,7 +64,7 @@ fn what_users_name_is_summed_up_beyond_a_bound() {
 }
 
 #[test]
-fn as_the_configuration_says() {
+fn the_configuration_controls_labels_and_error_codes() {
     let metrics = Metrics::new(None, "0.0.0");
     let app = metrics.for_app("a", "");
     app.configure(&outrigger_resources::Metrics {
