@@ -5,7 +5,7 @@ use outrigger_configuration::ExternalStore;
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
 
-/// The types of configuration stores that are served.
+/// The supported configuration store types.
 pub const TYPES: &[&str] = &[
     #[cfg(feature = "postgres")]
     "configuration.postgres",
@@ -15,24 +15,27 @@ pub const TYPES: &[&str] = &[
     "configuration.redis",
 ];
 
-/// Makes the store that a component describes; `None` for a type that is not in [`TYPES`].
+/// Creates the store that a component describes; `None` for a type that is not in [`TYPES`].
 ///
 /// # Errors
-/// What is wrong with its settings.
+/// If a setting is missing or invalid.
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &ConnectorContext,
+    context: &ConnectorContext,
 ) -> Result<Option<Arc<dyn ExternalStore>>, Issue> {
     Ok(match type_name.to_ascii_lowercase().as_str() {
         #[cfg(feature = "postgres")]
         "configuration.postgres" | "configuration.postgresql" => {
-            Some(Arc::new(crate::postgres::Configuration::open(settings, means)?))
+            Some(Arc::new(crate::postgres::Configuration::open(settings, context)?))
         }
         #[cfg(feature = "redis")]
         "configuration.redis" => {
-            let client = crate::redis::Client::open(settings, means)?;
-            Some(Arc::new(crate::redis::RedisConfiguration::new(client, Arc::clone(&means.world))))
+            let client = crate::redis::RedisClient::open(settings, context)?;
+            Some(Arc::new(crate::redis::RedisConfiguration::new(
+                client,
+                Arc::clone(&context.world),
+            )))
         }
         _ => None,
     })

@@ -19,7 +19,7 @@ use std::{fs, sync::Arc, time::Duration};
 
 /// Default limit of a response body.
 const RESPONSE_BYTES_MAX: usize = 100 * 1024 * 1024;
-/// Most redirects that are followed.
+/// Maximum number of redirects that are followed.
 const REDIRECTS_MAX: u32 = 10;
 /// Default of `Content-Type` and `Accept`.
 const JSON: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
@@ -28,20 +28,20 @@ const TRACE: [&str; 3] = ["traceparent", "tracestate", "baggage"];
 const OPERATIONS: [&str; 9] =
     ["create", "get", "head", "post", "put", "patch", "delete", "options", "trace"];
 
-/// The service.
+/// An HTTP output binding.
 pub(crate) struct HttpService {
     url: String,
     client: Arc<OutboundClient>,
     tls: Option<Arc<ClientTls>>,
     token: Option<(HeaderName, HeaderValue)>,
-    refusals_are_errors: bool,
+    error_if_not_2xx: bool,
     response_timeout: Option<Duration>,
-    answer_bytes_max: usize,
+    response_bytes_max: usize,
     world: Arc<dyn World>,
 }
 
 impl HttpService {
-    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let url = settings.required("url")?.to_owned();
         let wanted = "a URL such as https://example.com/api";
         address(&url).map_err(|error| settings.malformed("url", &format!("{wanted}: {error}")))?;
@@ -68,23 +68,23 @@ impl HttpService {
         }
         Ok(Self {
             url,
-            client: OutboundClient::new(OutboundSettings::default(), Arc::clone(&means.world)),
+            client: OutboundClient::new(OutboundSettings::default(), Arc::clone(&context.world)),
             tls: tls(settings)?,
             token: name.zip(token),
-            refusals_are_errors: settings.switch("errorIfNot2XX")?.unwrap_or(true),
+            error_if_not_2xx: settings.switch("errorIfNot2XX")?.unwrap_or(true),
             response_timeout,
-            answer_bytes_max: match size {
+            response_bytes_max: match size {
                 Some(0) => usize::MAX,
                 size => size.unwrap_or(RESPONSE_BYTES_MAX),
             },
-            world: Arc::clone(&means.world),
+            world: Arc::clone(&context.world),
         })
     }
 
     async fn call(&self, request: Request, due: Deadline) -> Result<Response, BindingError> {
         let invalid = |reason: String| BindingError::Invalid(reason);
-        let refusals_are_errors = match request.entry("errorIfNot2XX").filter(|it| !it.is_empty()) {
-            None => self.refusals_are_errors,
+        let error_if_not_2xx = match request.entry("errorIfNot2XX").filter(|it| !it.is_empty()) {
+            None => self.error_if_not_2xx,
             Some(text) => spellings::switch(text)
                 .map_err(|_| invalid(format!("errorIfNot2XX is true or false, not {text:?}")))?,
         };
@@ -103,31 +103,31 @@ impl HttpService {
         let own = self.response_timeout.map(|time| Deadline::after(&*self.world, time));
         let due = own.map_or(due, |own| own.earliest(due));
         let mut redirects = 0;
-        let answer = loop {
+        let response = loop {
             let content = data.clone().map_or_else(body::empty, body::full);
             let mut next = HttpRequest::new(content);
             *next.method_mut() = method.clone();
             *next.uri_mut() = target.clone();
             *next.headers_mut() = headers.clone();
             let timeouts = Timeouts::until(due).end_by(due);
-            let answer = self.client.send(&base, self.tls.as_ref(), next, timeouts).await;
-            let answer = answer.map_err(|error| failed(&error))?;
+            let response = self.client.send(&base, self.tls.as_ref(), next, timeouts).await;
+            let response = response.map_err(|error| failed(&error))?;
             redirects += 1;
-            let Some(elsewhere) = redirect(&answer, &base, &target) else { break answer };
+            let Some(other_location) = redirect(&response, &base, &target) else { break response };
             if redirects > REDIRECTS_MAX {
                 return Err(BindingError::Failed(format!("more than {REDIRECTS_MAX} redirects")));
             }
-            (base, target) = elsewhere;
+            (base, target) = other_location;
             let same = [StatusCode::TEMPORARY_REDIRECT, StatusCode::PERMANENT_REDIRECT];
-            if !same.contains(&answer.status()) && method != Method::HEAD {
+            if !same.contains(&response.status()) && method != Method::HEAD {
                 (method, data) = (Method::GET, None);
                 headers.remove(header::CONTENT_TYPE);
             }
         };
-        self.read(answer, refusals_are_errors).await
+        self.read(response, error_if_not_2xx).await
     }
 
-    /// The headers of a request: metadata whose names begin with a capital letter, and those that continue the trace.
+    /// The request headers: metadata whose names begin with a capital letter, and the trace headers.
     fn headers(&self, metadata: &Metadata) -> HeaderMap {
         let mut headers = HeaderMap::new();
         headers.insert(header::ACCEPT, JSON);
@@ -149,28 +149,28 @@ impl HttpService {
 
     async fn read(
         &self,
-        answer: HttpResponse<Body>,
-        refusals_are_errors: bool,
+        response: HttpResponse<Body>,
+        error_if_not_2xx: bool,
     ) -> Result<Response, BindingError> {
-        let status = answer.status();
+        let status = response.status();
         let mut metadata = Metadata::from([
             ("statusCode".to_owned(), status.as_u16().to_string()),
             ("status".to_owned(), status.to_string()),
         ]);
-        for name in answer.headers().keys() {
-            let values = answer.headers().get_all(name).iter();
+        for name in response.headers().keys() {
+            let values = response.headers().get_all(name).iter();
             let values: Vec<_> =
                 values.map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
             metadata.insert(canonical(name.as_str()), values.join(", "));
         }
-        let content = body::collect(answer.into_body(), self.answer_bytes_max).await;
+        let content = body::collect(response.into_body(), self.response_bytes_max).await;
         let content = content.map_err(|error| match error {
             body::CollectError::TooLong { limit } => BindingError::Failed(format!(
                 "the answer is longer than the {limit} bytes of maxResponseBodySize"
             )),
             body::CollectError::Broken(_) => BindingError::Failed(error.to_string()),
         })?;
-        if refusals_are_errors && !status.is_success() {
+        if error_if_not_2xx && !status.is_success() {
             let reason = format!("received status code {}", status.as_u16());
             return Err(BindingError::Refused { reason, metadata });
         }
@@ -210,21 +210,21 @@ fn failed(error: &CallError) -> BindingError {
 /// Splits a URL into origin and request target, and escapes illegal characters.
 fn address(url: &str) -> Result<(Base, Uri), CallError> {
     let url = url.split('#').next().unwrap_or_default();
-    let mut written = String::with_capacity(url.len());
+    let mut escaped = String::with_capacity(url.len());
     for byte in url.bytes() {
         match byte {
             b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}' | ..=b' ' | 0x7f.. => {
-                written.push_str(&format!("%{byte:02X}"));
+                escaped.push_str(&format!("%{byte:02X}"));
             }
-            byte => written.push(char::from(byte)),
+            byte => escaped.push(char::from(byte)),
         }
     }
     let bad = |reason| CallError::BadTarget { target: url.to_owned(), reason };
     let start =
-        written.find("://").map(|at| at + 3).ok_or_else(|| bad("it has no http:// or https://"))?;
-    let end = written[start..].find(['/', '?']).map_or(written.len(), |at| start + at);
-    let base = Base::parse(&written[..end])?;
-    let rest = &written[end..];
+        escaped.find("://").map(|at| at + 3).ok_or_else(|| bad("it has no http:// or https://"))?;
+    let end = escaped[start..].find(['/', '?']).map_or(escaped.len(), |at| start + at);
+    let base = Base::parse(&escaped[..end])?;
+    let rest = &escaped[end..];
     let slash = if rest.starts_with('/') { "" } else { "/" };
     let target =
         format!("{slash}{rest}").parse().map_err(|_| bad("its path cannot be asked for"))?;
@@ -232,11 +232,11 @@ fn address(url: &str) -> Result<(Base, Uri), CallError> {
 }
 
 /// The target of a redirect, if it is to be followed.
-fn redirect(answer: &HttpResponse<Body>, base: &Base, target: &Uri) -> Option<(Base, Uri)> {
-    if !matches!(answer.status().as_u16(), 301 | 302 | 303 | 307 | 308) {
+fn redirect(response: &HttpResponse<Body>, base: &Base, target: &Uri) -> Option<(Base, Uri)> {
+    if !matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308) {
         return None;
     }
-    let location = answer.headers().get(header::LOCATION)?.to_str().ok()?;
+    let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
     let (scheme, root) = (if base.https() { "https" } else { "http" }, base.as_str());
     let url = if location.contains("://") {
         location.to_owned()
@@ -292,7 +292,7 @@ mod tests {
     use outrigger_calls::body;
 
     #[test]
-    fn urls_as_people_write_them() {
+    fn urls_are_split_and_escaped() {
         for (url, base, path) in [
             ("http://a.example", "http://a.example", "/"),
             ("https://A.example:8443/x/?q=1#top", "https://a.example:8443", "/x/?q=1"),
@@ -312,17 +312,17 @@ mod tests {
     fn redirects_stay_on_the_host() {
         let (base, target) = address("https://a.example/x/y").unwrap();
         let to = |location: &str| {
-            let answer = Response::builder().status(302).header(header::LOCATION, location);
-            let found = redirect(&answer.body(body::empty()).unwrap(), &base, &target);
+            let response = Response::builder().status(302).header(header::LOCATION, location);
+            let found = redirect(&response.body(body::empty()).unwrap(), &base, &target);
             found.map(|(base, target)| format!("{}{target}", base.as_str()))
         };
         assert_eq!(to("/z").as_deref(), Some("https://a.example/z"));
         assert_eq!(to("z?q").as_deref(), Some("https://a.example/x/z?q"));
         assert_eq!(to("https://a.example:8443/").as_deref(), Some("https://a.example:8443/"));
-        for elsewhere in
+        for other_location in
             ["https://b.example/", "http://a.example/", "//b.example/", "ftp://a.example/"]
         {
-            assert_eq!(to(elsewhere), None, "{elsewhere}");
+            assert_eq!(to(other_location), None, "{other_location}");
         }
     }
 }

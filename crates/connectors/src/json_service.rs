@@ -23,10 +23,10 @@ pub(crate) struct JsonService {
 }
 
 impl JsonService {
-    /// The service at `url`, not connected yet.
+    /// Creates a client for `url` without connecting.
     ///
     /// # Errors
-    /// Why `url` cannot be one.
+    /// If `url` is not a valid base URL.
     pub(crate) fn new(
         url: &str,
         tls: Option<Arc<ClientTls>>,
@@ -44,10 +44,10 @@ impl JsonService {
         self.base.as_str()
     }
 
-    /// The response to `GET target`. The header has the credentials, unless they are empty.
+    /// Sends `GET target`, with the credentials in the given header unless they are empty.
     ///
     /// # Errors
-    /// Why there is no response.
+    /// A message, if no complete response is received.
     pub(crate) async fn get(
         &self,
         target: &str,
@@ -64,10 +64,10 @@ impl JsonService {
         }
         let due = Deadline::after(&*self.world, REQUEST_TIMEOUT);
         let timeouts = Timeouts::until(due).end_by(due);
-        let answer = self.client.send(&self.base, self.tls.as_ref(), request, timeouts).await;
-        let answer = answer.map_err(|error| with_remedy(&error.to_string()))?;
-        let status = answer.status();
-        let content = body::collect(answer.into_body(), RESPONSE_BYTES_MAX).await;
+        let response = self.client.send(&self.base, self.tls.as_ref(), request, timeouts).await;
+        let response = response.map_err(|error| with_remedy(&error.to_string()))?;
+        let status = response.status();
+        let content = body::collect(response.into_body(), RESPONSE_BYTES_MAX).await;
         Ok((status, content.map_err(|error| format!("{}: {error}", self.url()))?))
     }
 }
@@ -84,21 +84,21 @@ fn with_remedy(error: &str) -> String {
     format!("{error}{remedy}")
 }
 
-/// `text` as part of a path: everything but letters, digits, slashes and `-._~` is escaped. `None` for one that would lead
-/// out of its place.
+/// Escapes `text` for a URL path: everything but letters, digits, slashes and `-._~`. `None` if it has a `.` or `..`
+/// segment.
 pub(crate) fn path(text: &str) -> Option<String> {
     if text.split('/').any(|segment| matches!(segment, "." | "..")) {
         return None;
     }
-    let mut written = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) {
-            written.push(char::from(byte));
+            escaped.push(char::from(byte));
         } else {
-            written.push_str(&format!("%{byte:02X}"));
+            escaped.push_str(&format!("%{byte:02X}"));
         }
     }
-    Some(written)
+    Some(escaped)
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
     use super::path;
 
     #[test]
-    fn names_stay_in_their_place() {
+    fn paths_are_escaped_and_dot_segments_rejected() {
         assert_eq!(path("team a/db?x").as_deref(), Some("team%20a/db%3Fx"));
         assert_eq!(path("a..b/.c").as_deref(), Some("a..b/.c"));
         assert_eq!((path("a/../b"), path("..")), (None, None));

@@ -1,4 +1,4 @@
-//! The secrets of Kubernetes as a secret store: as the service account of this pod, or as a kubeconfig file says.
+//! Kubernetes secrets as a secret store, accessed with the pod's service account or a kubeconfig file.
 
 mod access;
 
@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 
 /// Page size when secrets are listed.
 const PAGE: usize = 500;
-/// Most secrets of one namespace.
+/// Maximum number of secrets listed in one namespace.
 const SECRETS_MAX: usize = 10_000;
 
-/// The store.
+/// A secret store in Kubernetes.
 pub(crate) struct KubernetesSecrets {
     access: Access,
     origin: String,
@@ -25,41 +25,41 @@ pub(crate) struct KubernetesSecrets {
 }
 
 #[derive(Deserialize)]
-struct Stored {
-    metadata: Named,
+struct SecretObject {
+    metadata: ObjectMeta,
     #[serde(default)]
     data: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct ObjectMeta {
     #[serde(default)]
     name: String,
 }
 
 #[derive(Deserialize)]
-struct List {
+struct SecretList {
     #[serde(default)]
-    metadata: Page,
-    items: Vec<Stored>,
+    metadata: ListMeta,
+    items: Vec<SecretObject>,
 }
 
 #[derive(Default, Deserialize)]
-struct Page {
+struct ListMeta {
     #[serde(default, rename = "continue")]
     next: String,
 }
 
 #[derive(Default, Deserialize)]
-struct ErrorBody {
+struct StatusBody {
     #[serde(default)]
     message: String,
 }
 
 impl KubernetesSecrets {
-    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let file = settings.text("kubeconfigPath");
-        let access = Access::find(file, &means.world);
+        let access = Access::find(file, &context.world);
         let access = access.map_err(|reason| {
             settings.malformed("kubeconfigPath", &format!("a file that names a cluster: {reason}"))
         })?;
@@ -68,13 +68,13 @@ impl KubernetesSecrets {
         let namespace =
             namespace.or_else(|| settings.text("defaultNamespace").map(ToOwned::to_owned));
         let namespace = namespace.or_else(|| access.namespace.clone());
-        Ok(Self { origin: means.origin(), access, namespace })
+        Ok(Self { origin: context.origin(), access, namespace })
     }
 
-    /// The path of the secrets that `metadata` asks for.
-    fn place(&self, metadata: &Metadata) -> Result<String, String> {
-        let asked = metadata.get("namespace").filter(|name| !name.is_empty());
-        let namespace = asked.or(self.namespace.as_ref()).ok_or(
+    /// The API path of the secrets in the namespace that `metadata` selects.
+    fn secrets_path(&self, metadata: &Metadata) -> Result<String, String> {
+        let requested = metadata.get("namespace").filter(|name| !name.is_empty());
+        let namespace = requested.or(self.namespace.as_ref()).ok_or(
             "no namespace is known: set defaultNamespace of the component, or the variable NAMESPACE",
         )?;
         let escaped = path(namespace).filter(|name| !name.contains('/'));
@@ -96,7 +96,7 @@ impl KubernetesSecrets {
             }),
             StatusCode::NOT_FOUND => Ok(None),
             status => {
-                let body: ErrorBody = serde_json::from_slice(&content).unwrap_or_default();
+                let body: StatusBody = serde_json::from_slice(&content).unwrap_or_default();
                 let remedy = match status {
                     StatusCode::FORBIDDEN => {
                         "; the service account needs a role that may get and list secrets"
@@ -108,23 +108,23 @@ impl KubernetesSecrets {
         }
     }
 
-    async fn one(&self, name: &str, metadata: &Metadata) -> Result<Secret, SecretError> {
-        let gone = || SecretError::NotFound(name.to_owned());
-        let place = self.place(metadata).map_err(SecretError::Unreadable)?;
+    async fn get_one(&self, name: &str, metadata: &Metadata) -> Result<Secret, SecretError> {
+        let not_found = || SecretError::NotFound(name.to_owned());
+        let secrets_path = self.secrets_path(metadata).map_err(SecretError::Unreadable)?;
         let escaped = path(name).filter(|name| !name.contains('/') && !name.is_empty());
-        let target = format!("{place}/{}", escaped.ok_or_else(gone)?);
-        let found = self.read::<Stored>(&target).await.map_err(SecretError::Unreadable)?;
-        values(found.ok_or_else(gone)?).map_err(SecretError::Unreadable)
+        let target = format!("{secrets_path}/{}", escaped.ok_or_else(not_found)?);
+        let found = self.read::<SecretObject>(&target).await.map_err(SecretError::Unreadable)?;
+        values(found.ok_or_else(not_found)?).map_err(SecretError::Unreadable)
     }
 
     async fn all(&self, metadata: &Metadata) -> Result<BTreeMap<String, Secret>, String> {
-        let place = self.place(metadata)?;
+        let secrets_path = self.secrets_path(metadata)?;
         let (mut all, mut next) = (BTreeMap::new(), String::new());
         loop {
             let target =
-                format!("{place}?limit={PAGE}&continue={}", path(&next).unwrap_or_default());
-            let list = self.read::<List>(&target).await?;
-            let list = list.ok_or_else(|| format!("there is nothing at {place}"))?;
+                format!("{secrets_path}?limit={PAGE}&continue={}", path(&next).unwrap_or_default());
+            let list = self.read::<SecretList>(&target).await?;
+            let list = list.ok_or_else(|| format!("there is nothing at {secrets_path}"))?;
             for stored in list.items {
                 all.insert(stored.metadata.name.clone(), values(stored)?);
             }
@@ -145,7 +145,7 @@ impl SecretStore for KubernetesSecrets {
         name: &'a str,
         metadata: &'a Metadata,
     ) -> BoxFuture<'a, Result<Secret, SecretError>> {
-        Box::pin(self.one(name, metadata))
+        Box::pin(self.get_one(name, metadata))
     }
 
     fn bulk<'a>(
@@ -157,7 +157,7 @@ impl SecretStore for KubernetesSecrets {
 }
 
 /// The values of a secret as text; invalid UTF-8 becomes replacement characters, as in Dapr.
-fn values(stored: Stored) -> Result<Secret, String> {
+fn values(stored: SecretObject) -> Result<Secret, String> {
     let name = stored.metadata.name;
     let text = |(key, value): (String, String)| {
         let bytes = BASE64_STANDARD.decode(value);

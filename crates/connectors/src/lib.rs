@@ -44,13 +44,13 @@ pub struct ConnectorContext {
     pub world: Arc<dyn World>,
     /// The component's name.
     pub component: Arc<str>,
-    /// Its version, such as `v1`: some systems have another layout for each.
+    /// The component's version, such as `v1`: some systems have another layout for each.
     pub version: Arc<str>,
-    /// Where it is declared: file, line and column, for messages.
+    /// Where the component is declared: file, line and column, for messages.
     pub declared: Arc<str>,
-    /// The app that uses it.
+    /// The app that uses the component.
     pub app_id: Arc<str>,
-    /// The pluggable component that serves it, where one does.
+    /// The connection to the program that implements the component, if it is a pluggable component.
     pub plugged: Option<Arc<pluggable::Link>>,
 }
 

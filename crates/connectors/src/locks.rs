@@ -5,25 +5,25 @@ use outrigger_coordination::ExternalLocks;
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
 
-/// The types of lock stores that are served.
+/// The supported lock store types.
 pub const TYPES: &[&str] = &[
     #[cfg(feature = "redis")]
     "lock.redis",
 ];
 
-/// Makes the lock store that a component describes; `None` for a type that is not in [`TYPES`].
+/// Creates the lock store that a component describes; `None` for a type that is not in [`TYPES`].
 ///
 /// # Errors
-/// What is wrong with its settings.
+/// If a setting is missing or invalid.
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &ConnectorContext,
+    context: &ConnectorContext,
 ) -> Result<Option<Arc<dyn ExternalLocks>>, Issue> {
     Ok(match type_name.to_ascii_lowercase().as_str() {
         #[cfg(feature = "redis")]
         "lock.redis" => {
-            let client = crate::redis::Client::open(settings, means)?;
+            let client = crate::redis::RedisClient::open(settings, context)?;
             Some(Arc::new(crate::redis::RedisLocks(client)))
         }
         _ => None,

@@ -5,7 +5,7 @@ use outrigger_events::ExternalBroker;
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
 
-/// The types of brokers that are served.
+/// The supported broker types.
 pub const TYPES: &[&str] = &[
     #[cfg(feature = "redis")]
     "pubsub.redis",
@@ -15,16 +15,16 @@ pub const TYPES: &[&str] = &[
     "pubsub.kafka",
 ];
 
-/// Makes the broker that a component describes; `None` for a type that is not in [`TYPES`].
+/// Creates the broker that a component describes; `None` for a type that is not in [`TYPES`].
 ///
 /// # Errors
-/// What is wrong with its settings.
+/// If a setting is missing or invalid.
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &ConnectorContext,
+    context: &ConnectorContext,
 ) -> Result<Option<Arc<dyn ExternalBroker>>, Issue> {
-    if let Some(link) = &means.plugged {
+    if let Some(link) = &context.plugged {
         return Ok(Some(Arc::new(PluggableBroker {
             link: Arc::clone(link),
             metadata: Default::default(),
@@ -32,11 +32,11 @@ pub fn open(
     }
     Ok(Some(match type_name.to_ascii_lowercase().as_str() {
         #[cfg(feature = "redis")]
-        "pubsub.redis" => Arc::new(crate::redis::pubsub::Streams::open(settings, means)?),
+        "pubsub.redis" => Arc::new(crate::redis::pubsub::Streams::open(settings, context)?),
         #[cfg(feature = "nats")]
-        "pubsub.jetstream" => Arc::new(crate::nats::JetStream::open(settings, means)?),
+        "pubsub.jetstream" => Arc::new(crate::nats::JetStream::open(settings, context)?),
         #[cfg(feature = "kafka")]
-        "pubsub.kafka" => Arc::new(crate::kafka::KafkaBroker::new(settings, means)?),
+        "pubsub.kafka" => Arc::new(crate::kafka::KafkaBroker::new(settings, context)?),
         _ => return Ok(None),
     }))
 }

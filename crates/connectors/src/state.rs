@@ -5,7 +5,7 @@ use outrigger_resources::{Issue, Settings};
 use outrigger_state::ExternalStore;
 use std::sync::Arc;
 
-/// The types of state stores that are served.
+/// The supported state store types.
 pub const TYPES: &[&str] = &[
     #[cfg(feature = "redis")]
     "state.redis",
@@ -15,27 +15,27 @@ pub const TYPES: &[&str] = &[
     "state.postgresql",
 ];
 
-/// Makes the store that a component describes; `None` for a type that is not in [`TYPES`].
+/// Creates the store that a component describes; `None` for a type that is not in [`TYPES`].
 ///
 /// # Errors
-/// What is wrong with its settings.
+/// If a setting is missing or invalid.
 pub fn open(
     type_name: &str,
     settings: &Settings<'_>,
-    means: &ConnectorContext,
+    context: &ConnectorContext,
 ) -> Result<Option<Arc<dyn ExternalStore>>, Issue> {
-    if let Some(link) = &means.plugged {
+    if let Some(link) = &context.plugged {
         return Ok(Some(Arc::new(PluggableStore(Arc::clone(link)))));
     }
     Ok(match type_name.to_ascii_lowercase().as_str() {
         #[cfg(feature = "redis")]
         "state.redis" => {
-            let client = crate::redis::Client::open(settings, means)?;
-            Some(Arc::new(crate::redis::RedisState::new(client, Arc::clone(&means.world))))
+            let client = crate::redis::RedisClient::open(settings, context)?;
+            Some(Arc::new(crate::redis::RedisState::new(client, Arc::clone(&context.world))))
         }
         #[cfg(feature = "postgres")]
         "state.postgres" | "state.postgresql" => {
-            Some(Arc::new(crate::postgres::StateStore::open(settings, means)?))
+            Some(Arc::new(crate::postgres::StateStore::open(settings, context)?))
         }
         _ => None,
     })

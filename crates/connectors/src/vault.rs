@@ -22,11 +22,11 @@ const SECRETS_MAX: usize = 10_000;
 const CONCURRENCY: usize = 16;
 const FOLDERS_MAX: usize = 1_000;
 
-/// The store.
+/// A secret store in Vault.
 pub(crate) struct Vault {
     service: JsonService,
     origin: String,
-    token: Token,
+    token: VaultToken,
     engine: String,
     /// Empty, or ends with a slash.
     prefix: String,
@@ -34,13 +34,13 @@ pub(crate) struct Vault {
     as_text: bool,
 }
 
-enum Token {
+enum VaultToken {
     Given(String),
-    /// Read whenever it is needed: another program may renew it.
+    /// Read on every use: another program may renew the token.
     File(String),
 }
 
-impl Token {
+impl VaultToken {
     fn read(&self) -> Result<String, String> {
         match self {
             Self::Given(token) => Ok(token.clone()),
@@ -52,12 +52,12 @@ impl Token {
 }
 
 #[derive(Deserialize)]
-struct Answer<T> {
+struct DataResponse<T> {
     data: T,
 }
 
 #[derive(Deserialize)]
-struct Stored {
+struct SecretVersion {
     data: Option<Box<RawValue>>,
 }
 
@@ -73,10 +73,10 @@ struct ErrorBody {
 }
 
 impl Vault {
-    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let token = match (settings.text("vaultToken"), settings.text("vaultTokenMountPath")) {
-            (Some(token), None) => Token::Given(token.to_owned()),
-            (None, Some(path)) => Token::File(path.to_owned()),
+            (Some(token), None) => VaultToken::Given(token.to_owned()),
+            (None, Some(path)) => VaultToken::File(path.to_owned()),
             (None, None) => {
                 return Err(settings
                     .malformed("vaultToken", "a token; or name its file in vaultTokenMountPath"));
@@ -112,10 +112,10 @@ impl Vault {
         let engine = settings.text("enginePath").unwrap_or("secret").trim_matches('/');
         let engine = in_path("enginePath", engine)?;
         let url = settings.text("vaultAddr").unwrap_or("https://127.0.0.1:8200");
-        let service = JsonService::new(url, tls(settings)?, &means.world).map_err(|error| {
+        let service = JsonService::new(url, tls(settings)?, &context.world).map_err(|error| {
             settings.malformed("vaultAddr", &format!("a URL such as https://vault:8200 ({error})"))
         })?;
-        Ok(Self { service, origin: means.origin(), token, engine, prefix, as_text })
+        Ok(Self { service, origin: context.origin(), token, engine, prefix, as_text })
     }
 
     /// The document at `path`; `None` if there is none.
@@ -129,8 +129,8 @@ impl Vault {
         let (status, content) = self.service.get(&target, (TOKEN, &token)).await?;
         let url = self.service.url();
         if status != StatusCode::OK {
-            let refusal: ErrorBody = serde_json::from_slice(&content).unwrap_or_default();
-            let errors = refusal.errors.join(" ");
+            let body: ErrorBody = serde_json::from_slice(&content).unwrap_or_default();
+            let errors = body.errors.join(" ");
             let errors = errors.split_whitespace().collect::<Vec<_>>().join(" ");
             // A missing secret has an empty error list; a missing engine does not.
             if status == StatusCode::NOT_FOUND && errors.is_empty() {
@@ -144,24 +144,24 @@ impl Vault {
             };
             return Err(format!("Vault at {url} answered {status} for {target}: {errors}{remedy}"));
         }
-        let answer = serde_json::from_slice::<Answer<T>>(&content);
-        let answer = answer.map_err(|error| {
+        let response = serde_json::from_slice::<DataResponse<T>>(&content);
+        let response = response.map_err(|error| {
             format!("Vault at {url} answered what is no secret of a key-value engine: {error}")
         });
-        answer.map(|answer| Some(answer.data))
+        response.map(|response| Some(response.data))
     }
 
     async fn secret(&self, name: &str, metadata: &Metadata) -> Result<Secret, SecretError> {
-        let gone = || SecretError::NotFound(name.to_owned());
+        let not_found = || SecretError::NotFound(name.to_owned());
         let version = metadata.get(VERSION).map_or("0", String::as_str);
         if !version.bytes().all(|byte| byte.is_ascii_digit()) {
             let why = format!("{VERSION} is the number of a version, not {version:?}");
             return Err(SecretError::Unreadable(why));
         }
-        let place = path(name).ok_or_else(gone)?;
-        let place = format!("data/{}{place}?version={version}", self.prefix);
-        let found = self.read::<Stored>(&place).await.map_err(SecretError::Unreadable)?;
-        let content = found.and_then(|stored| stored.data).ok_or_else(gone)?;
+        let location = path(name).ok_or_else(not_found)?;
+        let location = format!("data/{}{location}?version={version}", self.prefix);
+        let found = self.read::<SecretVersion>(&location).await.map_err(SecretError::Unreadable)?;
+        let content = found.and_then(|stored| stored.data).ok_or_else(not_found)?;
         if self.as_text {
             return Ok(Secret::from([(name.to_owned(), content.get().to_owned())]));
         }
@@ -176,15 +176,15 @@ impl Vault {
         Ok(values.into_iter().map(|(name, value)| (name, text(value))).collect())
     }
 
-    /// The names of all secrets, those in folders with their paths.
+    /// The names of all secrets, with the paths of their folders.
     async fn names(&self) -> Result<Vec<String>, String> {
         let (mut folders, mut names) = (vec![String::new()], Vec::new());
         let mut read = 0;
         while let Some(folder) = folders.pop() {
             read += 1;
-            let Some(place) = path(&folder) else { continue };
-            let place = format!("metadata/{}{place}?list=true", self.prefix);
-            let found = self.read::<Names>(&place).await?;
+            let Some(location) = path(&folder) else { continue };
+            let location = format!("metadata/{}{location}?list=true", self.prefix);
+            let found = self.read::<Names>(&location).await?;
             for name in found.map(|found| found.keys).unwrap_or_default() {
                 let name = format!("{folder}{name}");
                 if name.ends_with('/') { folders.push(name) } else { names.push(name) }

@@ -20,7 +20,7 @@ const THRESHOLD_BYTES_DEFAULT: u64 = 256 * 1024;
 pub fn open(
     settings: &Settings<'_>,
     base: &Path,
-    means: &ConnectorContext,
+    context: &ConnectorContext,
 ) -> Result<Option<ClaimCheck>, Issue> {
     let threshold = settings.text(THRESHOLD).map(spellings::size).transpose();
     let threshold = threshold.map_err(|_| settings.malformed(THRESHOLD, "a size such as 256Ki"))?;
@@ -29,7 +29,7 @@ pub fn open(
     }
     let location = settings.required(STORE)?;
     let store: Arc<dyn BlobStore> = if location.contains("://") {
-        Arc::new(s3::Bucket::open(location, settings, means)?)
+        Arc::new(s3::Bucket::open(location, settings, context)?)
     } else {
         let folder = folder::Folder::create(&base.join(location));
         Arc::new(folder.map_err(|error| settings.unusable(STORE, &error.to_string()))?)

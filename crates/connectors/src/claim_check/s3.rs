@@ -31,7 +31,7 @@ impl Bucket {
     pub(super) fn open(
         url: &str,
         settings: &Settings<'_>,
-        means: &ConnectorContext,
+        context: &ConnectorContext,
     ) -> Result<Self, Issue> {
         let (origin, host, prefix) = locate(url).ok_or_else(|| {
             let why = "expected a folder, or a URL such as https://host/bucket/prefix with only letters, digits and -._/ in its path";
@@ -46,7 +46,7 @@ impl Bucket {
             settings.text("claimCheckSessionToken").map(|token| token.trim().to_owned());
         let outbound =
             OutboundSettings { connect_timeout: CONNECT_WITHIN, ..OutboundSettings::default() };
-        let world = Arc::clone(&means.world);
+        let world = Arc::clone(&context.world);
         let client = OutboundClient::new(outbound, Arc::clone(&world));
         Ok(Self { origin, host, prefix, signer, session_token, client, world })
     }

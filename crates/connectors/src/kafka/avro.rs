@@ -1,4 +1,4 @@
-//! Between JSON and Avro's binary encoding.
+//! Conversion between JSON and Avro's binary encoding.
 //!
 //! The JSON is that of the Avro specification: bytes are a string with one character for each, and a logical type is its
 //! underlying type. The value of a union is bare, or in "Avro JSON" wrapped in an object that names its branch. The library's
@@ -13,14 +13,14 @@ use apache_avro::{
 };
 use serde_json::{Value as Json, json};
 
-/// Most memory of one decoded datum.
+/// Memory limit of one decoded datum.
 const DECODED_BYTES_MAX: usize = 64 << 20;
-/// Deepest nesting: what the library decodes.
+/// Maximum nesting depth: the limit of the library's decoder.
 const DEPTH_MAX: usize = apache_avro::util::DEFAULT_MAX_DECODE_RECURSION_DEPTH;
-/// Most values tried for one datum: finding the branches of nested unions can take exponential time.
+/// Maximum number of values tried for one datum: finding the branches of nested unions can take exponential time.
 const STEPS_MAX: usize = 2_000_000;
 
-/// A schema, ready for use.
+/// Encoder and decoder for one schema.
 pub(super) struct Codec {
     schema: Schema,
     names: Names,
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_match_is_refused() {
+    fn values_that_do_not_match_the_schema_are_rejected() {
         let codec = Codec::new(SCHEMA, false).unwrap();
         for (json, why) in [
             ("{}", "at: missing"),
@@ -230,7 +230,7 @@ mod tests {
         for datum in [&b"\x36"[..], b"\0\xfe\xff\xff\xff\x0f", &b"\0\0\0\0\x04".repeat(10_000)] {
             codec.decode(datum).unwrap_err();
         }
-        // Whatever depth can be written can be read.
+        // Every depth that can be encoded can be decoded.
         let nested =
             |depth| format!("{}null{}", r#"{"at": 1, "next": "#.repeat(depth), "}".repeat(depth));
         let written: Vec<_> =

@@ -20,18 +20,18 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Delay before a failed reader is replaced.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
-/// Most messages that the app has at once: one of each partition.
+/// Maximum number of messages read at once. The app handles one message of each partition at a time.
 const READ_MAX: usize = 100;
 
 /// The binding that a component describes.
-pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Binding, Issue> {
-    let cluster = Cluster::open(settings, means)?;
+pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Binding, Issue> {
+    let cluster = Cluster::open(settings, context)?;
     let registry = cluster.registry(settings.text(SCHEMA_TYPE));
     let registry = registry.map_err(|why| settings.unusable(SCHEMA_TYPE, &why))?;
     let group = cluster.options.group.as_deref().or(settings.text("consumerID"));
-    let group = group.unwrap_or(&means.app_id).to_owned();
+    let group = group.unwrap_or(&context.app_id).to_owned();
     let retries = settings.switch("consumeRetryEnabled")?.unwrap_or(true);
-    let pause = time(settings, "consumeRetryInterval", Duration::from_millis(1))?;
+    let retry_delay = time(settings, "consumeRetryInterval", Duration::from_millis(1))?;
     let names = settings.text("topics").unwrap_or_default().split(',').map(str::trim);
     let topics: Vec<String> = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
     let output = settings.text("publishTopic").map(|topic| {
@@ -39,8 +39,8 @@ pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<
         Arc::new(to) as Arc<dyn Output>
     });
     let input = (!topics.is_empty()).then(|| {
-        let pause = retries.then_some(pause.unwrap_or(RETRY_DELAY));
-        Arc::new(Topics { cluster, registry, topics, group, pause }) as Arc<dyn Input>
+        let retry_delay = retries.then_some(retry_delay.unwrap_or(RETRY_DELAY));
+        Arc::new(Topics { cluster, registry, topics, group, retry_delay }) as Arc<dyn Input>
     });
     Ok(Binding { output, input })
 }
@@ -68,7 +68,7 @@ impl Output for Writer {
                 let record = record::outgoing(&self.cluster, &self.topic, message).await?;
                 Ok(self.cluster.send(vec![record]).await?)
             };
-            match within(&*self.cluster.means.world, due, sending).await {
+            match within(&*self.cluster.context.world, due, sending).await {
                 Ok(Ok(())) => Ok(Response::default()),
                 Ok(Err(error)) => Err(match error {
                     PublishError::Invalid(why) => BindingError::Invalid(why),
@@ -88,7 +88,7 @@ struct Topics {
     topics: Vec<String>,
     group: String,
     /// Delay before a redelivery; `None` if retries are off.
-    pause: Option<Duration>,
+    retry_delay: Option<Duration>,
 }
 
 impl Input for Topics {
@@ -101,7 +101,7 @@ impl Input for Topics {
 }
 
 impl Topics {
-    /// Reads for ever, with another reader whenever one fails.
+    /// Reads forever, and replaces the reader whenever it fails.
     async fn read(&self, topic: &str, handler: &dyn Handler) {
         loop {
             let why = match reader::open(&self.cluster, topic, &self.group, self.registry.clone())
@@ -110,9 +110,9 @@ impl Topics {
                 Ok(reader) => self.deliver(&reader, handler).await,
                 Err(fault) => fault.to_string(),
             };
-            let component = &*self.cluster.means.component;
+            let component = &*self.cluster.context.component;
             tracing::warn!(component, topic, why, "not reading; trying again until it works");
-            self.cluster.means.world.sleep(REOPEN_DELAY).await;
+            self.cluster.context.world.sleep(REOPEN_DELAY).await;
         }
     }
 
@@ -142,14 +142,14 @@ impl Topics {
     }
 
     async fn handle(&self, message: Received, handler: &dyn Handler) {
-        let component = &*self.cluster.means.component;
+        let component = &*self.cluster.context.component;
         if let Some(why) = message.damage {
             return tracing::warn!(component, id = message.id, why, "a message is skipped");
         }
         let event = Event { data: message.data, metadata: message.metadata };
-        let mut pause = self.pause;
+        let mut retry_delay = self.retry_delay;
         while let Err(why) = handler.handle(event.clone()).await {
-            let Some(wait) = &mut pause else {
+            let Some(wait) = &mut retry_delay else {
                 tracing::warn!(
                     component,
                     why,
@@ -158,7 +158,7 @@ impl Topics {
                 return;
             };
             tracing::debug!(component, why, "the app gets a message again");
-            self.cluster.means.world.sleep(*wait).await;
+            self.cluster.context.world.sleep(*wait).await;
             *wait = (*wait * 2).min(RETRY_DELAY_MAX);
         }
     }

@@ -1,4 +1,4 @@
-//! Topics for events.
+//! The Kafka pub/sub broker.
 
 use super::{
     cluster::Cluster,
@@ -14,17 +14,17 @@ use std::{collections::BTreeMap, sync::Arc};
 /// The topics of a Kafka cluster.
 pub struct KafkaBroker {
     cluster: Arc<Cluster>,
-    /// Decodes what a subscription reads.
+    /// The schema registry that decodes a subscription's messages.
     registry: Option<Arc<Registry>>,
 }
 
 impl KafkaBroker {
-    /// The brokers that a component names.
+    /// Creates the broker from a component's settings.
     ///
     /// # Errors
-    /// What is wrong with its settings.
-    pub fn new(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
-        Ok(Self { cluster: Cluster::open(settings, means)?, registry: None })
+    /// If a setting is missing or invalid.
+    pub fn new(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
+        Ok(Self { cluster: Cluster::open(settings, context)?, registry: None })
     }
 }
 
@@ -46,7 +46,7 @@ impl ExternalBroker for KafkaBroker {
             for message in messages {
                 records.push(record::outgoing(&self.cluster, topic, message).await?);
             }
-            match within(&*self.cluster.means.world, due, self.cluster.send(records)).await {
+            match within(&*self.cluster.context.world, due, self.cluster.send(records)).await {
                 Ok(sent) => sent.map_err(PublishError::from),
                 Err(elapsed) => Err(PublishError::Unknown(elapsed.to_string())),
             }

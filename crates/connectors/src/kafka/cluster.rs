@@ -1,7 +1,7 @@
 //! The lazy connection to the brokers, and the producer that all publishers share.
 
 use super::{
-    fault::Fault,
+    fault::KafkaFault,
     options::Options,
     partitioner::ByKey,
     registry::{Registry, SCHEMA_TYPE},
@@ -27,22 +27,22 @@ const BLOCK_MAX: Duration = Duration::from_secs(4);
 /// A Kafka cluster.
 pub(super) struct Cluster {
     pub(super) options: Options,
-    pub(super) means: ConnectorContext,
+    pub(super) context: ConnectorContext,
     registry: Option<Arc<Registry>>,
     producer: ArcSwapOption<Producer>,
     /// Held while a producer is created; time and cause of the last failure.
-    failed: Mutex<Option<(Mono, Fault)>>,
+    failed: Mutex<Option<(Mono, KafkaFault)>>,
 }
 
 impl Cluster {
     pub(super) fn open(
         settings: &Settings<'_>,
-        means: &ConnectorContext,
+        context: &ConnectorContext,
     ) -> Result<Arc<Self>, Issue> {
         Ok(Arc::new(Self {
             options: Options::read(settings)?,
-            means: means.clone(),
-            registry: Registry::open(settings, means)?.map(Arc::new),
+            context: context.clone(),
+            registry: Registry::open(settings, context)?.map(Arc::new),
             producer: ArcSwapOption::empty(),
             failed: Mutex::default(),
         }))
@@ -53,18 +53,21 @@ impl Cluster {
         match kind.map(str::to_ascii_lowercase).as_deref() {
             None | Some("none") => Ok(None),
             Some("avro") => self.registry.clone().map(Some).ok_or_else(|| {
-                format!("{SCHEMA_TYPE} needs the setting schemaRegistryURL {}", self.means.origin())
+                format!(
+                    "{SCHEMA_TYPE} needs the setting schemaRegistryURL {}",
+                    self.context.origin()
+                )
             }),
             Some(other) => Err(format!("{SCHEMA_TYPE} is Avro or None, not {other:?}")),
         }
     }
 
-    /// A new client.
-    pub(super) async fn connect(&self) -> Result<Kafka, Fault> {
+    /// Connects a new client.
+    pub(super) async fn connect(&self) -> Result<Kafka, KafkaFault> {
         self.connect_with(REQUEST_TIMEOUT).await
     }
 
-    async fn connect_with(&self, request_timeout: Duration) -> Result<Kafka, Fault> {
+    async fn connect_with(&self, request_timeout: Duration) -> Result<Kafka, KafkaFault> {
         let Options { brokers, client_id, security, metadata_age_max, .. } = &self.options;
         let connecting = Kafka::builder(brokers)
             .client_id(client_id)
@@ -74,15 +77,15 @@ impl Cluster {
             .metadata_max_age(*metadata_age_max)
             .allow_auto_create_topics(true)
             .connect();
-        let world = &*self.means.world;
+        let world = &*self.context.world;
         match within(world, Deadline::after(world, CONNECT_WITHIN), connecting).await {
             Ok(connected) => connected.map_err(|error| self.fault(&error)),
-            Err(_) => Err(Fault::timeout(brokers, &self.means.origin())),
+            Err(_) => Err(KafkaFault::timeout(brokers, &self.context.origin())),
         }
     }
 
     /// Sends records in their order, and waits until the brokers have them.
-    pub(super) async fn send(&self, records: Vec<Record>) -> Result<(), Fault> {
+    pub(super) async fn send(&self, records: Vec<Record>) -> Result<(), KafkaFault> {
         let producer = match self.producer.load_full() {
             Some(producer) => producer,
             // Boxed: the future is large, and would be part of every publish.
@@ -93,8 +96,8 @@ impl Cluster {
             for record in records {
                 sent.push(producer.enqueue(record).await?);
             }
-            for answer in sent {
-                let _metadata = answer.await?;
+            for delivery in sent {
+                let _metadata = delivery.await?;
             }
             Ok::<_, KrafkaError>(())
         };
@@ -105,29 +108,29 @@ impl Cluster {
         sent
     }
 
-    pub(super) fn fault(&self, error: &KrafkaError) -> Fault {
-        Fault::of(&self.options.brokers, &self.means.origin(), error)
+    pub(super) fn fault(&self, error: &KrafkaError) -> KafkaFault {
+        KafkaFault::of(&self.options.brokers, &self.context.origin(), error)
     }
 
-    async fn first_producer(&self) -> Result<Arc<Producer>, Fault> {
-        let came = self.means.world.mono();
+    async fn first_producer(&self) -> Result<Arc<Producer>, KafkaFault> {
+        let called_at = self.context.world.mono();
         let mut failed = self.failed.lock().await;
         if let Some(producer) = self.producer.load_full() {
             return Ok(producer);
         }
-        // A failure holds for all callers that waited for it: they do not try one after the other.
-        if let Some((_, fault)) = failed.as_ref().filter(|(at, _)| *at >= came) {
+        // All callers that waited for an attempt share its failure, instead of retrying one after the other.
+        if let Some((_, fault)) = failed.as_ref().filter(|(at, _)| *at >= called_at) {
             return Err(fault.clone());
         }
-        let made = self.new_producer().await.map(Arc::new);
-        match &made {
+        let created = self.new_producer().await.map(Arc::new);
+        match &created {
             Ok(producer) => self.producer.store(Some(Arc::clone(producer))),
-            Err(fault) => *failed = Some((self.means.world.mono(), fault.clone())),
+            Err(fault) => *failed = Some((self.context.world.mono(), fault.clone())),
         }
-        made
+        created
     }
 
-    async fn new_producer(&self) -> Result<Producer, Fault> {
+    async fn new_producer(&self) -> Result<Producer, KafkaFault> {
         let delivery_timeout = self.options.delivery_timeout;
         // The client requires that one request fits into the delivery timeout.
         let kafka = self.connect_with(REQUEST_TIMEOUT.min(delivery_timeout)).await?;

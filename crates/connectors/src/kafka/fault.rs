@@ -6,16 +6,16 @@ use outrigger_events::PublishError;
 /// A request that failed. Its text names the brokers, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
-pub(super) struct Fault {
+pub(super) struct KafkaFault {
     message: String,
     /// Whether the client has to be replaced.
     pub(super) is_fatal: bool,
-    /// Whether a message may have been written all the same.
+    /// Whether a message may have been written despite the error.
     is_uncertain: bool,
 }
 
-impl Fault {
-    /// What `error` means at `brokers`.
+impl KafkaFault {
+    /// Converts a client error into a message about `brokers`.
     pub(super) fn of(brokers: &str, origin: &str, error: &KrafkaError) -> Self {
         let is_uncertain = matches!(
             error,
@@ -30,15 +30,15 @@ impl Fault {
         }
     }
 
-    /// The brokers did not answer in time.
+    /// The error for brokers that did not respond in time.
     pub(super) fn timeout(brokers: &str, origin: &str) -> Self {
         let message = format!("Kafka at {brokers} did not answer in time {origin}");
         Self { message, is_fatal: false, is_uncertain: false }
     }
 }
 
-impl From<Fault> for PublishError {
-    fn from(fault: Fault) -> Self {
+impl From<KafkaFault> for PublishError {
+    fn from(fault: KafkaFault) -> Self {
         if fault.is_uncertain {
             Self::Unknown(fault.message)
         } else {
@@ -47,14 +47,14 @@ impl From<Fault> for PublishError {
     }
 }
 
-/// The rest of a sentence that begins with the brokers.
+/// Cause and remedy, to follow "Kafka at ADDRESS".
 fn describe(error: &KrafkaError) -> String {
     let text = error.to_string();
     let has = |part: &str| text.contains(part);
     let known = match error {
         KrafkaError::Broker { code, .. } => match code {
             ErrorCode::SaslAuthenticationFailed => LOGIN,
-            // The second: a user that may write to no topic gets no producer id.
+            // The cluster-level code: a user that may write to no topic gets no producer id.
             ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
                 "does not let this user use the topic: grant it with kafka-acls --topic"
             }

@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 pub(super) fn read(settings: &Settings<'_>) -> Result<AuthConfig, Issue> {
     let kind = match settings.text("authType") {
         Some(kind) => kind.trim().to_ascii_lowercase(),
-        // The older switch, and files that only have what the login needs.
+        // Without `authType`: the older `authRequired` switch, or else the credentials that are present.
         None if settings.switch("authRequired")? == Some(false) => "none".to_owned(),
         None if settings.text("saslPassword").is_some() => "password".to_owned(),
         None if settings.text("clientCert").is_some() => "mtls".to_owned(),
         None => "none".to_owned(),
     };
-    let open = settings.switch("disableTls")?.unwrap_or_default();
+    let disable_tls = settings.switch("disableTls")?.unwrap_or_default();
     let login = match kind.as_str() {
         "none" => return Ok(AuthConfig::plaintext()),
         "password" => password(settings)?,
@@ -25,7 +25,7 @@ pub(super) fn read(settings: &Settings<'_>) -> Result<AuthConfig, Issue> {
             settings.required("caCert")?;
             AuthConfig::ssl(tls(settings)?)
         }
-        "mtls" if open => {
+        "mtls" if disable_tls => {
             let wanted = "to be left out, or false: a client certificate is shown by TLS";
             return Err(settings.malformed("disableTls", wanted));
         }
@@ -37,7 +37,7 @@ pub(super) fn read(settings: &Settings<'_>) -> Result<AuthConfig, Issue> {
             return Err(settings.malformed("authType", wanted));
         }
     };
-    Ok(if open { login } else { login.with_tls(tls(settings)?) })
+    Ok(if disable_tls { login } else { login.with_tls(tls(settings)?) })
 }
 
 fn password(settings: &Settings<'_>) -> Result<AuthConfig, Issue> {
@@ -55,10 +55,10 @@ fn password(settings: &Settings<'_>) -> Result<AuthConfig, Issue> {
 fn tls(settings: &Settings<'_>) -> Result<TlsConfig, Issue> {
     crate::install_crypto_provider();
     let certificates = |name, wanted| {
-        let found = settings.text(name).map(lines);
-        let is_one = |text: &String| pem::parse_many(text).is_ok_and(|parts| !parts.is_empty());
+        let found = settings.text(name).map(unescape_newlines);
+        let is_pem = |text: &String| pem::parse_many(text).is_ok_and(|parts| !parts.is_empty());
         match found {
-            Some(text) if !is_one(&text) => Err(settings.malformed(name, wanted)),
+            Some(text) if !is_pem(&text) => Err(settings.malformed(name, wanted)),
             found => Ok(found),
         }
     };
@@ -69,18 +69,18 @@ fn tls(settings: &Settings<'_>) -> Result<TlsConfig, Issue> {
     };
     let pair = "a certificate in PEM form, and clientKey its key in PEM form";
     // The key never appears in a message.
-    let key = settings.text("clientKey").map(lines);
+    let key = settings.text("clientKey").map(unescape_newlines);
     match (certificates("clientCert", pair)?, key) {
         (None, None) => Ok(config),
-        (Some(shown), Some(key)) if pem::parse(&key).is_ok() => {
-            Ok(config.with_client_cert_pem(shown, key.into_bytes()))
+        (Some(certificate), Some(key)) if pem::parse(&key).is_ok() => {
+            Ok(config.with_client_cert_pem(certificate, key.into_bytes()))
         }
         _ => Err(settings.malformed("clientCert", pair)),
     }
 }
 
-/// PEM text whose line breaks were written as `\n`, as happens in environment variables, with real ones.
-fn lines(text: &str) -> String {
+/// Replaces literal `\n` in PEM text, as found in environment variables, by line breaks.
+fn unescape_newlines(text: &str) -> String {
     text.replace("\\n", "\n")
 }
 
@@ -93,7 +93,7 @@ fn oidc(settings: &Settings<'_>) -> Result<OidcTokenProvider, Issue> {
         .scope(scopes)
         .request_timeout(crate::CONNECT_WITHIN);
     provider = match settings.text("caCert") {
-        Some(trusted) => provider.ca_cert_pem(lines(trusted)),
+        Some(trusted) => provider.ca_cert_pem(unescape_newlines(trusted)),
         None => provider.native_roots(),
     };
     if let Some(extensions) = settings.text("oidcExtensions") {

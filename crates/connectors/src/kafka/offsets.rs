@@ -15,8 +15,8 @@ pub(super) struct OffsetTracker {
 #[derive(Debug)]
 struct Partition {
     /// Delivered and not acknowledged.
-    open: BTreeSet<Offset>,
-    /// After the last delivered message.
+    in_flight: BTreeSet<Offset>,
+    /// The offset after the last delivered message.
     next: Offset,
     /// Last committed offset.
     committed: Offset,
@@ -24,32 +24,32 @@ struct Partition {
 
 impl Partition {
     fn committable(&self) -> Offset {
-        self.open.first().copied().unwrap_or(self.next)
+        self.in_flight.first().copied().unwrap_or(self.next)
     }
 }
 
 impl OffsetTracker {
     /// A message was read.
-    pub(super) fn take(&mut self, partition: PartitionId, offset: Offset) {
-        let begin = || Partition { open: BTreeSet::new(), next: offset, committed: offset };
+    pub(super) fn track(&mut self, partition: PartitionId, offset: Offset) {
+        let begin = || Partition { in_flight: BTreeSet::new(), next: offset, committed: offset };
         let state = self.partitions.entry(partition).or_insert_with(begin);
         if offset < state.committed {
             // The topic was recreated, or the offset was reset.
             *state = begin();
         }
-        state.open.insert(offset);
+        state.in_flight.insert(offset);
         state.next = offset + 1;
     }
 
     /// Whether a message is unacknowledged and its partition still assigned.
-    pub(super) fn has(&self, partition: PartitionId, offset: Offset) -> bool {
-        self.partitions.get(&partition).is_some_and(|state| state.open.contains(&offset))
+    pub(super) fn is_in_flight(&self, partition: PartitionId, offset: Offset) -> bool {
+        self.partitions.get(&partition).is_some_and(|state| state.in_flight.contains(&offset))
     }
 
     /// A message was acknowledged.
     pub(super) fn settle(&mut self, partition: PartitionId, offset: Offset) {
         if let Some(state) = self.partitions.get_mut(&partition) {
-            state.open.remove(&offset);
+            state.in_flight.remove(&offset);
         }
     }
 
@@ -81,15 +81,15 @@ impl OffsetTracker {
 mod tests {
     use super::OffsetTracker;
 
-    fn holding(offsets: std::ops::Range<i64>) -> OffsetTracker {
+    fn tracker_with(offsets: std::ops::Range<i64>) -> OffsetTracker {
         let mut tracker = OffsetTracker::default();
-        offsets.for_each(|offset| tracker.take(0, offset));
+        offsets.for_each(|offset| tracker.track(0, offset));
         tracker
     }
 
     #[test]
     fn the_oldest_unacknowledged_offset_is_committed() {
-        let mut tracker = holding(5..9);
+        let mut tracker = tracker_with(5..9);
         tracker.settle(0, 6);
         tracker.settle(0, 7);
         assert_eq!(tracker.uncommitted(), []);
@@ -102,32 +102,32 @@ mod tests {
     }
 
     #[test]
-    fn offsets_that_are_missing_in_the_topic_hold_nothing_up() {
+    fn gaps_in_offsets_do_not_block_the_commit() {
         let mut tracker = OffsetTracker::default();
-        tracker.take(0, 3);
-        tracker.take(0, 10);
+        tracker.track(0, 3);
+        tracker.track(0, 10);
         tracker.settle(0, 3);
         assert_eq!(tracker.uncommitted(), [(0, 10)]);
     }
 
     #[test]
     fn a_revoked_partition_is_not_committed() {
-        let mut tracker = holding(0..2);
+        let mut tracker = tracker_with(0..2);
         tracker.settle(0, 0);
         tracker.revoke(0);
-        assert!(!tracker.has(0, 1));
+        assert!(!tracker.is_in_flight(0, 1));
         tracker.settle(0, 1);
         assert_eq!(tracker.uncommitted(), []);
         // It is assigned again after another reader has advanced.
-        tracker.take(0, 7);
+        tracker.track(0, 7);
         tracker.settle(0, 1);
         assert_eq!(tracker.uncommitted(), []);
     }
 
     #[test]
     fn a_recreated_topic_starts_over() {
-        let mut tracker = holding(50..52);
-        tracker.take(0, 0);
+        let mut tracker = tracker_with(50..52);
+        tracker.track(0, 0);
         tracker.settle(0, 0);
         assert_eq!(tracker.uncommitted(), [(0, 1)]);
     }

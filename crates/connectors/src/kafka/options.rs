@@ -10,10 +10,10 @@ use std::time::Duration;
 const TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The settings that all components of this system have in common.
+/// The settings that all Kafka components have in common.
 #[derive(Clone)]
 pub(super) struct Options {
-    /// Addresses of brokers, with commas between them.
+    /// Broker addresses, separated by commas.
     pub(super) brokers: String,
     pub(super) client_id: String,
     pub(super) security: AuthConfig,
@@ -32,20 +32,20 @@ pub(super) struct Options {
     pub(super) heartbeat_interval: Duration,
     pub(super) strategies: Vec<PartitionAssignmentStrategy>,
     pub(super) metadata_age_max: Duration,
-    /// Whether keys and headers are handed to the app as in an URL.
+    /// Whether keys and headers are URL-encoded before they are passed to the app.
     pub(super) escapes_headers: bool,
-    /// Names that are neither sent nor handed out as headers.
-    pub(super) left_out: Option<Regex>,
+    /// Header names that are neither sent nor passed to the app.
+    pub(super) excluded_headers: Option<Regex>,
 }
 
 impl Options {
     pub(super) fn read(settings: &Settings<'_>) -> Result<Self, Issue> {
-        let from_oldest = match lower(settings, "initialOffset").as_deref() {
+        let from_oldest = match lowercase(settings, "initialOffset").as_deref() {
             None | Some("newest" | "latest") => false,
             Some("oldest" | "earliest") => true,
             Some(_) => return Err(settings.malformed("initialOffset", "newest or oldest")),
         };
-        let compression = match lower(settings, "compression").as_deref() {
+        let compression = match lowercase(settings, "compression").as_deref() {
             None | Some("none") => Compression::None,
             Some("gzip") => Compression::Gzip,
             Some("snappy") => Compression::Snappy,
@@ -56,10 +56,10 @@ impl Options {
                 return Err(settings.malformed("compression", wanted));
             }
         };
-        let left_out = settings.text("excludeHeaderMetaRegex").map(Regex::new).transpose();
-        let size = |name, otherwise| {
+        let excluded_headers = settings.text("excludeHeaderMetaRegex").map(Regex::new).transpose();
+        let size = |name, default| {
             let found = settings.integer(name, 1..=i64::from(i32::MAX))?;
-            Ok::<_, Issue>(found.and_then(|size| i32::try_from(size).ok()).unwrap_or(otherwise))
+            Ok::<_, Issue>(found.and_then(|size| i32::try_from(size).ok()).unwrap_or(default))
         };
         // Accepted and ignored: versions are negotiated, and idle connections are closed.
         for unused in ["version", "channelBufferSize", "clientConnectionKeepAliveInterval"] {
@@ -87,14 +87,14 @@ impl Options {
             )?
             .unwrap_or(SECOND * 300),
             escapes_headers: settings.switch("escapeHeaders")?.unwrap_or_default(),
-            left_out: left_out.map_err(|_| {
+            excluded_headers: excluded_headers.map_err(|_| {
                 settings.malformed("excludeHeaderMetaRegex", "a regular expression")
             })?,
         })
     }
 }
 
-fn lower(settings: &Settings<'_>, name: &'static str) -> Option<String> {
+fn lowercase(settings: &Settings<'_>, name: &'static str) -> Option<String> {
     settings.text(name).map(|text| text.trim().to_ascii_lowercase())
 }
 
@@ -108,10 +108,10 @@ fn brokers(settings: &Settings<'_>) -> Result<String, Issue> {
     Ok(found.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
-/// How the members of a group share the partitions: in the order of preference.
+/// The partition assignment strategies, in order of preference.
 fn strategies(settings: &Settings<'_>) -> Result<Vec<PartitionAssignmentStrategy>, Issue> {
     use PartitionAssignmentStrategy::{CooperativeSticky, Range, RoundRobin};
-    match lower(settings, "consumerGroupRebalanceStrategy").as_deref() {
+    match lowercase(settings, "consumerGroupRebalanceStrategy").as_deref() {
         // Cooperative assignment keeps partitions in place during a rebalance. The group falls back to range assignment if
         // a member, such as Dapr, does not support it.
         None | Some("range" | "sticky") => Ok(vec![CooperativeSticky, Range]),
@@ -122,7 +122,7 @@ fn strategies(settings: &Settings<'_>) -> Result<Vec<PartitionAssignmentStrategy
     }
 }
 
-/// A time, where a bare number counts in `unit`.
+/// A duration setting; a bare number counts in `unit`.
 pub(super) fn time(
     settings: &Settings<'_>,
     name: &'static str,

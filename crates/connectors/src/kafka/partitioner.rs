@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// By the key's hash; round robin for messages without a key.
 #[derive(Debug, Default)]
 pub(super) struct ByKey {
-    turn: AtomicUsize,
+    next: AtomicUsize,
 }
 
 impl Partitioner for ByKey {
@@ -16,8 +16,8 @@ impl Partitioner for ByKey {
         match key {
             Some(key) => (hash(key).cast_signed() % count).abs(),
             None => {
-                let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-                PartitionId::try_from(turn % count.unsigned_abs() as usize).unwrap_or_default()
+                let next = self.next.fetch_add(1, Ordering::Relaxed);
+                PartitionId::try_from(next % count.unsigned_abs() as usize).unwrap_or_default()
             }
         }
     }
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_without_a_key_take_turns() {
+    fn messages_without_a_key_are_spread_round_robin() {
         let partitioner = ByKey::default();
         let turns: Vec<i32> = (0..5).map(|_| partitioner.partition("t", None, 3)).collect();
         assert_eq!(turns, [0, 1, 2, 0, 1]);

@@ -3,7 +3,9 @@
 //! Kafka revokes the partitions of a member that does not poll in time. So a background task polls whether or not the app
 //! keeps up, and pauses the partitions when it does not.
 
-use super::{cluster::Cluster, fault::Fault, offsets::OffsetTracker, record, registry::Registry};
+use super::{
+    cluster::Cluster, fault::KafkaFault, offsets::OffsetTracker, record, registry::Registry,
+};
 use krafka::{
     CloseOptions, Kafka, KrafkaError, Offset, PartitionId,
     admin::{DescribeClusterOptions, DescribeTopicsOptions},
@@ -42,11 +44,11 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long leaving the group may take.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most bytes that one broker sends at once, but for a single message that is larger.
+/// Maximum size of a fetch response, unless a single message is larger.
 const FETCH_BYTES_MAX: i32 = 8 * 1024 * 1024;
-/// How long a broker waits for a first message before it answers that there is none.
+/// How long a broker waits for a first message before it returns an empty response.
 const FETCH_MAX_WAIT: Duration = Duration::from_millis(500);
-/// The same with several brokers: a poll returns only once all of them have responded.
+/// The fetch wait with several brokers: a poll returns only once all of them have responded.
 const FETCH_MAX_WAIT_IN_CLUSTER: Duration = Duration::from_millis(50);
 
 /// Joins `group` and reads `topic`; with a `registry`, values are decoded.
@@ -55,7 +57,7 @@ pub(super) async fn open(
     topic: &str,
     group: &str,
     registry: Option<Arc<Registry>>,
-) -> Result<KafkaReader, Fault> {
+) -> Result<KafkaReader, KafkaFault> {
     // A separate connection: a broker serves one request at a time on each, and a long poll would block
     // all others.
     let kafka = cluster.connect().await?;
@@ -63,7 +65,7 @@ pub(super) async fn open(
     let options = &cluster.options;
     let known = kafka.admin().describe_cluster(DescribeClusterOptions::default()).await;
     let has_several = known.map_err(fault)?.brokers.len() > 1;
-    let assignment = Arc::new(Assignment::new(topic, Arc::clone(&cluster.means.world)));
+    let assignment = Arc::new(Assignment::new(topic, Arc::clone(&cluster.context.world)));
     let consumer = kafka
         .consumer(group)
         .enable_auto_commit(false)
@@ -84,17 +86,17 @@ pub(super) async fn open(
         .metrics_push(false);
     let consumer = Arc::new(consumer.build().await.map_err(fault)?);
     let _first = assignment.consumer.set(Arc::downgrade(&consumer));
-    let world = &cluster.means.world;
-    let made = Deadline::after(&**world, NEW_TOPIC_TIMEOUT);
+    let world = &cluster.context.world;
+    let topic_deadline = Deadline::after(&**world, NEW_TOPIC_TIMEOUT);
     let finding = async {
         tokio::select! {
             found = find(&consumer, topic, &**world) => found,
             Some(error) = denied(&kafka, topic) => Err(error),
         }
     };
-    let found = within(&**world, made, finding).await;
+    let found = within(&**world, topic_deadline, finding).await;
     found.unwrap_or_else(|_| Err(KrafkaError::unknown_topic(topic))).map_err(fault)?;
-    if let Ok(Some(error)) = within(&**world, made, denied(&kafka, topic)).await {
+    if let Ok(Some(error)) = within(&**world, topic_deadline, denied(&kafka, topic)).await {
         return Err(fault(error));
     }
     consumer.subscribe([topic]).await.map_err(fault)?;
@@ -108,12 +110,12 @@ pub(super) async fn open(
     };
     let joined = within(&**world, Deadline::after(&**world, JOIN_TIMEOUT), joining).await;
     joined.unwrap_or(Ok(())).map_err(fault)?;
-    assignment.take(&first);
+    assignment.track(&first);
 
     let (sender, receiver) = mpsc::channel(1);
     let poller = Poller {
         cluster: Arc::clone(cluster),
-        several: has_several.then_some(kafka),
+        cluster_client: has_several.then_some(kafka),
         consumer: Arc::clone(&consumer),
         assignment: Arc::clone(&assignment),
         sender,
@@ -183,9 +185,9 @@ impl Assignment {
         self.offsets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self, records: &[ConsumerRecord]) {
+    fn track(&self, records: &[ConsumerRecord]) {
         let mut offsets = self.offsets();
-        records.iter().for_each(|record| offsets.take(record.partition, record.offset));
+        records.iter().for_each(|record| offsets.track(record.partition, record.offset));
     }
 
     /// Commits the offsets that have advanced.
@@ -266,8 +268,8 @@ impl ConsumerRebalanceListener for RebalanceListener {
 /// The background task that polls and commits.
 struct Poller {
     cluster: Arc<Cluster>,
-    /// The client, where another broker may lead a partition later.
-    several: Option<Kafka>,
+    /// The client, if the cluster has several brokers, so that another one may lead a partition later.
+    cluster_client: Option<Kafka>,
     consumer: Arc<Consumer>,
     assignment: Arc<Assignment>,
     sender: mpsc::Sender<Result<Vec<ConsumerRecord>, String>>,
@@ -285,7 +287,7 @@ impl Poller {
     }
 
     fn world(&self) -> &dyn World {
-        &*self.cluster.means.world
+        &*self.cluster.context.world
     }
 
     async fn read(&self, mut ready: Vec<ConsumerRecord>) -> Result<(), KrafkaError> {
@@ -323,17 +325,17 @@ impl Poller {
 
     /// The next records, or none. Retries retriable errors.
     async fn poll(&self, wait: Duration) -> Result<Vec<ConsumerRecord>, KrafkaError> {
-        let mut pause = BACKOFF.0;
+        let mut backoff = BACKOFF.0;
         loop {
             match self.consumer.poll(wait).await {
                 Ok(records) => {
-                    self.assignment.take(&records);
+                    self.assignment.track(&records);
                     return Ok(records);
                 }
                 Err(error) if error.is_retriable() => {
                     tracing::debug!(topic = &*self.assignment.topic, %error, "polling Kafka again");
-                    self.world().sleep(pause).await;
-                    pause = (pause * 2).min(BACKOFF.1);
+                    self.world().sleep(backoff).await;
+                    backoff = (backoff * 2).min(BACKOFF.1);
                 }
                 Err(error) => return Err(error),
             }
@@ -352,7 +354,7 @@ impl Poller {
                 let topic = &*self.assignment.topic;
                 if !failed_before {
                     tracing::warn!(topic, "a broker failed; asking again until one has the topic");
-                } else if let Some(kafka) = &self.several {
+                } else if let Some(kafka) = &self.cluster_client {
                     kafka.rebootstrap().await;
                 }
                 for partition in self.partitions().await {
@@ -394,7 +396,7 @@ struct Incoming {
 }
 
 impl KafkaReader {
-    /// Ends the task; `false` if that was done before.
+    /// Aborts the poller task; `false` if it was already stopped.
     fn stop(&self) -> bool {
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         task.map(TaskHandle::abort).is_some()
@@ -413,7 +415,9 @@ impl Reader for KafkaReader {
             let count = max.min(incoming.waiting.len());
             let mut next: Vec<_> = incoming.waiting.drain(..count).collect();
             // Drop records of revoked partitions.
-            next.retain(|record| self.assignment.offsets().has(record.partition, record.offset));
+            next.retain(|record| {
+                self.assignment.offsets().is_in_flight(record.partition, record.offset)
+            });
             let next = next.into_iter().map(|one| record::incoming(one, &self.cluster.options));
             let mut next: Vec<Received> = next.collect();
             if let Some(registry) = &self.registry {
@@ -451,7 +455,7 @@ impl Drop for KafkaReader {
         if self.stop() {
             let consumer = Arc::clone(&self.consumer);
             let leaving = async move { leave(&consumer).await };
-            drop(self.cluster.means.world.spawn("kafka reader leaves", Box::pin(leaving)));
+            drop(self.cluster.context.world.spawn("kafka reader leaves", Box::pin(leaving)));
         }
     }
 }

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
 /// Metadata names of the record key, by precedence.
 const KEYS: [&str; 2] = ["partitionKey", "__key"];
-/// The partition, where the publisher chooses it itself.
+/// Metadata name for a partition that the publisher chooses.
 const PARTITION: &str = "partitionNumber";
 /// Expiry time, in milliseconds since 1970.
 const EXPIRES: &str = "Outrigger-Expires";
@@ -71,7 +71,7 @@ fn new(
         record = record.key(key);
     }
     for (name, text) in metadata {
-        if !options.leaves_out(&name) {
+        if !options.excludes_header(&name) {
             record = record.header(name, text);
         }
     }
@@ -93,7 +93,7 @@ pub(super) fn incoming(record: ConsumerRecord, options: &Options) -> Received {
     ]);
     metadata.extend(key.as_ref().map(|key| ("__key".to_owned(), text(key))));
     for (name, value) in headers {
-        if !options.leaves_out(&name) {
+        if !options.excludes_header(&name) {
             metadata.insert(name, value.as_ref().map(text).unwrap_or_default());
         }
     }
@@ -119,8 +119,8 @@ pub(super) fn incoming(record: ConsumerRecord, options: &Options) -> Received {
 }
 
 impl Options {
-    fn leaves_out(&self, name: &str) -> bool {
-        self.left_out.as_ref().is_some_and(|pattern| pattern.is_match(name))
+    fn excludes_header(&self, name: &str) -> bool {
+        self.excluded_headers.as_ref().is_some_and(|pattern| pattern.is_match(name))
     }
 }
 
@@ -129,7 +129,7 @@ pub(super) fn entry<'a>(metadata: &'a BTreeMap<String, String>, name: &str) -> O
     found.map(|(_, text)| text.as_str()).filter(|text| !text.is_empty())
 }
 
-/// As in the query of an URL.
+/// URL-encodes `text` as for a query string.
 fn escaped(text: &str) -> String {
     text.bytes().fold(String::with_capacity(text.len()), |mut all, byte| {
         match byte {

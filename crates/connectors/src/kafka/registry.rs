@@ -20,7 +20,7 @@ use std::{sync::Arc, time::Duration};
 /// Metadata of a publish or a subscription: how values are encoded.
 pub(super) const SCHEMA_TYPE: &str = "valueSchemaType";
 const TOMBSTONE: &[u8] = b"null";
-/// Most schemas in the cache.
+/// Capacity of the schema cache.
 const CACHED_MAX: usize = 1_000;
 /// The registry's error codes for an unknown subject, version and schema.
 const NOT_FOUND: [u32; 3] = [40_401, 40_402, 40_403];
@@ -32,9 +32,9 @@ pub(super) struct Registry {
     is_avro_json: bool,
     /// How long the latest version of a subject is cached.
     latest_ttl: Duration,
-    /// By the path of the request.
+    /// Keyed by request path.
     cache: Cache<String, Arc<Cached>>,
-    means: ConnectorContext,
+    context: ConnectorContext,
 }
 
 struct Cached {
@@ -45,20 +45,20 @@ struct Cached {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct SchemaResponse {
     id: u32,
     schema: String,
     error_code: u32,
 }
 
 impl Registry {
-    /// The registry that a component names, if it names one.
+    /// The registry that a component names, if any.
     pub(super) fn open(
         settings: &Settings<'_>,
-        means: &ConnectorContext,
+        context: &ConnectorContext,
     ) -> Result<Option<Self>, Issue> {
         let Some(url) = settings.text("schemaRegistryURL") else { return Ok(None) };
-        let service = JsonService::new(url, None, &means.world).map_err(|_| {
+        let service = JsonService::new(url, None, &context.world).map_err(|_| {
             settings.unusable("schemaRegistryURL", "it is no URL such as http://localhost:8081")
         })?;
         let login =
@@ -74,7 +74,7 @@ impl Registry {
                 _ => ttl.unwrap_or(Duration::from_secs(300)),
             },
             cache: Cache::new(CACHED_MAX),
-            means: means.clone(),
+            context: context.clone(),
         }))
     }
 
@@ -126,19 +126,20 @@ impl Registry {
 
     /// The schema at `target`, from the cache if it is younger than `ttl`. The error is `Invalid` where retrying is useless.
     async fn schema(&self, target: String, ttl: Duration) -> Result<Arc<Cached>, PublishError> {
-        let now = self.means.world.mono();
+        let now = self.context.world.mono();
         if let Some(cached) = self.cache.get(&target).filter(|one| now.since(one.fetched) < ttl) {
             return Ok(cached);
         }
         let url = self.service.url();
         let message =
-            |why: String| format!("the schema registry at {url} {why} {}", self.means.origin());
+            |why: String| format!("the schema registry at {url} {why} {}", self.context.origin());
         let unavailable = |why| PublishError::Unavailable(message(why));
         let invalid = |why| PublishError::Invalid(message(why));
-        let answer = self.service.get(&target, (AUTHORIZATION, &self.authorization)).await;
+        let response = self.service.get(&target, (AUTHORIZATION, &self.authorization)).await;
         let (status, body) =
-            answer.map_err(|why| unavailable(format!("cannot be reached: {why}")))?;
-        let Answer { id, schema, error_code } = serde_json::from_slice(&body).unwrap_or_default();
+            response.map_err(|why| unavailable(format!("cannot be reached: {why}")))?;
+        let SchemaResponse { id, schema, error_code } =
+            serde_json::from_slice(&body).unwrap_or_default();
         if NOT_FOUND.contains(&error_code) {
             return Err(invalid(format!("has nothing at {target}: register the schema")));
         }

@@ -17,14 +17,14 @@ const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The API server and the credentials for it.
 pub(super) struct Access {
     pub(super) service: JsonService,
-    token: Token,
+    token: BearerToken,
     /// The namespace of the pod or of the file.
     pub(super) namespace: Option<String>,
 }
 
-enum Token {
+enum BearerToken {
     Given(String),
-    /// Read whenever it is needed: it is renewed every hour.
+    /// Read on every use: the token is renewed every hour.
     File(PathBuf),
 }
 
@@ -58,12 +58,12 @@ struct Context {
 #[derive(Deserialize)]
 struct ClusterEntry {
     name: String,
-    cluster: Cluster,
+    cluster: ClusterConfig,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Cluster {
+struct ClusterConfig {
     server: String,
     certificate_authority: Option<PathBuf>,
     certificate_authority_data: Option<String>,
@@ -91,7 +91,7 @@ struct User {
 }
 
 impl Access {
-    /// As `file` says; without one as a pod, or as the file that `kubectl` reads.
+    /// Uses the kubeconfig `file`; without one, the pod's service account, or else the file that `kubectl` reads.
     pub(super) fn find(file: Option<&str>, world: &Arc<dyn World>) -> Result<Self, String> {
         let variable = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
         let pod = variable("KUBERNETES_SERVICE_HOST").zip(variable("KUBERNETES_SERVICE_PORT"));
@@ -118,7 +118,7 @@ impl Access {
         let namespace = namespace.and_then(|text| String::from_utf8(text).ok());
         Ok(Self {
             service: service.map_err(|error| error.to_string())?,
-            token: Token::File(account.join("token")),
+            token: BearerToken::File(account.join("token")),
             namespace: namespace.map(|text| text.trim().to_owned()),
         })
     }
@@ -158,9 +158,9 @@ impl Access {
         };
         let tls = tls.map_err(|error| format!("{shown}: {error}"))?;
         let token = match (user.token, user.token_file) {
-            (Some(token), _) => Token::Given(token),
-            (None, Some(file)) => Token::File(folder.join(file)),
-            (None, None) if certificate.is_some() => Token::Given(String::new()),
+            (Some(token), _) => BearerToken::Given(token),
+            (None, Some(file)) => BearerToken::File(folder.join(file)),
+            (None, None) if certificate.is_some() => BearerToken::Given(String::new()),
             (None, None) => {
                 return Err(format!(
                     "{shown} has neither a token nor a certificate for the user {:?}; programs that fetch one are not run",
@@ -176,8 +176,8 @@ impl Access {
     /// The bearer token; empty with a client certificate.
     pub(super) fn token(&self) -> Result<String, String> {
         match &self.token {
-            Token::Given(token) => Ok(token.clone()),
-            Token::File(file) => {
+            BearerToken::Given(token) => Ok(token.clone()),
+            BearerToken::File(file) => {
                 let text = String::from_utf8(read(file)?);
                 text.map(|text| text.trim().to_owned())
                     .map_err(|_| format!("{} is no text", file.display()))

@@ -16,7 +16,7 @@ use tokio::sync::broadcast::{self, error::RecvError};
 /// Violations that a waiting request may fall behind by.
 const BACKLOG: usize = 64;
 
-/// What the server has denied.
+/// An operation that the server has denied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Violation {
     #[error(
@@ -58,7 +58,7 @@ impl Permissions {
         Self { violations: broadcast::Sender::new(BACKLOG), inbox_denied: Arc::default() }
     }
 
-    /// Takes note of an event of the connection.
+    /// Records a connection event.
     pub(super) fn observe(&self, event: &Event) {
         match event {
             Event::Disconnected => self.inbox_denied.store(false, Ordering::SeqCst),

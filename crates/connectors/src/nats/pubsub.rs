@@ -6,8 +6,8 @@
 
 use super::{
     permissions::{Violation, concerns_consumer},
-    reader::{Member, Source},
-    server::{Connection, Server},
+    reader::{JetStreamReader, Source},
+    server::{NatsConnection, NatsServer},
 };
 use crate::ConnectorContext;
 use async_nats::{
@@ -28,14 +28,14 @@ use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::{Issue, Settings, spellings};
 use std::{error::Error, sync::Arc, time::Duration};
 
-/// Most unacknowledged publishes of one bulk.
+/// Maximum number of unacknowledged publishes in a bulk publish.
 const BATCH_MAX: usize = 500;
 /// Header with the expiry time, in milliseconds since 1970.
 pub(super) const EXPIRES: &str = "Outrigger-Expires";
 
-/// A NATS whose subjects are topics.
+/// A broker whose topics are JetStream subjects.
 pub(crate) struct JetStream {
-    server: Server,
+    server: NatsServer,
     stream: Option<String>,
     /// The consumer that the component names, and the group that it is for.
     durable: Option<(String, String)>,
@@ -44,8 +44,8 @@ pub(crate) struct JetStream {
 }
 
 impl JetStream {
-    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
-        let server = Server::read(settings, means)?;
+    pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
+        let server = NatsServer::read(settings, context)?;
         let word = |name| settings.text(name).map(str::to_ascii_lowercase).unwrap_or_default();
         let number = |name, least| settings.integer(name, least..=i64::MAX);
         if !matches!(&*word("ackPolicy"), "" | "explicit" | "all" | "none") {
@@ -88,7 +88,7 @@ impl JetStream {
             settings.switch("flowControl")?,
             settings.text("heartbeat"),
         );
-        let group = settings.text("consumerID").unwrap_or(&means.app_id);
+        let group = settings.text("consumerID").unwrap_or(&context.app_id);
         Ok(Self {
             server,
             stream: settings.text("streamName").map(str::to_owned),
@@ -107,18 +107,20 @@ impl JetStream {
     }
 
     /// Why a publish failed, with the remedy.
-    fn not_published(&self, topic: &str, error: &jetstream::context::PublishError) -> PublishError {
+    fn publish_error(&self, topic: &str, error: &jetstream::context::PublishError) -> PublishError {
         let text = error_text(error);
-        let with = |remedy: &str| self.server.located(&format!("{text}; {remedy}"));
+        let with = |remedy: &str| self.server.with_origin(&format!("{text}; {remedy}"));
         let cause = error.source().and_then(|cause| cause.downcast_ref::<jetstream::Error>());
         match (error.kind(), cause.map(jetstream::Error::error_code)) {
             (PublishErrorKind::StreamNotFound, _) => {
-                PublishError::External(self.server.located(&no_stream(topic)))
+                PublishError::External(self.server.with_origin(&no_stream(topic)))
             }
             (PublishErrorKind::TimedOut, _) => PublishError::Unknown(with(
                 "a server stops acknowledging when its disk is full: check its log, free space, and restart it",
             )),
-            (PublishErrorKind::BrokenPipe, _) => PublishError::Unknown(self.server.located(&text)),
+            (PublishErrorKind::BrokenPipe, _) => {
+                PublishError::Unknown(self.server.with_origin(&text))
+            }
             (
                 _,
                 Some(ErrorCode::INSUFFICIENT_RESOURCES | ErrorCode::ACCOUNT_RESOURCES_EXCEEDED),
@@ -130,12 +132,12 @@ impl JetStream {
                     "purge the stream, or raise its limits with `nats stream edit`",
                 ))
             }
-            _ => PublishError::External(self.server.located(&text)),
+            _ => PublishError::External(self.server.with_origin(&text)),
         }
     }
 
     /// The name of the stream that keeps `topic`.
-    async fn stream(&self, connection: &Connection, topic: &str) -> Result<String, String> {
+    async fn stream(&self, connection: &NatsConnection, topic: &str) -> Result<String, String> {
         if let Some(name) = &self.stream {
             return Ok(name.clone());
         }
@@ -146,15 +148,15 @@ impl JetStream {
         })
     }
 
-    /// Binds to the consumer, which is made if need be.
+    /// Binds to the consumer, and creates it if it is missing.
     async fn source(
         &self,
-        connection: &Connection,
+        connection: &NatsConnection,
         topic: &str,
         group: &str,
     ) -> Result<(Source, Duration), String> {
         let (stream, name) = (self.stream(connection, topic).await?, self.name(topic, group));
-        let refused = |error: &(dyn Error + 'static), code: Option<ErrorCode>| match code {
+        let to_error = |error: &(dyn Error + 'static), code: Option<ErrorCode>| match code {
             Some(ErrorCode::STREAM_NOT_FOUND) => {
                 format!("there is no stream {stream} (streamName); {}", no_stream(topic))
             }
@@ -188,13 +190,13 @@ impl JetStream {
             filter_subject: topic.to_owned(),
             ..self.consumer.clone()
         };
-        let made = handle.create_consumer(config).await.map_err(|error| match error.kind() {
-            ConsumerErrorKind::JetStream(cause) => refused(&error, Some(cause.error_code())),
-            _ => refused(&error, None),
+        let created = handle.create_consumer(config).await.map_err(|error| match error.kind() {
+            ConsumerErrorKind::JetStream(cause) => to_error(&error, Some(cause.error_code())),
+            _ => to_error(&error, None),
         })?;
-        let info = &made.cached_info().config;
+        let info = &created.cached_info().config;
         let wait = info.backoff.iter().min().copied().unwrap_or(info.ack_wait);
-        Ok((Source::Pull { consumer: Box::new(made), batch: None }, wait))
+        Ok((Source::Pull { consumer: Box::new(created), batch: None }, wait))
     }
 }
 
@@ -207,20 +209,20 @@ impl ExternalBroker for JetStream {
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
             let connection = self.server.connection().await.map_err(PublishError::Unavailable)?;
-            let refused = |error| self.not_published(topic, &error);
+            let to_error = |error| self.publish_error(topic, &error);
             let publishing = async {
                 let mut messages = messages.into_iter().peekable();
                 while messages.peek().is_some() {
-                    let mut answers = Vec::new();
+                    let mut acks = Vec::new();
                     for message in messages.by_ref().take(BATCH_MAX) {
                         let sent = connection
                             .jetstream
                             .send_publish(topic.to_owned(), outbound(topic, message))
                             .await;
-                        answers.push(sent.map_err(refused)?);
+                        acks.push(sent.map_err(to_error)?);
                     }
-                    for answer in answers {
-                        answer.await.map_err(refused)?;
+                    for ack in acks {
+                        ack.await.map_err(to_error)?;
                     }
                 }
                 Ok(())
@@ -228,7 +230,7 @@ impl ExternalBroker for JetStream {
             let published =
                 connection.permissions.guard(|subject| subject == topic, publishing).await;
             published.unwrap_or_else(|violation| {
-                let message = self.server.located(&violation.to_string());
+                let message = self.server.with_origin(&violation.to_string());
                 Err(match violation {
                     Violation::Publish(_) => PublishError::External(message),
                     Violation::Inbox => PublishError::Unknown(message),
@@ -255,9 +257,9 @@ impl ExternalBroker for JetStream {
                 permissions.guard(publishes_to, self.source(connection, topic, group)).await;
             let source = source.unwrap_or_else(|violation| Err(violation.to_string()));
             let (source, wait) =
-                source.map_err(|why| SubscribeError::External(self.server.located(&why)))?;
+                source.map_err(|why| SubscribeError::External(self.server.with_origin(&why)))?;
             let origin = self.server.origin.clone();
-            let member = Member::new(source, disconnects, wait, name, permissions, origin);
+            let member = JetStreamReader::new(source, disconnects, wait, name, permissions, origin);
             Ok(Arc::new(member) as Arc<dyn Reader>)
         })
     }
@@ -281,9 +283,9 @@ impl ExternalBroker for JetStream {
     }
 }
 
-/// Where a new group begins.
+/// Where in the stream a new group starts to read.
 fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
-    let refused = |wanted: &str| Err(settings.malformed("deliverPolicy", wanted));
+    let to_error = |wanted: &str| Err(settings.malformed("deliverPolicy", wanted));
     let number = |name, least| settings.integer(name, least..=i64::MAX);
     let word = settings.text("deliverPolicy").map(str::to_ascii_lowercase);
     Ok(match word.as_deref() {
@@ -293,17 +295,17 @@ fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
         Some("sequence") => {
             match number("startSequence", 1)?.and_then(|number| u64::try_from(number).ok()) {
                 Some(start_sequence) => DeliverPolicy::ByStartSequence { start_sequence },
-                None => return refused("startSequence beside it"),
+                None => return to_error("startSequence beside it"),
             }
         }
         Some("time") => {
             let start = number("startTime", 0)?;
             match start.map(|seconds| from_nanos(i128::from(seconds) * 1_000_000_000)) {
                 Some(Ok(start_time)) => DeliverPolicy::ByStartTime { start_time },
-                _ => return refused("startTime beside it, in seconds since 1970"),
+                _ => return to_error("startTime beside it, in seconds since 1970"),
             }
         }
-        Some(_) => return refused("all, last, new, sequence or time"),
+        Some(_) => return to_error("all, last, new, sequence or time"),
     })
 }
 
@@ -319,7 +321,7 @@ fn outbound(topic: &str, message: NewMessage) -> PublishMessage {
     let expires = message.expires_at.map(|at| (EXPIRES.to_owned(), at.0.to_string()));
     for (name, value) in message.metadata.into_iter().chain(expires) {
         let value = value.replace(['\r', '\n'], " ");
-        // What cannot be a header stays here.
+        // Metadata that is not a valid header is not sent.
         if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
             headers.insert(name, value);
         }
@@ -353,7 +355,7 @@ pub(super) fn error_text(error: &(dyn Error + 'static)) -> String {
     format!("NATS: {text}")
 }
 
-/// `name` as a part of a consumer's name: what may not stand there is written as its bytes in hexadecimal.
+/// Escapes `name` for use in a consumer name: illegal bytes are written in hexadecimal.
 fn escaped(name: &str) -> String {
     let plain =
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_') || !byte.is_ascii();
@@ -373,7 +375,7 @@ mod tests {
     use super::escaped;
 
     #[test]
-    fn names_of_consumers_differ_where_topics_do() {
+    fn different_topics_get_different_consumer_names() {
         assert_eq!(escaped("orders.new"), "orders=2Enew");
         assert_eq!(escaped("a=2Eb"), "a=3D2Eb");
         assert_eq!(escaped("gr\u{fc}n_1-x"), "gr\u{fc}n_1-x");

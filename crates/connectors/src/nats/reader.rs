@@ -23,10 +23,10 @@ use tokio::sync::watch;
 const PULL_EXPIRY: Duration = Duration::from_secs(5);
 /// The server's default `ack_wait`.
 const ACK_WAIT: Duration = Duration::from_secs(30);
-/// Most acknowledgements in flight.
+/// Maximum number of acknowledgements in flight.
 const BATCH_MAX: usize = 500;
 
-/// Where messages come from.
+/// The consumer that messages are read from.
 pub(super) enum Source {
     Pull {
         consumer: Box<Consumer<pull::Config>>,
@@ -37,7 +37,7 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// The next message; `None` when none came for a while.
+    /// The next message; `None` if the pull request ended without one.
     async fn next(&mut self, max: usize) -> Option<Result<jetstream::Message, String>> {
         match self {
             Self::Push(messages) => {
@@ -48,8 +48,8 @@ impl Source {
                 Some(next.map_err(|error| error_text(&error)))
             }
             Self::Pull { consumer, batch } => {
-                let coming = match batch {
-                    Some(coming) => coming,
+                let pending = match batch {
+                    Some(pending) => pending,
                     None => match consumer
                         .batch()
                         .max_messages(max)
@@ -57,11 +57,11 @@ impl Source {
                         .messages()
                         .await
                     {
-                        Ok(asked) => batch.insert(Box::new(asked)),
+                        Ok(requested) => batch.insert(Box::new(requested)),
                         Err(error) => return Some(Err(error_text(&error))),
                     },
                 };
-                let next = coming.next().await;
+                let next = pending.next().await;
                 if next.is_none() {
                     *batch = None;
                 }
@@ -71,7 +71,7 @@ impl Source {
     }
 
     /// A buffered message, without waiting.
-    fn arrived(&mut self) -> Option<jetstream::Message> {
+    fn try_next_buffered(&mut self) -> Option<jetstream::Message> {
         match self {
             Self::Push(messages) => messages.next().now_or_never()??.ok(),
             Self::Pull { batch, .. } => batch.as_mut()?.next().now_or_never()??.ok(),
@@ -80,7 +80,7 @@ impl Source {
 }
 
 /// A reader of a consumer.
-pub(super) struct Member {
+pub(super) struct JetStreamReader {
     source: tokio::sync::Mutex<(Source, watch::Receiver<u64>)>,
     /// Acknowledgement handles of delivered messages.
     ackers: Mutex<HashMap<Receipt, Arc<Acker>>>,
@@ -92,7 +92,7 @@ pub(super) struct Member {
     origin: String,
 }
 
-impl Member {
+impl JetStreamReader {
     /// Reads from `source` until the next disconnect. The server redelivers messages that are not acknowledged within `wait`.
     pub(super) fn new(
         source: Source,
@@ -159,16 +159,16 @@ impl Member {
                 };
                 chunk.iter().filter_map(acker).collect()
             };
-            let answers = handles.iter().map(|acker| acker.double_ack_with(kind));
-            for answer in self.permitted(join_all(answers)).await? {
-                answer.map_err(|error| error_text(&*error))?;
+            let acks = handles.iter().map(|acker| acker.double_ack_with(kind));
+            for ack in self.permitted(join_all(acks)).await? {
+                ack.map_err(|error| error_text(&*error))?;
             }
         }
         Ok(())
     }
 }
 
-impl Reader for Member {
+impl Reader for JetStreamReader {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
             let (source, disconnects) = &mut *self.source.lock().await;
@@ -207,7 +207,7 @@ impl Reader for Member {
     fn give_back(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut receipts = receipts;
-            while let Some(message) = self.source.lock().await.0.arrived() {
+            while let Some(message) = self.source.lock().await.0.try_next_buffered() {
                 receipts.extend(self.track(message).map(|message| message.receipt));
             }
             if let Err(error) = self.acknowledge(&receipts, AckKind::Nak(None), true).await {

@@ -26,20 +26,20 @@ const FAILURE_TTL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// The addresses and credentials of a server or cluster.
-pub(super) struct Server {
+pub(super) struct NatsServer {
     world: Arc<dyn World>,
     pub(super) origin: String,
     addresses: Vec<ServerAddr>,
     options: ConnectOptions,
     prefix: Option<String>,
     domain: Option<String>,
-    connection: OnceLock<Connection>,
+    connection: OnceLock<NatsConnection>,
     /// Single flight for connecting, with the cached failure and its expiry.
     connecting: Mutex<Option<(Mono, String)>>,
 }
 
 /// A connection.
-pub(super) struct Connection {
+pub(super) struct NatsConnection {
     client: Client,
     pub(super) jetstream: Context,
     /// Counts disconnects.
@@ -47,8 +47,8 @@ pub(super) struct Connection {
     pub(super) permissions: Permissions,
 }
 
-impl Server {
-    pub(super) fn read(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
+impl NatsServer {
+    pub(super) fn read(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let urls = settings.required("natsURL")?.split(',').map(str::trim);
         let addresses: Result<Vec<ServerAddr>, _> =
             urls.filter(|url| !url.is_empty()).map(str::parse).collect();
@@ -70,7 +70,7 @@ impl Server {
                 Some(_) => {
                     options.user_and_password(part(first.username()), part(first.password()))
                 }
-                // As other clients have it: a name alone is a token.
+                // As in other clients, a user name without a password is a token.
                 None => options.token(part(first.username())),
             };
         }
@@ -92,7 +92,7 @@ impl Server {
         }
         let name = settings
             .text("name")
-            .map_or_else(|| format!("outrigger - {}", means.app_id), str::to_owned);
+            .map_or_else(|| format!("outrigger - {}", context.app_id), str::to_owned);
         options = options
             .name(name)
             .connection_timeout(CONNECT_WITHIN)
@@ -102,8 +102,8 @@ impl Server {
                 Duration::from_millis(50).saturating_mul(attempts).min(RECONNECT_DELAY_MAX)
             });
         Ok(Self {
-            world: Arc::clone(&means.world),
-            origin: means.origin(),
+            world: Arc::clone(&context.world),
+            origin: context.origin(),
             addresses,
             options,
             prefix: settings.text("apiPrefix").map(str::to_owned),
@@ -114,12 +114,12 @@ impl Server {
     }
 
     /// An error message with the component that it is about.
-    pub(super) fn located(&self, error: &str) -> String {
+    pub(super) fn with_origin(&self, error: &str) -> String {
         format!("{error} {}", self.origin)
     }
 
-    /// The connection; waits a moment for one that was lost.
-    pub(super) async fn connection(&self) -> Result<&Connection, String> {
+    /// Returns the connection; waits briefly if it is reconnecting.
+    pub(super) async fn connection(&self) -> Result<&NatsConnection, String> {
         if let Some(connection) = self.connection.get() {
             let until = Deadline::after(&*self.world, RECONNECT_WAIT);
             if connection.permissions.is_inbox_denied() {
@@ -131,7 +131,7 @@ impl Server {
             }
             while connection.client.connection_state() != State::Connected {
                 if until.expired(self.world.mono()) {
-                    return Err(self.located(&format!(
+                    return Err(self.with_origin(&format!(
                         "NATS at {} is not there: start it, or check natsURL",
                         self.endpoints()
                     )));
@@ -140,11 +140,11 @@ impl Server {
             }
             return Ok(connection);
         }
-        let mut found = self.connecting.lock().await;
+        let mut last_failure = self.connecting.lock().await;
         if let Some(connection) = self.connection.get() {
             return Ok(connection);
         }
-        if let Some((until, error)) = &*found
+        if let Some((until, error)) = &*last_failure
             && self.world.mono() < *until
         {
             return Err(error.clone());
@@ -153,14 +153,14 @@ impl Server {
         match Box::pin(self.connect()).await {
             Ok(connection) => Ok(self.connection.get_or_init(|| connection)),
             Err(error) => {
-                let error = self.located(&error);
-                *found = Some((self.world.mono().plus(FAILURE_TTL), error.clone()));
+                let error = self.with_origin(&error);
+                *last_failure = Some((self.world.mono().plus(FAILURE_TTL), error.clone()));
                 Err(error)
             }
         }
     }
 
-    async fn connect(&self) -> Result<Connection, String> {
+    async fn connect(&self) -> Result<NatsConnection, String> {
         let (lost, disconnects) = watch::channel(0);
         let permissions = Permissions::new();
         let observer = permissions.clone();
@@ -180,7 +180,7 @@ impl Server {
             }
             Err(_) => return Err(format!("NATS at {} did not answer in time", self.endpoints())),
         };
-        Ok(Connection {
+        Ok(NatsConnection {
             jetstream: self.jetstream(client.clone()),
             client,
             disconnects,
@@ -204,7 +204,7 @@ impl Server {
     }
 }
 
-/// The rest of a sentence that begins with the server.
+/// Cause and remedy, to follow "NATS at ADDRESS".
 fn describe(error: &ConnectError) -> String {
     let cause = error.source().map(ToString::to_string).unwrap_or_default();
     match error.kind() {
@@ -214,7 +214,7 @@ fn describe(error: &ConnectError) -> String {
         ConnectErrorKind::Dns => "is not found: there is no host of that name; check natsURL".to_owned(),
         ConnectErrorKind::TimedOut => "did not answer in time".to_owned(),
         _ if cause.contains("refused") => "is not there: nothing listens at that address; start it, or check natsURL".to_owned(),
-        // The second where another authority has the same name.
+        // `BadSignature` occurs when another authority has the same name.
         _ if cause.contains("UnknownIssuer") || cause.contains("BadSignature") => {
             "shows a certificate from an authority that this machine does not trust: add it to the system's, or name its file \
              in SSL_CERT_FILE"

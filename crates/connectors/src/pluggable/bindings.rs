@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-/// Events that the app works on at once.
+/// Maximum number of events that the app handles concurrently.
 const EVENTS_MAX: usize = 64;
 /// First delay before the event stream is opened again; it doubles up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// A binding behind a socket.
 struct PluggableBinding(Arc<Link>);
 
-/// What the component at `link` offers: calls, events, or both.
+/// The binding of the component at `link`: output, input, or both.
 pub(crate) fn open(link: &Arc<Link>) -> Binding {
     let binding = Arc::new(PluggableBinding(Arc::clone(link)));
     Binding {
@@ -44,11 +44,11 @@ impl Output for PluggableBinding {
         due: Deadline,
     ) -> BoxFuture<'_, Result<Response, BindingError>> {
         let Request { operation, data, metadata } = request;
-        let asked = pb::InvokeRequest { data, metadata, operation };
+        let request = pb::InvokeRequest { data, metadata, operation };
         Box::pin(async move {
             let work = |channel: Channel| async move {
                 let client = OutputBindingClient::new(channel);
-                client.max_decoding_message_size(MESSAGE_BYTES_MAX).invoke(asked).await
+                client.max_decoding_message_size(MESSAGE_BYTES_MAX).invoke(request).await
             };
             let answer = self.0.call(due, work).await.map_err(|failed| {
                 let message = failed.to_string();
@@ -67,13 +67,13 @@ impl Output for PluggableBinding {
 impl Input for PluggableBinding {
     fn run(&self, handler: Arc<dyn Handler>) -> BoxFuture<'_, String> {
         Box::pin(async move {
-            let mut pause = BACKOFF_MIN;
+            let mut backoff = BACKOFF_MIN;
             loop {
                 let mut handled = false;
                 let why = self.read(&*handler, &mut handled).await;
-                pause = if handled { BACKOFF_MIN } else { (pause * 2).min(BACKOFF_MAX) };
+                backoff = if handled { BACKOFF_MIN } else { (backoff * 2).min(BACKOFF_MAX) };
                 tracing::warn!("no events of the binding {}: {why}", self.0.component());
-                self.0.world().sleep(pause).await;
+                self.0.world().sleep(backoff).await;
             }
         })
     }
@@ -87,7 +87,7 @@ impl PluggableBinding {
             Ok(channel) => channel,
             Err(why) => return why,
         };
-        let (answers, waiting) = mpsc::channel::<pb::ReadRequest>(EVENTS_MAX);
+        let (responses, waiting) = mpsc::channel::<pb::ReadRequest>(EVENTS_MAX);
         let requests =
             stream::unfold(
                 waiting,
@@ -100,18 +100,18 @@ impl PluggableBinding {
             Ok(events) => events.into_inner(),
             Err(status) => return ended(status),
         };
-        let mut working = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             tokio::select! {
-                event = events.message(), if working.len() < EVENTS_MAX => match event {
+                event = events.message(), if in_flight.len() < EVENTS_MAX => match event {
                     Ok(Some(event)) => {
                         *handled = true;
-                        working.push(answer(handler, event));
+                        in_flight.push(answer(handler, event));
                     }
                     Ok(None) => return "the pluggable component ended the stream".to_owned(),
                     Err(status) => return ended(status),
                 },
-                Some(answer) = working.next() => if answers.send(answer).await.is_err() {
+                Some(answer) = in_flight.next() => if responses.send(answer).await.is_err() {
                     return "the pluggable component takes no answers".to_owned();
                 },
             }

@@ -26,7 +26,7 @@ const INSTANCE: &str = "x-component-instance";
 /// Largest message that a component may send.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// An HTTP/2 connection to a component, as the generated clients want it. Clones share it.
+/// An HTTP/2 connection to a component, in the form that the generated clients need. Clones share it.
 #[derive(Clone)]
 pub(super) struct Channel {
     sender: SendRequest<Body>,
@@ -34,7 +34,7 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    /// Connects. The error is the end of a sentence about the component.
+    /// Connects. The error text is to follow "the pluggable component at PATH".
     pub(super) async fn open(
         socket: &Path,
         component: &str,
@@ -81,21 +81,21 @@ impl Service<Request<Body>> for Channel {
 
 /// Why a call failed.
 #[derive(Debug)]
-pub(super) enum Failed {
-    /// It did not reach the component.
-    Away(String),
-    /// The component did not answer: whether it did anything is not known.
-    Silent(String),
+pub(super) enum CallFailure {
+    /// The request did not reach the component.
+    Unreachable(String),
+    /// The component did not respond, so the outcome is unknown.
+    NoResponse(String),
     /// The component returned an error.
     Refused(Box<Status>),
 }
 
-impl Failed {
+impl CallFailure {
     /// Whether the component certainly did nothing.
     pub(super) fn did_nothing(&self) -> bool {
         match self {
-            Self::Away(_) => true,
-            Self::Silent(_) => false,
+            Self::Unreachable(_) => true,
+            Self::NoResponse(_) => false,
             Self::Refused(status) => matches!(
                 status.code(),
                 Code::InvalidArgument
@@ -115,10 +115,10 @@ impl Failed {
     }
 }
 
-impl fmt::Display for Failed {
+impl fmt::Display for CallFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Away(why) | Self::Silent(why) => f.write_str(why),
+            Self::Unreachable(why) | Self::NoResponse(why) => f.write_str(why),
             Self::Refused(status) if status.message().is_empty() => {
                 write!(f, "the pluggable component answered {:?}", status.code())
             }
@@ -132,15 +132,15 @@ pub struct Link {
     offer: Offer,
     component: String,
     settings: BTreeMap<String, String>,
-    /// How long it may take to get ready.
-    in_time: Duration,
+    /// Timeout for connecting and initialising.
+    init_timeout: Duration,
     world: Arc<dyn World>,
-    live: Mutex<Live>,
+    state: Mutex<ConnectionState>,
     features: OnceLock<&'static [&'static str]>,
 }
 
 #[derive(Default)]
-struct Live {
+struct ConnectionState {
     channel: Option<Channel>,
     /// Time and cause of the last failed connect, shared by all callers that waited for that attempt.
     failed: Option<(Mono, String)>,
@@ -157,22 +157,22 @@ impl Link {
         offer: Offer,
         component: &str,
         settings: BTreeMap<String, String>,
-        in_time: Duration,
+        init_timeout: Duration,
         world: &Arc<dyn World>,
     ) -> Self {
         Self {
             offer,
             component: component.to_owned(),
             settings,
-            in_time,
+            init_timeout,
             world: Arc::clone(world),
-            live: Mutex::default(),
+            state: Mutex::default(),
             features: OnceLock::new(),
         }
     }
 
     /// Whether `other` is the same component with the same settings.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub(super) fn has_same_config(&self, other: &Self) -> bool {
         (&self.offer, &self.component, &self.settings)
             == (&other.offer, &other.component, &other.settings)
     }
@@ -186,34 +186,35 @@ impl Link {
         &self.world
     }
 
-    /// Whether it has `service`.
+    /// Whether the component implements `service`.
     pub(super) fn has(&self, service: &str) -> bool {
         self.offer.services.contains(&service)
     }
 
-    /// The features that it reported on the first connection.
+    /// The features that the component reported on the first connection.
     pub(super) fn features(&self) -> &'static [&'static str] {
         self.features.get().copied().unwrap_or_default()
     }
 
     /// An initialised connection.
     pub(super) async fn ready(&self) -> Result<Channel, String> {
-        let asked = self.world.mono();
-        let mut live = self.live.lock().await;
-        if let Some(channel) = live.channel.as_ref().filter(|one| !one.sender.is_closed()) {
+        let called_at = self.world.mono();
+        let mut state = self.state.lock().await;
+        if let Some(channel) = state.channel.as_ref().filter(|one| !one.sender.is_closed()) {
             return Ok(channel.clone());
         }
-        if let Some((_, why)) = live.failed.as_ref().filter(|(at, _)| *at >= asked) {
+        if let Some((_, why)) = state.failed.as_ref().filter(|(at, _)| *at >= called_at) {
             return Err(why.clone());
         }
-        let due = Deadline::after(&*self.world, self.in_time);
-        let made = within(&*self.world, due, self.connect()).await;
-        let made = made.unwrap_or_else(|_| Err("does not answer".to_owned()));
+        let due = Deadline::after(&*self.world, self.init_timeout);
+        let connected = within(&*self.world, due, self.connect()).await;
+        let connected = connected.unwrap_or_else(|_| Err("does not answer".to_owned()));
         let shown = self.offer.socket.display();
-        let made = made.map_err(|why| format!("the pluggable component at {shown} {why}"));
-        live.channel = made.as_ref().ok().cloned();
-        live.failed = made.as_ref().err().map(|why| (self.world.mono(), why.clone()));
-        made
+        let connected =
+            connected.map_err(|why| format!("the pluggable component at {shown} {why}"));
+        state.channel = connected.as_ref().ok().cloned();
+        state.failed = connected.as_ref().err().map(|why| (self.world.mono(), why.clone()));
+        connected
     }
 
     async fn connect(&self) -> Result<Channel, String> {
@@ -225,13 +226,13 @@ impl Link {
             let settings = InitRequest { metadata: Some(metadata) };
             let response = call::<_, InitResponse>(&channel, service, "Init", settings).await;
             response.map_err(|status| format!("refuses its settings: {}", status.message()))?;
-            let question = match *service {
+            let method = match *service {
                 super::INPUT => continue,
                 super::OUTPUT => "ListOperations",
                 _ => "Features",
             };
             let response =
-                call::<_, FeaturesResponse>(&channel, service, question, FeaturesRequest {}).await;
+                call::<_, FeaturesResponse>(&channel, service, method, FeaturesRequest {}).await;
             match response {
                 Ok(response) => features.extend(response.features),
                 Err(status) if status.code() == Code::Unimplemented => {}
@@ -244,30 +245,31 @@ impl Link {
         Ok(channel)
     }
 
-    /// Calls the component and waits for its answer until `due`.
+    /// Calls the component and waits for the response until `due`.
     pub(super) async fn call<T, F>(
         &self,
         due: Deadline,
         work: impl FnOnce(Channel) -> F,
-    ) -> Result<T, Failed>
+    ) -> Result<T, CallFailure>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let silent = || format!("the pluggable component at {} is silent", self.socket());
+        let timeout_message = || format!("the pluggable component at {} is silent", self.socket());
         let channel = within(&*self.world, due, self.ready()).await;
-        let channel = channel.unwrap_or_else(|_| Err(silent())).map_err(Failed::Away)?;
+        let channel =
+            channel.unwrap_or_else(|_| Err(timeout_message())).map_err(CallFailure::Unreachable)?;
         match within(&*self.world, due, work(channel)).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.failed(status)),
-            Err(_) => Err(Failed::Silent(silent())),
+            Err(_) => Err(CallFailure::NoResponse(timeout_message())),
         }
     }
 
-    /// What went wrong: a status that the component sent, or the end of the connection.
-    pub(super) fn failed(&self, status: Status) -> Failed {
+    /// Classifies `status`: an error that the component sent, or a lost connection.
+    pub(super) fn failed(&self, status: Status) -> CallFailure {
         match status.source() {
-            None => Failed::Refused(Box::new(status)),
-            Some(error) => Failed::Silent(format!(
+            None => CallFailure::Refused(Box::new(status)),
+            Some(error) => CallFailure::NoResponse(format!(
                 "the pluggable component at {} went away: {error}",
                 self.socket()
             )),
@@ -288,6 +290,6 @@ where
     let path = path.map_err(|error| Status::internal(error.to_string()))?;
     let mut client = Grpc::new(channel.clone());
     client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let answer = client.unary(tonic::Request::new(message), path, ProstCodec::<Q, A>::default());
-    Ok(answer.await?.into_inner())
+    let response = client.unary(tonic::Request::new(message), path, ProstCodec::<Q, A>::default());
+    Ok(response.await?.into_inner())
 }

@@ -7,10 +7,10 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// Most words of one list, and most bytes of a word; more are left out.
+/// Limits on the words in a list and on the bytes of a word; words beyond them are dropped.
 const WORDS_MAX: usize = 64;
 const WORD_BYTES_MAX: usize = 64;
-/// Most lists: bounds the leak if a component reports other names every time.
+/// Maximum number of lists: bounds the leak if a component reports other names every time.
 const LISTS_MAX: usize = 4096;
 
 /// The interned copy of `words`.
@@ -36,7 +36,7 @@ mod tests {
     use super::intern;
 
     #[test]
-    fn a_list_is_kept_once() {
+    fn equal_lists_are_interned_once() {
         let list = || intern(vec!["ETAG".to_owned(), "x".repeat(65), "TTL".to_owned()]);
         assert_eq!(list(), ["ETAG", "TTL"]);
         assert!(std::ptr::eq(list(), list()));

@@ -36,15 +36,15 @@ use tonic_reflection::pb::v1::{
     server_reflection_response::MessageResponse,
 };
 
-/// The folder of the sockets where the environment names no other.
+/// The default socket folder.
 pub const FOLDER: &str = "/tmp/dapr-components-sockets";
-/// The variable that names another one.
+/// The environment variable that overrides the socket folder.
 pub const FOLDER_VARIABLE: &str = "DAPR_COMPONENTS_SOCKETS_FOLDER";
 
-/// Most services of one component that are looked at.
+/// Maximum number of services read from one component's reflection response.
 const SERVICES_MAX: usize = 256;
 
-/// A service of the protocol, by the end of its name.
+/// The services of the protocol, without their package name.
 pub(crate) const STATE: &str = "StateStore";
 pub(crate) const TRANSACTIONS: &str = "TransactionalStateStore";
 pub(crate) const PUBSUB: &str = "PubSub";
@@ -62,12 +62,12 @@ pub struct Sockets {
     links: Mutex<Vec<Weak<Link>>>,
 }
 
-/// A component that listens.
+/// A discovered pluggable component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
     /// The path of its socket.
     pub socket: PathBuf,
-    /// Those of its services that serve the type.
+    /// The component's services that are relevant to the type.
     services: Vec<&'static str>,
 }
 
@@ -78,14 +78,14 @@ impl fmt::Debug for Sockets {
 }
 
 impl Sockets {
-    /// Those with a socket in `folder`, which need not exist.
+    /// Looks for sockets in `folder`, which need not exist.
     #[must_use]
     pub fn new(folder: Option<&str>, world: Arc<dyn World>) -> Self {
         let folder = folder.filter(|folder| !folder.is_empty()).unwrap_or(FOLDER).into();
         Self { folder, world, links: Mutex::default() }
     }
 
-    /// Where the sockets are.
+    /// The socket folder.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
@@ -100,8 +100,9 @@ impl Sockets {
         let entries = std::fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let socket = |path: PathBuf| {
             let found = std::fs::metadata(&path).ok()?;
-            let made = found.ctime().wrapping_mul(1_000_000_000).wrapping_add(found.ctime_nsec());
-            found.file_type().is_socket().then_some((path, made.cast_unsigned()))
+            let created =
+                found.ctime().wrapping_mul(1_000_000_000).wrapping_add(found.ctime_nsec());
+            found.file_type().is_socket().then_some((path, created.cast_unsigned()))
         };
         let sockets: Vec<_> = entries.filter_map(|entry| socket(entry.path())).collect();
         let fitting = |type_name: &str| {
@@ -115,16 +116,15 @@ impl Sockets {
         types.filter_map(|name| Some((name, fitting(name)?))).collect()
     }
 
-    /// The components that serve `type_names`. The error of one that cannot be queried is the end of a sentence.
+    /// Finds the components that serve `type_names`. A component that cannot be queried has an error message instead.
     pub async fn find<'a>(
         &self,
         type_names: impl IntoIterator<Item = &'a str>,
     ) -> BTreeMap<&'a str, Result<Offer, String>> {
-        let asking =
-            self.named(type_names).into_iter().map(|(type_name, (socket, _))| async move {
-                (type_name, self.offer(type_name, socket).await)
-            });
-        join_all(asking).await.into_iter().collect()
+        let query = self.named(type_names).into_iter().map(|(type_name, (socket, _))| async move {
+            (type_name, self.offer(type_name, socket).await)
+        });
+        join_all(query).await.into_iter().collect()
     }
 
     async fn offer(&self, type_name: &str, socket: PathBuf) -> Result<Offer, String> {
@@ -136,13 +136,13 @@ impl Sockets {
             _ => &[],
         };
         let shown = socket.display();
-        let asking = async {
+        let query = async {
             let channel = Channel::open(&socket, "", &self.world).await?;
             let found = services(channel).await;
             found.map_err(|status| format!("does not tell its services: {}", status.message()))
         };
         let due = Deadline::after(&*self.world, CONNECT_WITHIN);
-        let found = within(&*self.world, due, asking).await;
+        let found = within(&*self.world, due, query).await;
         let found = found.unwrap_or_else(|_| Err("does not answer".to_owned()));
         let found = found.map_err(|why| format!("the pluggable component at {shown} {why}"))?;
         let has =
@@ -157,22 +157,23 @@ impl Sockets {
         Ok(Offer { socket, services })
     }
 
-    /// The component behind `offer`, with its settings, ready for calls.
+    /// Connects to the component behind `offer` and initialises it with `settings`.
     ///
     /// # Errors
-    /// It refused the settings, or did not respond `in_time`.
+    /// If the component rejects the settings, or does not respond within `init_timeout`.
     pub async fn open(
         &self,
         offer: Offer,
         component: &str,
         settings: BTreeMap<String, String>,
-        in_time: Duration,
+        init_timeout: Duration,
     ) -> Result<Arc<Link>, String> {
-        let link = Link::new(offer, component, settings, in_time, &self.world);
+        let link = Link::new(offer, component, settings, init_timeout, &self.world);
         let link = {
             let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
             links.retain(|link| link.strong_count() > 0);
-            let same = links.iter().filter_map(Weak::upgrade).find(|one| one.is_like(&link));
+            let same =
+                links.iter().filter_map(Weak::upgrade).find(|one| one.has_same_config(&link));
             same.unwrap_or_else(|| {
                 let link = Arc::new(link);
                 links.push(Arc::downgrade(&link));
@@ -184,23 +185,23 @@ impl Sockets {
     }
 }
 
-/// The services of a component, under the newer or the older name of reflection.
+/// Lists a component's services by gRPC reflection, `v1` or else `v1alpha`.
 async fn services(channel: Channel) -> Result<Vec<String>, Status> {
-    let mut answer = Err(Status::unimplemented("it has no gRPC reflection"));
+    let mut response = Err(Status::unimplemented("it has no gRPC reflection"));
     for path in [
         "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
         "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
     ] {
-        answer = services_at(channel.clone(), path).await;
-        if !answer.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented) {
+        response = services_at(channel.clone(), path).await;
+        if !response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented) {
             break;
         }
     }
-    answer
+    response
 }
 
 async fn services_at(channel: Channel, path: &'static str) -> Result<Vec<String>, Status> {
-    let asked = ServerReflectionRequest {
+    let request = ServerReflectionRequest {
         host: String::new(),
         message_request: Some(MessageRequest::ListServices(String::new())),
     };
@@ -208,9 +209,10 @@ async fn services_at(channel: Channel, path: &'static str) -> Result<Vec<String>
     client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let codec = ProstCodec::<ServerReflectionRequest, ServerReflectionResponse>::default();
     let path = PathAndQuery::from_static(path);
-    let answer = client.streaming(Request::new(stream::iter([asked])), path, codec).await?;
-    let answer = answer.into_inner().message().await?.and_then(|answer| answer.message_response);
-    match answer {
+    let response = client.streaming(Request::new(stream::iter([request])), path, codec).await?;
+    let response =
+        response.into_inner().message().await?.and_then(|response| response.message_response);
+    match response {
         Some(MessageResponse::ListServicesResponse(list)) => {
             Ok(list.service.into_iter().take(SERVICES_MAX).map(|service| service.name).collect())
         }

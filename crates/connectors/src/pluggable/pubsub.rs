@@ -1,6 +1,6 @@
 //! Brokers that pluggable components offer.
 
-use super::connection::{Channel, Failed, Link, MESSAGE_BYTES_MAX};
+use super::connection::{CallFailure, Channel, Link, MESSAGE_BYTES_MAX};
 use futures_util::{
     FutureExt, StreamExt,
     future::{Either, select},
@@ -28,7 +28,7 @@ const ACKS_MAX: usize = 1024;
 /// A broker behind a socket.
 pub(crate) struct PluggableBroker {
     pub(crate) link: Arc<Link>,
-    /// The metadata of the subscription that reads from it.
+    /// The metadata of the subscription that reads from this broker.
     pub(crate) metadata: BTreeMap<String, String>,
 }
 
@@ -37,41 +37,46 @@ fn client(channel: Channel) -> PubSubClient<Channel> {
 }
 
 impl PluggableBroker {
-    async fn one(&self, topic: &str, message: NewMessage, due: Deadline) -> Result<(), Failed> {
-        let asked = pb::PublishRequest {
+    async fn publish_one(
+        &self,
+        topic: &str,
+        message: NewMessage,
+        due: Deadline,
+    ) -> Result<(), CallFailure> {
+        let request = pb::PublishRequest {
             data: message.data,
             pubsub_name: self.link.component().to_owned(),
             topic: topic.to_owned(),
             metadata: message.metadata,
             content_type: message.content_type,
         };
-        let work = |channel| async move { client(channel).publish(asked).await };
+        let work = |channel| async move { client(channel).publish(request).await };
         self.link.call(due, work).await.map(drop)
     }
 
-    async fn several(
+    async fn publish_bulk(
         &self,
         topic: &str,
         messages: Vec<NewMessage>,
         due: Deadline,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), CallFailure> {
         let entry = |(index, message): (usize, NewMessage)| pb::BulkMessageEntry {
             entry_id: index.to_string(),
             event: message.data,
             content_type: message.content_type,
             metadata: message.metadata,
         };
-        let asked = pb::BulkPublishRequest {
+        let request = pb::BulkPublishRequest {
             entries: messages.into_iter().enumerate().map(entry).collect(),
             pubsub_name: self.link.component().to_owned(),
             topic: topic.to_owned(),
             metadata: BTreeMap::new(),
         };
-        let work = |channel| async move { client(channel).bulk_publish(asked).await };
+        let work = |channel| async move { client(channel).bulk_publish(request).await };
         let answer = self.link.call(due, work).await?;
         match answer.failed_entries.first() {
-            // Others may have been published.
-            Some(failed) => Err(Failed::Silent(failed.error.clone())),
+            // The other entries may have been published.
+            Some(failed) => Err(CallFailure::NoResponse(failed.error.clone())),
             None => Ok(()),
         }
     }
@@ -88,11 +93,11 @@ impl ExternalBroker for PluggableBroker {
             let mut published = 0;
             let mut outcome = Ok(());
             if messages.len() > 1 {
-                outcome = self.several(topic, messages.clone(), due).await;
+                outcome = self.publish_bulk(topic, messages.clone(), due).await;
             }
-            if messages.len() == 1 || outcome.as_ref().is_err_and(Failed::is_unimplemented) {
+            if messages.len() == 1 || outcome.as_ref().is_err_and(CallFailure::is_unimplemented) {
                 for message in messages {
-                    outcome = self.one(topic, message, due).await;
+                    outcome = self.publish_one(topic, message, due).await;
                     if outcome.is_err() {
                         break;
                     }
@@ -122,13 +127,13 @@ impl ExternalBroker for PluggableBroker {
         Box::pin(async move {
             let link = Arc::clone(&self.link);
             let channel = link.ready().await.map_err(SubscribeError::External)?;
-            let (answers, waiting) = mpsc::channel(ACKS_MAX);
+            let (acks, waiting) = mpsc::channel(ACKS_MAX);
             let topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
             let first = pb::PullMessagesRequest { topic: Some(topic), ..Default::default() };
-            let answering = stream::unfold(waiting, |mut waiting| async move {
+            let ack_stream = stream::unfold(waiting, |mut waiting| async move {
                 Some((waiting.recv().await?, waiting))
             });
-            let requests = stream::iter([first]).chain(answering);
+            let requests = stream::iter([first]).chain(ack_stream);
             let pulling: Pulling = Box::pin(async move {
                 client(channel).pull_messages(requests).await.map(Response::into_inner)
             });
@@ -142,7 +147,7 @@ impl ExternalBroker for PluggableBroker {
             let reader: Arc<dyn Reader> = Arc::new(PluggableReader {
                 link,
                 messages: Mutex::new(messages),
-                answers,
+                acks,
                 unsettled: std::sync::Mutex::default(),
             });
             Ok(reader)
@@ -153,7 +158,7 @@ impl ExternalBroker for PluggableBroker {
 type Pulling =
     Pin<Box<dyn Future<Output = Result<Streaming<pb::PullMessagesResponse>, Status>> + Send>>;
 
-/// The stream of a subscription. A component may open it with the first message only.
+/// The stream of a subscription. A component may delay opening it until the first message.
 enum Messages {
     Opening(Pulling),
     Open(Box<Streaming<pb::PullMessagesResponse>>),
@@ -180,7 +185,7 @@ struct Unsettled {
 struct PluggableReader {
     link: Arc<Link>,
     messages: Mutex<Messages>,
-    answers: mpsc::Sender<pb::PullMessagesRequest>,
+    acks: mpsc::Sender<pb::PullMessagesRequest>,
     unsettled: std::sync::Mutex<Unsettled>,
 }
 
@@ -229,7 +234,7 @@ impl Reader for PluggableReader {
                 let id = self.unsettled().ids.remove(&receipt.number);
                 let Some(ack_message_id) = id else { continue };
                 let answer = pb::PullMessagesRequest { ack_message_id, ..Default::default() };
-                let sent = self.answers.send(answer).await;
+                let sent = self.acks.send(answer).await;
                 sent.map_err(|_| "the pluggable component takes no answers")?;
             }
             Ok(())

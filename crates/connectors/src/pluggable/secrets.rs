@@ -1,6 +1,6 @@
 //! Secret stores that pluggable components offer.
 
-use super::connection::{Channel, Failed, Link, MESSAGE_BYTES_MAX};
+use super::connection::{CallFailure, Channel, Link, MESSAGE_BYTES_MAX};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, secret_store_client::SecretStoreClient};
 use outrigger_secrets::{Metadata, Secret, SecretError, SecretStore};
@@ -23,13 +23,13 @@ impl SecretStore for PluggableSecrets {
         name: &'a str,
         metadata: &'a Metadata,
     ) -> BoxFuture<'a, Result<Secret, SecretError>> {
-        let asked = pb::GetSecretRequest { key: name.to_owned(), metadata: metadata.clone() };
+        let request = pb::GetSecretRequest { key: name.to_owned(), metadata: metadata.clone() };
         Box::pin(async move {
             let due = Deadline::after(&**self.0.world(), READ_TIMEOUT);
-            let work = |channel| async move { client(channel).get(asked).await };
+            let work = |channel| async move { client(channel).get(request).await };
             match self.0.call(due, work).await {
                 Ok(found) => Ok(found.data),
-                Err(Failed::Refused(status)) if status.code() == Code::NotFound => {
+                Err(CallFailure::Refused(status)) if status.code() == Code::NotFound => {
                     Err(SecretError::NotFound(name.to_owned()))
                 }
                 Err(failed) => Err(SecretError::Unreadable(failed.to_string())),
@@ -41,10 +41,10 @@ impl SecretStore for PluggableSecrets {
         &'a self,
         metadata: &'a Metadata,
     ) -> BoxFuture<'a, Result<BTreeMap<String, Secret>, SecretError>> {
-        let asked = pb::BulkGetSecretRequest { metadata: metadata.clone() };
+        let request = pb::BulkGetSecretRequest { metadata: metadata.clone() };
         Box::pin(async move {
             let due = Deadline::after(&**self.0.world(), READ_TIMEOUT);
-            let work = |channel| async move { client(channel).bulk_get(asked).await };
+            let work = |channel| async move { client(channel).bulk_get(request).await };
             let found = self.0.call(due, work).await;
             let found = found.map_err(|failed| SecretError::Unreadable(failed.to_string()))?;
             Ok(found.data.into_iter().map(|(name, secret)| (name, secret.secrets)).collect())

@@ -2,7 +2,7 @@
 
 use super::{
     TRANSACTIONS,
-    connection::{Channel, Failed, Link, MESSAGE_BYTES_MAX},
+    connection::{CallFailure, Channel, Link, MESSAGE_BYTES_MAX},
 };
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -41,39 +41,39 @@ fn client(channel: Channel) -> StateStoreClient<Channel> {
 }
 
 impl PluggableStore {
-    /// Whether the component has the service, and says that this store can use it.
+    /// Whether the component has the transaction service and reports the feature for this store.
     fn has_transactions(&self) -> bool {
         self.0.has(TRANSACTIONS) && self.0.features().contains(&"TRANSACTIONAL")
     }
 
-    async fn one(&self, key: &str) -> Result<Option<Item>, Failed> {
-        let asked = pb::GetRequest { key: key.to_owned(), ..pb::GetRequest::default() };
-        let due = self.read_by();
-        let work = |channel| async move { client(channel).get(asked).await };
+    async fn one(&self, key: &str) -> Result<Option<Item>, CallFailure> {
+        let request = pb::GetRequest { key: key.to_owned(), ..pb::GetRequest::default() };
+        let due = self.read_deadline();
+        let work = |channel| async move { client(channel).get(request).await };
         let found = self.0.call(due, work).await?;
         Ok(item(found.data, found.etag, found.content_type, &found.metadata))
     }
 
-    async fn several(&self, keys: &[String]) -> Result<Vec<Option<Item>>, Failed> {
+    async fn get_bulk(&self, keys: &[String]) -> Result<Vec<Option<Item>>, CallFailure> {
         let items =
             keys.iter().map(|key| pb::GetRequest { key: key.clone(), ..Default::default() });
-        let asked = pb::BulkGetRequest { items: items.collect(), options: None };
-        let work = |channel| async move { client(channel).bulk_get(asked).await };
+        let request = pb::BulkGetRequest { items: items.collect(), options: None };
+        let work = |channel| async move { client(channel).bulk_get(request).await };
         let mut found = HashMap::with_capacity(keys.len());
-        for one in self.0.call(self.read_by(), work).await?.items {
+        for one in self.0.call(self.read_deadline(), work).await?.items {
             if !one.error.is_empty() {
-                return Err(Failed::Away(format!("{}: {}", one.key, one.error)));
+                return Err(CallFailure::Unreachable(format!("{}: {}", one.key, one.error)));
             }
             found.insert(one.key, item(one.data, one.etag, one.content_type, &one.metadata));
         }
         Ok(keys.iter().map(|key| found.get(key).cloned().flatten()).collect())
     }
 
-    fn read_by(&self) -> Deadline {
+    fn read_deadline(&self) -> Deadline {
         Deadline::after(&**self.0.world(), READ_TIMEOUT)
     }
 
-    async fn all(&self, changes: Vec<Change>, due: Deadline) -> Result<(), Failed> {
+    async fn apply_all(&self, changes: Vec<Change>, due: Deadline) -> Result<(), CallFailure> {
         if changes.len() > 1 && self.has_transactions() {
             let step = |change| match change {
                 Change::Set(set) => Step::Set(set_request(set)),
@@ -82,26 +82,26 @@ impl PluggableStore {
             let steps = changes.into_iter().map(step);
             let operations =
                 steps.map(|step| pb::TransactionalStateOperation { request: Some(step) });
-            let asked = pb::TransactionalStateRequest {
+            let request = pb::TransactionalStateRequest {
                 operations: operations.collect(),
                 metadata: BTreeMap::new(),
             };
             let work = |channel| async move {
-                TransactionalStateStoreClient::new(channel).transact(asked).await
+                TransactionalStateStoreClient::new(channel).transact(request).await
             };
             return self.0.call(due, work).await.map(drop);
         }
-        // Without transactions each change happens by itself, in the order in which they were asked for.
+        // Without transactions, the changes are applied one by one in request order.
         for change in changes {
             match change {
                 Change::Set(set) => {
-                    let asked = set_request(set);
-                    let work = |channel| async move { client(channel).set(asked).await };
+                    let request = set_request(set);
+                    let work = |channel| async move { client(channel).set(request).await };
                     self.0.call(due, work).await.map(drop)?;
                 }
                 Change::Delete(delete) => {
-                    let asked = delete_request(delete);
-                    let work = |channel| async move { client(channel).delete(asked).await };
+                    let request = delete_request(delete);
+                    let work = |channel| async move { client(channel).delete(request).await };
                     self.0.call(due, work).await.map(drop)?;
                 }
             }
@@ -119,7 +119,7 @@ impl ExternalStore for PluggableStore {
             let found = match keys {
                 [] => Ok(Vec::new()),
                 [key] => self.one(key).await.map(|item| vec![item]),
-                keys => match self.several(keys).await {
+                keys => match self.get_bulk(keys).await {
                     Err(failed) if failed.is_unimplemented() => {
                         let reading = keys.iter().map(|key| self.one(key));
                         futures_util::future::try_join_all(reading).await
@@ -143,10 +143,10 @@ impl ExternalStore for PluggableStore {
             let conditional = changes.iter().find_map(named);
             let first = changes.first().map(|change| change.key().to_owned()).unwrap_or_default();
             let partly = changes.len() > 1 && !self.has_transactions();
-            self.all(changes, due).await.map_err(|failed| {
+            self.apply_all(changes, due).await.map_err(|failed| {
                 let (key, etag) = conditional.unwrap_or((first, String::new()));
                 match &failed {
-                    Failed::Refused(status) if is_about_etag(status) => match status.code() {
+                    CallFailure::Refused(status) if is_about_etag(status) => match status.code() {
                         Code::InvalidArgument => ApplyError::EtagMalformed { key, etag },
                         _ => ApplyError::EtagMismatch { key },
                     },

@@ -3,7 +3,7 @@
 //! The statement stands in the metadata `sql`, its values as a JSON array in `params`. Values are sent as text, so the server
 //! reads each as the type that it needs there.
 
-use super::{client::Client, fault::Fault};
+use super::{client::Client, fault::PostgresFault};
 use crate::ConnectorContext;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::{BufMut, BytesMut};
@@ -19,32 +19,37 @@ use tokio_postgres::{
 };
 use uuid::Uuid;
 
-/// Runs what an app asks for.
+/// The output binding that runs an app's SQL statements.
 #[derive(Debug)]
-pub struct Statements(Client);
+pub struct SqlBinding(Client);
 
-impl Statements {
-    /// Reads the settings. Connects to nothing.
+impl SqlBinding {
+    /// Reads the settings without connecting.
     ///
     /// # Errors
-    /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
-        Client::open(settings, means).map(Self)
+    /// If a setting is missing or invalid.
+    pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
+        Client::open(settings, context).map(Self)
     }
 
     /// Executes a statement and returns the number of affected rows.
-    async fn exec(&self, sql: &str, values: &[Text], due: Deadline) -> Result<u64, Fault> {
+    async fn exec(&self, sql: &str, values: &[Text], due: Deadline) -> Result<u64, PostgresFault> {
         let mut lease = self.0.lease(due).await?;
         if !values.is_empty() {
             return lease.run(async |object| object.execute_typed(sql, &typed(values)).await).await;
         }
         // Without values there can be several statements.
-        let answers = lease.run(async |object| object.simple_query(sql).await).await?;
-        Ok(answers.iter().rev().find_map(complete).unwrap_or_default())
+        let messages = lease.run(async |object| object.simple_query(sql).await).await?;
+        Ok(messages.iter().rev().find_map(complete).unwrap_or_default())
     }
 
     /// The rows of a statement, each a list of its columns.
-    async fn query(&self, sql: &str, values: &[Text], due: Deadline) -> Result<Value, Fault> {
+    async fn query(
+        &self,
+        sql: &str,
+        values: &[Text],
+        due: Deadline,
+    ) -> Result<Value, PostgresFault> {
         let mut lease = self.0.lease(due).await?;
         let rows = lease.run(async |object| object.query_typed(sql, &typed(values)).await).await?;
         let mut table = Vec::with_capacity(rows.len());
@@ -59,7 +64,11 @@ impl Statements {
         Ok(Value::Array(table))
     }
 
-    async fn answer(&self, request: &Request, due: Deadline) -> Result<Response, BindingError> {
+    async fn execute_request(
+        &self,
+        request: &Request,
+        due: Deadline,
+    ) -> Result<Response, BindingError> {
         if request.operation == "close" {
             self.0.close();
             return Ok(Response::default());
@@ -73,17 +82,17 @@ impl Statements {
             BindingError::Invalid(format!("params of the metadata is no JSON array: {error}"))
         })?;
         let values: Vec<Text> = values.into_iter().map(Text::of).collect();
-        let world = &self.0.means().world;
+        let world = &self.0.context().world;
         let (started, began) = (world.wall(), world.mono());
         let mut metadata = Metadata::new();
         let data = match request.operation.as_str() {
             "exec" => {
-                let count = self.exec(sql, &values, due).await.map_err(refused)?;
+                let count = self.exec(sql, &values, due).await.map_err(binding_error)?;
                 metadata.insert("rows-affected".to_owned(), count.to_string());
                 None
             }
             "query" => {
-                let rows = self.query(sql, &values, due).await.map_err(refused)?;
+                let rows = self.query(sql, &values, due).await.map_err(binding_error)?;
                 Some(rows.to_string().into())
             }
             other => {
@@ -106,7 +115,7 @@ impl Statements {
     }
 }
 
-impl Output for Statements {
+impl Output for SqlBinding {
     fn operations(&self) -> Vec<&'static str> {
         vec!["exec", "query", "close"]
     }
@@ -116,15 +125,15 @@ impl Output for Statements {
         request: Request,
         due: Deadline,
     ) -> BoxFuture<'_, Result<Response, BindingError>> {
-        Box::pin(async move { self.answer(&request, due).await })
+        Box::pin(async move { self.execute_request(&request, due).await })
     }
 }
 
-fn refused(fault: Fault) -> BindingError {
-    let words = fault.to_string();
+fn binding_error(fault: PostgresFault) -> BindingError {
+    let message = fault.to_string();
     match fault.code() {
-        None if !fault.is_uncertain() => BindingError::Unavailable(words),
-        _ => BindingError::Failed(words),
+        None if !fault.is_uncertain() => BindingError::Unavailable(message),
+        _ => BindingError::Failed(message),
     }
 }
 
@@ -219,7 +228,7 @@ fn in_utc(time: civil::DateTime) -> Result<Value, jiff::Error> {
     Ok(time.to_zoned(TimeZone::UTC)?.timestamp().to_string().into())
 }
 
-/// A number of any length: groups of four digits, the first of which counts 10000 to the power of `weight`.
+/// Decodes a `NUMERIC`: groups of four digits, the first of which counts 10000 to the power of `weight`.
 fn numeric(raw: &[u8]) -> Option<Value> {
     let part = |at: usize| Some(i16::from_be_bytes(raw.get(2 * at..2 * at + 2)?.try_into().ok()?));
     let (count, weight, sign, scale) = (part(0)?, part(1)?, part(2)?, part(3)?);
@@ -245,7 +254,7 @@ fn numeric(raw: &[u8]) -> Option<Value> {
         }
         text = format!("{text}.{}", &fraction[..scale]);
     }
-    // What a float cannot hold to the last digit is still worth reading.
+    // A value that a float cannot hold exactly is rounded, not rejected.
     serde_json::from_str(&text).ok()
 }
 
@@ -254,7 +263,7 @@ mod tests {
     use super::numeric;
 
     #[test]
-    fn numbers_of_any_length() {
+    fn numerics_are_decoded() {
         let raw =
             |parts: &[i16]| parts.iter().flat_map(|part| part.to_be_bytes()).collect::<Vec<_>>();
         for (parts, text) in [

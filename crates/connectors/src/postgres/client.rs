@@ -2,14 +2,14 @@
 //!
 //! | for | use |
 //! |---|---|
-//! | statements that change nothing | [`Client::read`]: on one connection that they share, and sent again once if it is lost |
-//! | one other statement | [`Client::write`] |
-//! | several that belong together | [`Client::lease`] and [`Lease::transaction`] |
-//! | notifications | [`Client::listen`] |
+//! | statements that change nothing | [`PostgresClient::read`]: on one connection that they share, and sent again once if it is lost |
+//! | one other statement | [`PostgresClient::write`] |
+//! | several that belong together | [`PostgresClient::lease`] and [`Lease::transaction`] |
+//! | notifications | [`PostgresClient::listen`] |
 //!
 //! There is no background task: the next statement reconnects, and a failed connect is cached for a moment.
 
-use super::{fault::Fault, target::Target};
+use super::{fault::PostgresFault, target::PostgresTarget};
 use crate::{CONNECT_WITHIN, ConnectorContext};
 use deadpool_postgres::{
     ManagerConfig, Object, Pool, PoolError, RecyclingMethod, Runtime, StatementCache, TimeoutType,
@@ -31,24 +31,24 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// How long a failed connect is cached.
 const FAILURE_TTL: Duration = Duration::from_millis(250);
-/// Notifications that wait to be handled.
+/// Capacity of the notification queue.
 const NOTIFICATIONS: usize = 1_024;
 
 /// Values for the parameters `$1`, `$2` and so on of a statement.
 pub(super) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
 
-/// A server as a component names it. Cheap to clone; clones share the connections.
+/// A client for a component's server. Cheap to clone; clones share the connections.
 #[derive(Clone)]
-pub struct Client(Arc<Inner>);
+pub struct PostgresClient(Arc<PostgresClientInner>);
 
-struct Inner {
-    target: Target,
-    means: ConnectorContext,
+struct PostgresClientInner {
+    target: PostgresTarget,
+    context: ConnectorContext,
     pool: Pool,
     /// The connection on which reads are pipelined.
     reader: Mutex<Option<Arc<Object>>>,
     /// The cached connect failure and its expiry.
-    failure: Mutex<Option<(Mono, Fault)>>,
+    failure: Mutex<Option<(Mono, PostgresFault)>>,
 }
 
 /// A statement with the types of its values.
@@ -64,13 +64,13 @@ impl Sql {
     }
 }
 
-impl Client {
-    /// Reads what all components of this system have in common. Connects to nothing.
+impl PostgresClient {
+    /// Reads the settings that all PostgreSQL components have in common, without connecting.
     ///
     /// # Errors
-    /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
-        let target = Target::read(settings, means.origin())?;
+    /// If a setting is missing or invalid.
+    pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
+        let target = PostgresTarget::read(settings, context.origin())?;
         let tls = MakeRustlsConnect::new(target.tls.clone());
         let config = ManagerConfig { recycling_method: RecyclingMethod::Fast };
         let manager = deadpool_postgres::Manager::from_config(target.config.clone(), tls, config);
@@ -82,7 +82,13 @@ impl Client {
             .build()
             .map_err(|error| settings.unusable("connectionString", &error.to_string()))?;
         let (reader, failure) = (Mutex::default(), Mutex::default());
-        Ok(Self(Arc::new(Inner { target, means: means.clone(), pool, reader, failure })))
+        Ok(Self(Arc::new(PostgresClientInner {
+            target,
+            context: context.clone(),
+            pool,
+            reader,
+            failure,
+        })))
     }
 
     /// The server's address, for messages.
@@ -91,35 +97,39 @@ impl Client {
         &self.0.target.place
     }
 
-    /// What the component was given.
-    pub(super) fn means(&self) -> &ConnectorContext {
-        &self.0.means
+    /// The component's context.
+    pub(super) fn context(&self) -> &ConnectorContext {
+        &self.0.context
     }
 
-    /// The rows of a statement that changes nothing.
-    pub(super) async fn read(&self, sql: &Sql, values: Values<'_>) -> Result<Vec<Row>, Fault> {
+    /// Runs a read-only statement and returns its rows.
+    pub(super) async fn read(
+        &self,
+        sql: &Sql,
+        values: Values<'_>,
+    ) -> Result<Vec<Row>, PostgresFault> {
         match self.read_once(sql, values).await {
             Err(fault) if fault.is_uncertain() => {
-                self.read_once(sql, values).await.map_err(Fault::of_reading)
+                self.read_once(sql, values).await.map_err(PostgresFault::for_read)
             }
-            answer => answer,
+            result => result,
         }
     }
 
-    async fn read_once(&self, sql: &Sql, values: Values<'_>) -> Result<Vec<Row>, Fault> {
-        let (Inner { target, means, .. }, due) = (&*self.0, self.due());
+    async fn read_once(&self, sql: &Sql, values: Values<'_>) -> Result<Vec<Row>, PostgresFault> {
+        let (PostgresClientInner { target, context, .. }, due) = (&*self.0, self.due());
         let object = self.reader(due).await?;
         let reading = rows(target.prepares, &object, &object.statement_cache, sql, values);
-        let answer = within(&*means.world, due, reading).await.map_err(|_| {
-            // The next one has a connection of its own.
+        let result = within(&*context.world, due, reading).await.map_err(|_| {
+            // The next read uses another connection.
             *self.shared() = None;
-            Fault::timeout(target, "did not answer in time", false)
+            PostgresFault::timeout(target, "did not answer in time", false)
         })?;
-        answer.map_err(|error| Fault::of(target, &error))
+        result.map_err(|error| PostgresFault::of(target, &error))
     }
 
     /// The connection that reads share. In a pool of one it is returned after each read.
-    async fn reader(&self, due: Deadline) -> Result<Arc<Object>, Fault> {
+    async fn reader(&self, due: Deadline) -> Result<Arc<Object>, PostgresFault> {
         let found = self.shared().clone().filter(|object| !object.is_closed());
         if let Some(object) = found {
             return Ok(object);
@@ -136,65 +146,69 @@ impl Client {
         self.0.reader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Carries out a statement, and answers how many rows it changed.
+    /// Executes a statement and returns the number of changed rows.
     pub(super) async fn write(
         &self,
         sql: &Sql,
         values: Values<'_>,
         due: Deadline,
-    ) -> Result<u64, Fault> {
+    ) -> Result<u64, PostgresFault> {
         self.lease(due).await?.write(sql, values).await
     }
 
-    /// What went wrong with an answer.
-    pub(super) fn explain(&self, error: &Error) -> Fault {
-        Fault::of(&self.0.target, error)
+    /// Converts a driver error into a message with cause and remedy.
+    pub(super) fn explain(&self, error: &Error) -> PostgresFault {
+        PostgresFault::of(&self.0.target, error)
     }
 
     /// The error for a lost notification connection.
-    pub(super) fn lost(&self) -> Fault {
-        Fault::timeout(&self.0.target, "closed the connection", false)
+    pub(super) fn lost(&self) -> PostgresFault {
+        PostgresFault::timeout(&self.0.target, "closed the connection", false)
     }
 
     /// The default deadline of a statement.
     pub(super) fn due(&self) -> Deadline {
-        Deadline::after(&*self.0.means.world, self.0.target.request_timeout)
+        Deadline::after(&*self.0.context.world, self.0.target.request_timeout)
     }
 
-    /// A connection for one task. What is not done by `due` fails.
-    pub(super) async fn lease(&self, due: Deadline) -> Result<Lease, Fault> {
-        let Inner { target, means, pool, failure, .. } = &*self.0;
+    /// Checks out a connection for one task. Statements that do not finish by `due` fail.
+    pub(super) async fn lease(&self, due: Deadline) -> Result<Lease, PostgresFault> {
+        let PostgresClientInner { target, context, pool, failure, .. } = &*self.0;
         let failure = || failure.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((until, fault)) = &*failure()
-            && means.world.mono() < *until
+            && context.world.mono() < *until
         {
             return Err(fault.clone());
         }
-        let timeout = || Fault::timeout(target, "did not answer in time", false);
-        let got = within(&*means.world, due, pool.get()).await.map_err(|_| timeout())?;
+        let timeout = || PostgresFault::timeout(target, "did not answer in time", false);
+        let got = within(&*context.world, due, pool.get()).await.map_err(|_| timeout())?;
         let fault = match got {
             Ok(object) => {
                 let (object, due) = (Some(object), due.earliest(self.due()));
                 return Ok(Lease { client: self.clone(), object, due, busy: false });
             }
-            Err(PoolError::Backend(error)) => Fault::of(target, &error).of_reading(),
+            Err(PoolError::Backend(error)) => PostgresFault::of(target, &error).for_read(),
             Err(PoolError::Closed) => {
-                return Err(Fault::timeout(target, "was closed by the operation close", false));
+                return Err(PostgresFault::timeout(
+                    target,
+                    "was closed by the operation close",
+                    false,
+                ));
             }
             Err(PoolError::Timeout(TimeoutType::Wait)) => {
                 let why = "is busy: all connections were in use for too long; raise maxConns";
-                return Err(Fault::timeout(target, why, false));
+                return Err(PostgresFault::timeout(target, why, false));
             }
             Err(_) => timeout(),
         };
-        // With others open, it is this connection that failed, not the server.
+        // If other connections are open, only this one failed, not the server.
         if pool.status().size == 0 {
-            *failure() = Some((means.world.mono().plus(FAILURE_TTL), fault.clone()));
+            *failure() = Some((context.world.mono().plus(FAILURE_TTL), fault.clone()));
         }
         Err(fault)
     }
 
-    /// Closes connections that nothing has used for as long as the component allows.
+    /// Closes connections that have exceeded the idle timeout.
     pub(super) fn close_idle(&self) {
         let idle = self.0.target.idle;
         *self.shared() = None;
@@ -207,8 +221,8 @@ impl Client {
     }
 
     /// Listens to `channel` on a dedicated connection. The stream ends when that connection is lost.
-    pub(super) async fn listen(&self, channel: &str) -> Result<Notifications, Fault> {
-        let Inner { target, means, .. } = &*self.0;
+    pub(super) async fn listen(&self, channel: &str) -> Result<Notifications, PostgresFault> {
+        let PostgresClientInner { target, context, .. } = &*self.0;
         let (sender, payloads) = mpsc::channel(NOTIFICATIONS);
         let opening = async {
             let tls = MakeRustlsConnect::new(target.tls.clone());
@@ -222,15 +236,16 @@ impl Client {
                     }
                 }
             };
-            let task = means.world.spawn("PostgreSQL notifications", Box::pin(receiving));
+            let task = context.world.spawn("PostgreSQL notifications", Box::pin(receiving));
             let notifications = Notifications { payloads, _client: client, task: Some(task) };
             notifications._client.batch_execute(&format!("LISTEN {channel}")).await?;
             Ok(notifications)
         };
-        let due = Deadline::after(&*means.world, CONNECT_WITHIN);
-        let opened = within(&*means.world, due, opening).await;
-        let opened = opened.map_err(|_| Fault::timeout(target, "did not answer in time", false))?;
-        opened.map_err(|error: Error| Fault::of(target, &error).of_reading())
+        let due = Deadline::after(&*context.world, CONNECT_WITHIN);
+        let opened = within(&*context.world, due, opening).await;
+        let opened =
+            opened.map_err(|_| PostgresFault::timeout(target, "did not answer in time", false))?;
+        opened.map_err(|error: Error| PostgresFault::of(target, &error).for_read())
     }
 }
 
@@ -242,7 +257,7 @@ pub(super) struct Notifications {
 }
 
 impl Notifications {
-    /// The next one; `None` when the connection is lost.
+    /// The next payload; `None` when the connection is lost.
     pub(super) async fn next(&mut self) -> Option<String> {
         self.payloads.recv().await
     }
@@ -259,31 +274,39 @@ impl Drop for Notifications {
 /// A connection checked out by one task. If it is dropped with a statement in flight it is closed, so that no other task
 /// waits behind that statement.
 pub(super) struct Lease {
-    client: Client,
+    client: PostgresClient,
     object: Option<Object>,
     due: Deadline,
     busy: bool,
 }
 
 impl Lease {
-    pub(super) async fn read(&mut self, sql: &Sql, values: Values<'_>) -> Result<Vec<Row>, Fault> {
+    pub(super) async fn read(
+        &mut self,
+        sql: &Sql,
+        values: Values<'_>,
+    ) -> Result<Vec<Row>, PostgresFault> {
         let prepares = self.client.0.target.prepares;
         self.run(async |object| rows(prepares, object, &object.statement_cache, sql, values).await)
             .await
     }
 
-    pub(super) async fn write(&mut self, sql: &Sql, values: Values<'_>) -> Result<u64, Fault> {
+    pub(super) async fn write(
+        &mut self,
+        sql: &Sql,
+        values: Values<'_>,
+    ) -> Result<u64, PostgresFault> {
         let prepares = self.client.0.target.prepares;
         self.run(async |object| count(prepares, object, &object.statement_cache, sql, values).await)
             .await
     }
 
-    /// Carries out all of `steps` and keeps what they did if `judge` finds their counts right, else nothing of it.
+    /// Runs `steps` in a transaction; commits if `check` accepts their row counts, else rolls back.
     pub(super) async fn transaction<T>(
         &mut self,
         steps: &[(&Sql, Values<'_>)],
-        judge: impl FnOnce(&[u64]) -> Result<(), T> + Send,
-    ) -> Result<Result<(), T>, Fault> {
+        check: impl FnOnce(&[u64]) -> Result<(), T> + Send,
+    ) -> Result<Result<(), T>, PostgresFault> {
         let prepares = self.client.0.target.prepares;
         self.run(async |object| {
             let cache = Arc::clone(&object.statement_cache);
@@ -293,7 +316,7 @@ impl Lease {
             let all = steps
                 .map(|(sql, values)| count(prepares, transaction.client(), &cache, sql, values));
             let counts = futures_util::future::try_join_all(all).await?;
-            match judge(&counts) {
+            match check(&counts) {
                 Ok(()) => transaction.commit().await.map(Ok),
                 Err(refused) => transaction.rollback().await.map(|()| Err(refused)),
             }
@@ -301,25 +324,26 @@ impl Lease {
         .await
     }
 
-    /// Carries out statements without values, one after the other: all of them or none.
-    pub(super) async fn batch(&mut self, text: &str) -> Result<(), Fault> {
+    /// Runs statements without parameters, in order and atomically.
+    pub(super) async fn batch(&mut self, text: &str) -> Result<(), PostgresFault> {
         self.run(async |object| object.batch_execute(text).await).await
     }
 
-    /// Works on the connection until the answer is there or late.
+    /// Runs `work` on the connection until it finishes or the deadline passes.
     pub(super) async fn run<T>(
         &mut self,
         work: impl AsyncFnOnce(&mut Object) -> Result<T, Error>,
-    ) -> Result<T, Fault> {
-        let Inner { target, means, .. } = &*self.client.0;
+    ) -> Result<T, PostgresFault> {
+        let PostgresClientInner { target, context, .. } = &*self.client.0;
         let Some(object) = self.object.as_mut() else {
-            return Err(Fault::timeout(target, "closed the connection", false));
+            return Err(PostgresFault::timeout(target, "closed the connection", false));
         };
         self.busy = true;
-        let answer = within(&*means.world, self.due, work(object)).await;
-        let answer = answer.map_err(|_| Fault::timeout(target, "did not answer in time", true))?;
+        let result = within(&*context.world, self.due, work(object)).await;
+        let result =
+            result.map_err(|_| PostgresFault::timeout(target, "did not answer in time", true))?;
         self.busy = false;
-        answer.map_err(|error| Fault::of(target, &error))
+        result.map_err(|error| PostgresFault::of(target, &error))
     }
 }
 
@@ -361,7 +385,7 @@ fn typed<'a>(sql: &Sql, values: Values<'a>) -> Vec<(&'a (dyn ToSql + Sync), Type
     values.iter().copied().zip(sql.types.iter().cloned()).collect()
 }
 
-impl fmt::Debug for Client {
+impl fmt::Debug for PostgresClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "PostgreSQL at {}", self.place())
     }

@@ -3,7 +3,7 @@
 //! Changes arrive as notifications from the user's trigger; without a channel the table is polled.
 
 use super::{
-    client::{Client, Notifications, Sql},
+    client::{Notifications, PostgresClient, Sql},
     tables::name,
 };
 use crate::ConnectorContext;
@@ -20,14 +20,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A configuration store.
 pub(crate) struct Configuration {
-    client: Client,
+    client: PostgresClient,
     channel: Option<String>,
-    some: Sql,
-    all: Sql,
+    select_keys: Sql,
+    select_all: Sql,
 }
 
 impl Configuration {
-    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
+    pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         settings.required("table")?;
         let table = name(settings, "table")?.unwrap_or_default();
         let channel = match name(settings, "notifyChannel")? {
@@ -37,10 +37,10 @@ impl Configuration {
         let rows =
             format!("SELECT key::text, value::text, version::text, metadata::text FROM {table}");
         Ok(Self {
-            client: Client::open(settings, means)?,
+            client: PostgresClient::open(settings, context)?,
             channel: channel.map(str::to_owned),
-            some: Sql::new(format!("{rows} WHERE key = ANY($1)"), [Type::TEXT_ARRAY]),
-            all: Sql::new(rows, []),
+            select_keys: Sql::new(format!("{rows} WHERE key = ANY($1)"), [Type::TEXT_ARRAY]),
+            select_all: Sql::new(rows, []),
         })
     }
 
@@ -49,8 +49,8 @@ impl Configuration {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
         let rows = match keys {
-            [] => self.client.read(&self.all, &[]).await?,
-            keys => self.client.read(&self.some, &[&keys]).await?,
+            [] => self.client.read(&self.select_all, &[]).await?,
+            keys => self.client.read(&self.select_keys, &[&keys]).await?,
         };
         let (mut found, mut bytes) = (BTreeMap::<String, Version>::new(), 0);
         for row in &rows {
@@ -82,7 +82,7 @@ fn number(version: &Version) -> i64 {
     version.label.as_deref().and_then(|label| label.parse().ok()).unwrap_or(-1)
 }
 
-/// A version may be a JSON number.
+/// Converts metadata values to text; they may be JSON numbers.
 fn texts(metadata: BTreeMap<String, Value>) -> BTreeMap<String, String> {
     let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     metadata.into_iter().map(|(name, value)| (name, text(value))).collect()
@@ -102,11 +102,11 @@ impl ExternalStore for Configuration {
     ) -> BoxFuture<'a, Result<Box<dyn ExternalWatch>, GetError>> {
         Box::pin(async move {
             let watch: Box<dyn ExternalWatch> = match &self.channel {
-                Some(channel) => Box::new(Listener {
-                    heard: self.client.listen(channel).await?,
+                Some(channel) => Box::new(TableListener {
+                    notifications: self.client.listen(channel).await?,
                     client: self.client.clone(),
                 }),
-                None => Box::new(Poller(Arc::clone(&self.client.means().world))),
+                None => Box::new(TablePoller(Arc::clone(&self.client.context().world))),
             };
             Ok(watch)
         })
@@ -118,12 +118,12 @@ impl ExternalStore for Configuration {
 }
 
 /// Watches by `LISTEN`.
-struct Listener {
-    heard: Notifications,
-    client: Client,
+struct TableListener {
+    notifications: Notifications,
+    client: PostgresClient,
 }
 
-/// What the trigger sends: the row that was written.
+/// The trigger's payload: the row that was written.
 #[derive(Deserialize)]
 struct Notification {
     data: ChangedRow,
@@ -135,10 +135,10 @@ struct ChangedRow {
     key: String,
 }
 
-impl ExternalWatch for Listener {
+impl ExternalWatch for TableListener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
-            let Some(notification) = self.heard.next().await else {
+            let Some(notification) = self.notifications.next().await else {
                 return Err(self.client.lost().into());
             };
             // Any other payload still signals a change.
@@ -150,9 +150,9 @@ impl ExternalWatch for Listener {
 }
 
 /// Watches by polling.
-struct Poller(Arc<dyn World>);
+struct TablePoller(Arc<dyn World>);
 
-impl ExternalWatch for Poller {
+impl ExternalWatch for TablePoller {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async {
             self.0.sleep(POLL_INTERVAL).await;

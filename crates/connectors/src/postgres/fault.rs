@@ -1,6 +1,6 @@
 //! PostgreSQL errors as messages with cause and remedy.
 
-use super::target::Target;
+use super::target::PostgresTarget;
 use outrigger_keyspace::StoreFault;
 use std::{error::Error as _, io};
 use tokio_postgres::{
@@ -11,55 +11,55 @@ use tokio_postgres::{
 /// A statement that failed. Its text names the server, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Fault {
+pub struct PostgresFault {
     message: String,
     code: Option<SqlState>,
-    effect: Effect,
+    effect: StatementEffect,
 }
 
-/// What the statement may have done.
+/// The effect that the failed statement may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Effect {
+enum StatementEffect {
     /// Nothing.
     Nothing,
-    /// Nothing, since others changed the same rows.
+    /// Nothing, because concurrent transactions changed the same rows.
     Contended,
-    /// Nothing, since there is no room.
+    /// Nothing, because the disk is full.
     Full,
-    /// That is not known.
+    /// The statement may or may not have taken effect.
     Unknown,
 }
 
-impl Fault {
-    /// The server's code, if it is one of the server's.
+impl PostgresFault {
+    /// The SQLSTATE code, if the error came from the server.
     #[must_use]
     pub fn code(&self) -> Option<&SqlState> {
         self.code.as_ref()
     }
 
-    /// Whether the statement may have been carried out all the same.
+    /// Whether the statement may have taken effect despite the error.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
-        self.effect == Effect::Unknown
+        self.effect == StatementEffect::Unknown
     }
 
-    /// Whether others changed the same rows, so that trying again at once makes sense.
+    /// Whether concurrent transactions changed the same rows, so that an immediate retry makes sense.
     pub(super) fn is_contended(&self) -> bool {
-        self.effect == Effect::Contended
+        self.effect == StatementEffect::Contended
     }
 
-    /// The same fault of a statement that changes nothing.
+    /// This fault for a read-only statement, whose effect is never uncertain.
     #[must_use]
-    pub(super) fn of_reading(mut self) -> Self {
+    pub(super) fn for_read(mut self) -> Self {
         if self.is_uncertain() {
-            self.effect = Effect::Nothing;
+            self.effect = StatementEffect::Nothing;
         }
         self
     }
 
     /// A timeout of a connect or a statement.
-    pub(super) fn timeout(target: &Target, what: &str, sent: bool) -> Self {
-        let effect = if sent { Effect::Unknown } else { Effect::Nothing };
+    pub(super) fn timeout(target: &PostgresTarget, what: &str, sent: bool) -> Self {
+        let effect = if sent { StatementEffect::Unknown } else { StatementEffect::Nothing };
         Self {
             message: format!("PostgreSQL at {} {what} {}", target.place, target.origin),
             code: None,
@@ -67,19 +67,19 @@ impl Fault {
         }
     }
 
-    /// Of a statement that was sent.
-    pub(super) fn of(target: &Target, error: &Error) -> Self {
+    /// The fault of a statement that was sent.
+    pub(super) fn of(target: &PostgresTarget, error: &Error) -> Self {
         let code = error.code().cloned();
         let severity = error.as_db_error().and_then(DbError::parsed_severity);
         let effect = match &code {
             // The server crashes, as it does without space for its write-ahead log; recovery may find the commit.
-            _ if severity == Some(Severity::Panic) => Effect::Unknown,
-            Some(code) if *code == SqlState::DISK_FULL => Effect::Full,
-            Some(code) if is_contention(code) => Effect::Contended,
+            _ if severity == Some(Severity::Panic) => StatementEffect::Unknown,
+            Some(code) if *code == SqlState::DISK_FULL => StatementEffect::Full,
+            Some(code) if is_contention(code) => StatementEffect::Contended,
             // The server ends the connection, perhaps after it has done the work.
-            Some(code) if code.code().starts_with("57P0") => Effect::Unknown,
-            Some(_) => Effect::Nothing,
-            None => Effect::Unknown,
+            Some(code) if code.code().starts_with("57P0") => StatementEffect::Unknown,
+            Some(_) => StatementEffect::Nothing,
+            None => StatementEffect::Unknown,
         };
         let message =
             format!("PostgreSQL at {} {} {}", target.place, describe(target, error), target.origin);
@@ -87,13 +87,13 @@ impl Fault {
     }
 }
 
-impl From<Fault> for StoreFault {
-    fn from(fault: Fault) -> Self {
+impl From<PostgresFault> for StoreFault {
+    fn from(fault: PostgresFault) -> Self {
         match fault.effect {
-            Effect::Nothing => Self::Unavailable(fault.message),
-            Effect::Contended => Self::Contended,
-            Effect::Full => Self::Full(fault.message),
-            Effect::Unknown => Self::Unknown(fault.message),
+            StatementEffect::Nothing => Self::Unavailable(fault.message),
+            StatementEffect::Contended => Self::Contended,
+            StatementEffect::Full => Self::Full(fault.message),
+            StatementEffect::Unknown => Self::Unknown(fault.message),
         }
     }
 }
@@ -102,12 +102,12 @@ fn is_contention(code: &SqlState) -> bool {
     [SqlState::T_R_DEADLOCK_DETECTED, SqlState::T_R_SERIALIZATION_FAILURE].contains(code)
 }
 
-/// The rest of a sentence that begins with the server.
-fn describe(target: &Target, error: &Error) -> String {
-    let Target { user, database, .. } = target;
-    let Some(answer) = error.as_db_error() else { return describe_transport(error) };
-    let text = answer.message();
-    match answer.code() {
+/// Cause and remedy, to follow "PostgreSQL at ADDRESS".
+fn describe(target: &PostgresTarget, error: &Error) -> String {
+    let PostgresTarget { user, database, .. } = target;
+    let Some(db_error) = error.as_db_error() else { return describe_transport(error) };
+    let text = db_error.message();
+    match db_error.code() {
         code if *code == SqlState::INVALID_PASSWORD => {
             format!("refuses the login of the user {user}: check the password")
         }
@@ -130,14 +130,14 @@ fn describe(target: &Target, error: &Error) -> String {
         code if *code == SqlState::CANNOT_CONNECT_NOW => {
             "is starting or stopping, and takes no connections until it is done".to_owned()
         }
-        _ => match answer.hint() {
+        _ => match db_error.hint() {
             Some(hint) => format!("answered: {text} ({hint})"),
             None => format!("answered: {text}"),
         },
     }
 }
 
-/// Why there was no answer.
+/// Describes an error that is not a response of the server.
 fn describe_transport(error: &Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -160,7 +160,7 @@ fn describe_transport(error: &Error) -> String {
         () if has("not valid for name") || has("NotValidForName") => {
             format!("shows a certificate for another name: {text}; connect by a name that it has")
         }
-        // The second where another authority has the same name.
+        // `BadSignature` occurs when another authority has the same name.
         () if has("UnknownIssuer") || has("BadSignature") => {
             "shows a certificate from an authority that this machine does not trust: name its file in sslRootCert".to_owned()
         }

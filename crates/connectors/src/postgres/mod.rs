@@ -22,10 +22,10 @@ mod tables;
 mod target;
 mod tls;
 
-pub use binding::Statements;
-pub use client::Client;
+pub use binding::SqlBinding;
+pub use client::PostgresClient;
 pub(crate) use configuration::Configuration;
-pub use fault::Fault;
+pub use fault::PostgresFault;
 pub use outbox::Outbox;
 pub use server::Server;
 pub use state::StateStore;
@@ -35,8 +35,11 @@ use outrigger_bindings::{Binding, Input};
 use outrigger_resources::{Issue, Settings};
 use std::sync::Arc;
 
-/// The binding that a component describes: statements, and an outbox where it names one.
-pub(crate) fn binding(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Binding, Issue> {
-    let input = Outbox::open(settings, means)?.map(|outbox| Arc::new(outbox) as Arc<dyn Input>);
-    Ok(Binding { output: Some(Arc::new(Statements::open(settings, means)?)), input })
+/// The binding that a component describes: SQL statements as output, and an outbox as input if one is configured.
+pub(crate) fn binding(
+    settings: &Settings<'_>,
+    context: &ConnectorContext,
+) -> Result<Binding, Issue> {
+    let input = Outbox::open(settings, context)?.map(|outbox| Arc::new(outbox) as Arc<dyn Input>);
+    Ok(Binding { output: Some(Arc::new(SqlBinding::open(settings, context)?)), input })
 }

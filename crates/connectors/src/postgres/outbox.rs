@@ -8,8 +8,8 @@
 //! deletes what was published. A runtime that ends in between leaves rows that are published again, with the same event id.
 
 use super::{
-    client::{Client, Notifications, Sql},
-    fault::Fault,
+    client::{Notifications, PostgresClient, Sql},
+    fault::PostgresFault,
     tables::name,
 };
 use crate::ConnectorContext;
@@ -29,13 +29,13 @@ const BATCH: i64 = 100;
 const POLL: Duration = Duration::from_secs(10);
 /// First and longest delay after a failure.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
-/// How long one event may take, and a batch altogether before it is cut short.
+/// Timeout for publishing a whole batch, and so for any one event.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The outbox of a component.
 #[derive(Debug)]
 pub struct Outbox {
-    client: Client,
+    client: PostgresClient,
     table: String,
     pubsub: Option<String>,
     topic: Option<String>,
@@ -45,21 +45,24 @@ pub struct Outbox {
 enum Relayed {
     /// There may be more rows.
     More,
-    /// There are no more, or another runtime works on them.
+    /// No rows are left, or another runtime is publishing them.
     Done,
     /// A row could not be published.
     Stuck(String),
 }
 
 impl Outbox {
-    /// Reads the settings; `None` where they name no table. Connects to nothing.
+    /// Reads the settings without connecting; `None` if they name no outbox table.
     ///
     /// # Errors
-    /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Option<Self>, Issue> {
+    /// If a setting is missing or invalid.
+    pub fn open(
+        settings: &Settings<'_>,
+        context: &ConnectorContext,
+    ) -> Result<Option<Self>, Issue> {
         let Some(table) = name(settings, "outboxTable")? else { return Ok(None) };
         Ok(Some(Self {
-            client: Client::open(settings, means)?,
+            client: PostgresClient::open(settings, context)?,
             table: table.to_lowercase(),
             pubsub: settings.text("outboxPubsub").map(str::to_owned),
             topic: settings.text("outboxTopic").map(str::to_owned),
@@ -67,10 +70,10 @@ impl Outbox {
     }
 
     async fn publish_all(&self, publisher: &dyn Handler) -> String {
-        let ConnectorContext { world, component, .. } = self.client.means();
-        let (mut pause, mut logged) = (BACKOFF.0, String::new());
+        let ConnectorContext { world, component, .. } = self.client.context();
+        let (mut backoff, mut logged) = (BACKOFF.0, String::new());
         loop {
-            let why = match self.follow(publisher, &mut pause).await {
+            let why = match self.follow(publisher, &mut backoff).await {
                 Ok(why) => why,
                 Err(fault) => fault.to_string(),
             };
@@ -79,24 +82,28 @@ impl Outbox {
                 tracing::warn!("the outbox {} of {component} waits: {why}", self.table);
                 logged = why;
             }
-            world.sleep(pause).await;
-            pause = (pause * 2).min(BACKOFF.1);
+            world.sleep(backoff).await;
+            backoff = (backoff * 2).min(BACKOFF.1);
         }
     }
 
     /// Publishes until an error occurs, and returns it.
-    async fn follow(&self, publisher: &dyn Handler, pause: &mut Duration) -> Result<String, Fault> {
-        let world = &self.client.means().world;
+    async fn follow(
+        &self,
+        publisher: &dyn Handler,
+        backoff: &mut Duration,
+    ) -> Result<String, PostgresFault> {
+        let world = &self.client.context().world;
         self.prepare().await?;
-        let mut heard: Notifications = self.client.listen(&self.channel()).await?;
+        let mut notifications: Notifications = self.client.listen(&self.channel()).await?;
         loop {
             match self.relay(publisher).await? {
                 Relayed::Stuck(why) => return Ok(why),
-                Relayed::More => *pause = BACKOFF.0,
+                Relayed::More => *backoff = BACKOFF.0,
                 Relayed::Done => {
-                    *pause = BACKOFF.0;
+                    *backoff = BACKOFF.0;
                     let due = Deadline::after(&**world, POLL);
-                    if let Ok(None) = within(&**world, due, heard.next()).await {
+                    if let Ok(None) = within(&**world, due, notifications.next()).await {
                         return Ok("the connection was lost".to_owned());
                     }
                 }
@@ -105,8 +112,8 @@ impl Outbox {
     }
 
     /// Publishes the next rows, and deletes them.
-    async fn relay(&self, publisher: &dyn Handler) -> Result<Relayed, Fault> {
-        let world = &self.client.means().world;
+    async fn relay(&self, publisher: &dyn Handler) -> Result<Relayed, PostgresFault> {
+        let world = &self.client.context().world;
         let (table, mut outcome) = (&self.table, Relayed::Done);
         let mut lease = self.client.lease(self.client.due()).await?;
         let (lock, rows, delete) = (
@@ -132,15 +139,15 @@ impl Outbox {
                 for row in &rows {
                     let id: i64 = row.try_get(0)?;
                     let event = self.event(id, row)?;
-                    let answer = match event {
+                    let result = match event {
                         Ok((topic, event)) => {
                             let publishing = publisher.publish(topic, event);
-                            let answer = within(&**world, until, publishing).await;
-                            answer.unwrap_or_else(|_| Err("it took too long".to_owned()))
+                            let result = within(&**world, until, publishing).await;
+                            result.unwrap_or_else(|_| Err("it took too long".to_owned()))
                         }
                         Err(why) => Err(why),
                     };
-                    if let Err(why) = answer {
+                    if let Err(why) = result {
                         outcome = Relayed::Stuck(format!(
                             "the row with id {id} cannot be published: {why}"
                         ));
@@ -175,7 +182,7 @@ impl Outbox {
         let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let mut metadata: Metadata = given.map(|(name, value)| (name, text(value))).collect();
         // A stable id, so that consumers can deduplicate.
-        let own = || format!("{}-{}-{id}", self.client.means().component, self.table);
+        let own = || format!("{}-{}-{id}", self.client.context().component, self.table);
         metadata.entry("cloudevent.id".to_owned()).or_insert_with(own);
         let data: String = row.try_get("data")?;
         let content_type: Option<String> = row.try_get("content_type")?;
@@ -188,15 +195,15 @@ impl Outbox {
         format!("{}_written", self.table.replace('.', "_"))
     }
 
-    /// Makes the table, where there is none.
-    async fn prepare(&self) -> Result<(), Fault> {
+    /// Creates the table if it is missing.
+    async fn prepare(&self) -> Result<(), PostgresFault> {
         let (table, channel) = (&self.table, self.channel());
-        let there = Sql::new("SELECT to_regclass($1) IS NOT NULL", [Type::TEXT]);
-        if self.client.read(&there, &[table]).await?.first().is_some_and(|row| row.get(0)) {
+        let exists = Sql::new("SELECT to_regclass($1) IS NOT NULL", [Type::TEXT]);
+        if self.client.read(&exists, &[table]).await?.first().is_some_and(|row| row.get(0)) {
             return Ok(());
         }
         let bare = table.rsplit('.').next().unwrap_or(table);
-        let make = format!(
+        let create = format!(
             "SELECT pg_advisory_xact_lock(hashtext('outrigger outbox'), hashtext('{table}'));
              CREATE TABLE IF NOT EXISTS {table} (
                id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -211,7 +218,7 @@ impl Outbox {
              DROP TRIGGER IF EXISTS {bare}_written ON {table};
              CREATE TRIGGER {bare}_written AFTER INSERT ON {table} FOR EACH STATEMENT EXECUTE FUNCTION {table}_written()"
         );
-        self.client.lease(self.client.due()).await?.batch(&make).await
+        self.client.lease(self.client.due()).await?.batch(&create).await
     }
 }
 

@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use tokio_postgres::{AsyncMessage, Client, Config, Error};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-/// A server as a connection string names it.
+/// The server that a connection string names.
 #[derive(Clone)]
 pub struct Server {
     config: Config,
@@ -15,13 +15,13 @@ pub struct Server {
 }
 
 impl Server {
-    /// Reads a URL or a list of `key=value`, as components have them. Connects to nothing.
+    /// Parses a URL or a list of `key=value`, as in component settings, without connecting.
     ///
     /// # Errors
-    /// What is wrong with it, without its password.
+    /// If the connection string is invalid. The message never contains the password.
     pub fn read(text: &str) -> Result<Self, String> {
         let mut params = pairs(text)?;
-        // Of several hosts the primary is wanted.
+        // With several hosts, connect to the primary.
         params.entry("target_session_attrs".to_owned()).or_insert_with(|| "read-write".to_owned());
         let (config, tls) = driver(&mut params)?;
         let database = config.get_dbname().or(config.get_user()).unwrap_or_default();
@@ -29,7 +29,7 @@ impl Server {
         Ok(Self { config, tls: MakeRustlsConnect::new(tls), place })
     }
 
-    /// Its address and database, for messages.
+    /// The address and database, for messages.
     #[must_use]
     pub fn place(&self) -> &str {
         &self.place
@@ -46,7 +46,7 @@ impl Server {
                 {
                     match message {
                         // The wait for the synchronous standby was cancelled, and the server is about to report success.
-                        // Hanging up leaves the commit in doubt, which it is.
+                        // Closing the connection makes the caller treat the outcome as unknown, which it is.
                         Ok(AsyncMessage::Notice(notice))
                             if notice.routine() == Some("SyncRepWaitForLSN") =>
                         {

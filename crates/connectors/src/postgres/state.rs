@@ -5,8 +5,8 @@
 //! their keys, so that two requests wait for each other in one direction only.
 
 use super::{
-    client::{Client, Sql, Values},
-    fault::Fault,
+    client::{PostgresClient, Sql, Values},
+    fault::PostgresFault,
     tables::{Tables, Version},
     target::time,
 };
@@ -42,27 +42,27 @@ const CLEANUP: Duration = Duration::from_secs(3_600);
 const IDLE_CHECK: Duration = Duration::from_secs(60);
 /// Attempts of a change that meets a deadlock or serialization failure.
 const ATTEMPTS: u32 = 5;
-/// The longest lifetime that a time of the server can end, in milliseconds. What lives longer lives for ever.
+/// The longest TTL whose end the server's timestamps can represent, in milliseconds. A longer TTL never expires.
 const LIFETIME_MAX: i64 = 7_000 * 365 * 24 * 3_600_000;
 
 /// A state store.
 pub struct StateStore {
-    inner: Arc<Inner>,
+    inner: Arc<StateStoreInner>,
     maintain: Option<TaskHandle>,
 }
 
-struct Inner {
-    client: Client,
+struct StateStoreInner {
+    client: PostgresClient,
     tables: Tables,
     statements: Statements,
     prepared: AtomicBool,
     preparing: Mutex<()>,
 }
 
-/// Those that change something have the same values: `$1` the key, `$2` the data, `$3` whether they are bytes rather than
-/// JSON, `$4` the lifetime in milliseconds, `$5` the etag.
+/// The SQL statements of a store. All writes have the same parameters: `$1` the key, `$2` the data, `$3` whether the
+/// data is binary rather than JSON, `$4` the TTL in milliseconds, `$5` the etag.
 struct Statements {
-    /// Of one key: with a list of keys, the server plans anew each time.
+    /// Reads a single key: with a list of keys, the server plans the query again each time.
     get: Sql,
     get_many: Sql,
     list: Sql,
@@ -75,10 +75,10 @@ struct Statements {
     expired: Sql,
 }
 
-/// What a request makes of one key.
+/// A request's change to one key.
 struct Step<'a> {
     key: &'a str,
-    must: Condition<'a>,
+    condition: Condition<'a>,
     change: &'a Change,
     data: &'a [u8],
     binary: bool,
@@ -95,30 +95,30 @@ enum Condition<'a> {
 }
 
 impl StateStore {
-    /// Reads the settings. Connects to nothing.
+    /// Reads the settings without connecting.
     ///
     /// # Errors
-    /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
-        let version = if &*means.version == "v2" { Version::Two } else { Version::One };
+    /// If a setting is missing or invalid.
+    pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
+        let version = if &*context.version == "v2" { Version::Two } else { Version::One };
         let tables = Tables::read(settings, version)?;
-        let every = time(settings, &["cleanupInterval", "cleanupIntervalInSeconds"]);
+        let interval = time(settings, &["cleanupInterval", "cleanupIntervalInSeconds"]);
         // A negative interval turns the cleanup off.
         let negative =
             settings.text("cleanupInterval").or(settings.text("cleanupIntervalInSeconds"));
-        let every = match negative {
+        let interval = match negative {
             Some(text) if text.trim().starts_with('-') => Duration::ZERO,
-            _ => every?.unwrap_or(CLEANUP),
+            _ => interval?.unwrap_or(CLEANUP),
         };
-        let inner = Arc::new(Inner {
-            client: Client::open(settings, means)?,
+        let inner = Arc::new(StateStoreInner {
+            client: PostgresClient::open(settings, context)?,
             statements: Statements::new(&tables),
             tables,
             prepared: AtomicBool::new(false),
             preparing: Mutex::default(),
         });
-        let maintain = maintain(Arc::clone(&inner), every);
-        let maintain = means.world.spawn("PostgreSQL upkeep", Box::pin(maintain));
+        let maintain = maintain(Arc::clone(&inner), interval);
+        let maintain = context.world.spawn("PostgreSQL upkeep", Box::pin(maintain));
         Ok(Self { inner, maintain: Some(maintain) })
     }
 }
@@ -132,29 +132,29 @@ impl Drop for StateStore {
 }
 
 /// Removes expired rows, and closes idle connections.
-async fn maintain(inner: Arc<Inner>, every: Duration) {
-    let world = Arc::clone(&inner.client.means().world);
+async fn maintain(inner: Arc<StateStoreInner>, interval: Duration) {
+    let world = Arc::clone(&inner.client.context().world);
     let mut cleaned = world.mono();
     loop {
-        world.sleep(if every.is_zero() { IDLE_CHECK } else { every.min(IDLE_CHECK) }).await;
+        world.sleep(if interval.is_zero() { IDLE_CHECK } else { interval.min(IDLE_CHECK) }).await;
         inner.client.close_idle();
-        if !every.is_zero() && world.mono().since(cleaned) >= every {
+        if !interval.is_zero() && world.mono().since(cleaned) >= interval {
             cleaned = world.mono();
-            if let Err(fault) = inner.clean(every).await {
+            if let Err(fault) = inner.clean(interval).await {
                 tracing::warn!(
                     "expired state of {} stays: {fault}",
-                    inner.client.means().component
+                    inner.client.context().component
                 );
             }
         }
     }
 }
 
-impl Inner {
-    async fn clean(&self, every: Duration) -> Result<(), Fault> {
+impl StateStoreInner {
+    async fn clean(&self, interval: Duration) -> Result<(), PostgresFault> {
         self.prepare().await?;
-        // A little less, so that a process does not come too early for its own last time.
-        let millis = i64::try_from(every.as_millis()).unwrap_or(i64::MAX) - 100;
+        // Slightly less than the interval, so that a process is not blocked by the time of its own last cleanup.
+        let millis = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX) - 100;
         let due = self.client.due();
         if self.client.write(&self.tables.clean(), &[&millis], due).await? > 0 {
             self.client.write(&self.statements.expired, &[], self.client.due()).await?;
@@ -162,8 +162,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Makes the tables, once.
-    async fn prepare(&self) -> Result<(), Fault> {
+    /// Creates the tables, once.
+    async fn prepare(&self) -> Result<(), PostgresFault> {
         if self.prepared.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -175,8 +175,8 @@ impl Inner {
         Ok(())
     }
 
-    /// A table that is gone is made again by the next call.
-    fn seen(&self, fault: Fault) -> Fault {
+    /// Notes a missing table, so that the next call creates it again.
+    fn note_fault(&self, fault: PostgresFault) -> PostgresFault {
         if fault.code() == Some(&SqlState::UNDEFINED_TABLE) {
             self.prepared.store(false, Ordering::Release);
         }
@@ -184,18 +184,18 @@ impl Inner {
     }
 
     async fn read(&self, sql: &Sql, values: Values<'_>) -> Result<Vec<Row>, GetError> {
-        self.prepare().await.map_err(Fault::of_reading)?;
-        Ok(self.client.read(sql, values).await.map_err(|fault| self.seen(fault))?)
+        self.prepare().await.map_err(PostgresFault::for_read)?;
+        Ok(self.client.read(sql, values).await.map_err(|fault| self.note_fault(fault))?)
     }
 
     async fn apply(&self, changes: &[Change], due: Deadline) -> Result<(), ApplyError> {
         let steps = steps(changes, self.tables.version)?;
-        self.prepare().await.map_err(Fault::of_reading)?;
-        let mut tries = 1;
+        self.prepare().await.map_err(PostgresFault::for_read)?;
+        let mut attempts = 1;
         loop {
             match self.attempt(&steps, due).await {
-                Err(fault) if fault.is_contended() && tries < ATTEMPTS => tries += 1,
-                Err(fault) => return Err(self.seen(fault).into()),
+                Err(fault) if fault.is_contended() && attempts < ATTEMPTS => attempts += 1,
+                Err(fault) => return Err(self.note_fault(fault).into()),
                 Ok(outcome) => return outcome,
             }
         }
@@ -205,21 +205,24 @@ impl Inner {
         &self,
         steps: &[Step<'_>],
         due: Deadline,
-    ) -> Result<Result<(), ApplyError>, Fault> {
+    ) -> Result<Result<(), ApplyError>, PostgresFault> {
         let values: Vec<_> = steps.iter().map(Step::values).collect();
         let statements = steps.iter().map(|step| self.statements.of(step));
         let all: Vec<(&Sql, Values<'_>)> =
             statements.zip(&values).map(|(sql, values)| (sql, &values[..])).collect();
-        let judge =
-            |counts: &[u64]| match steps.iter().zip(counts).find(|(step, n)| !step.held(**n)) {
-                Some((step, _)) => Err(ApplyError::EtagMismatch { key: step.key.to_owned() }),
-                None => Ok(()),
-            };
+        let check = |counts: &[u64]| match steps
+            .iter()
+            .zip(counts)
+            .find(|(step, n)| !step.condition_held(**n))
+        {
+            Some((step, _)) => Err(ApplyError::EtagMismatch { key: step.key.to_owned() }),
+            None => Ok(()),
+        };
         let mut lease = self.client.lease(due).await?;
         match &all[..] {
             [] => Ok(Ok(())),
-            [(sql, values)] => Ok(judge(&[lease.write(sql, values).await?])),
-            all => lease.transaction(all, judge).await,
+            [(sql, values)] => Ok(check(&[lease.write(sql, values).await?])),
+            all => lease.transaction(all, check).await,
         }
     }
 }
@@ -237,12 +240,13 @@ impl<'a> Step<'a> {
         if !etag.is_empty() && version == Version::One && etag.parse::<u32>().is_err() {
             return Err(ApplyError::EtagMalformed { key: key.clone(), etag: etag.to_owned() });
         }
-        let must = match concurrency {
+        let condition = match concurrency {
             _ if !etag.is_empty() => Condition::Etag(etag),
             Concurrency::FirstWrite => Condition::Absent,
             Concurrency::LastWrite => Condition::Nothing,
         };
-        let mut step = Self { key, must, change, data: &[], binary: true, lifetime: None, etag };
+        let mut step =
+            Self { key, condition, change, data: &[], binary: true, lifetime: None, etag };
         if let Change::Set(set) = change {
             if set.data.len() > limits::VALUE_BYTES_MAX {
                 let (key, bytes) = (key.clone(), set.data.len());
@@ -264,9 +268,9 @@ impl<'a> Step<'a> {
         [&self.key, &self.data, &self.binary, &self.lifetime, &self.etag]
     }
 
-    /// Whether its condition held, by the number of rows that its statement found.
-    fn held(&self, rows: u64) -> bool {
-        match (self.must, self.change) {
+    /// Whether the step's condition held, given the number of rows that its statement matched.
+    fn condition_held(&self, rows: u64) -> bool {
+        match (self.condition, self.change) {
             (Condition::Nothing, _) => true,
             (Condition::Absent, Change::Delete(_)) => rows == 0,
             _ => rows == 1,
@@ -282,20 +286,20 @@ fn steps(changes: &[Change], version: Version) -> Result<Vec<Step<'_>>, ApplyErr
     let mut steps = BTreeMap::new();
     for change in changes {
         let mut step = Step::new(change, version)?;
-        if let Some(Step { must, etag, .. }) = steps.get(step.key)
-            && *must != Condition::Nothing
+        if let Some(Step { condition, etag, .. }) = steps.get(step.key)
+            && *condition != Condition::Nothing
         {
-            if step.must != Condition::Nothing && step.must != *must {
+            if step.condition != Condition::Nothing && step.condition != *condition {
                 return Err(ApplyError::EtagMismatch { key: step.key.to_owned() });
             }
-            (step.must, step.etag) = (*must, *etag);
+            (step.condition, step.etag) = (*condition, *etag);
         }
         steps.insert(step.key, step);
     }
     Ok(steps.into_values().collect())
 }
 
-/// Whether `data` can be kept as JSON. A server takes no text with the character 0.
+/// Whether `data` can be stored as JSON. The server rejects text that contains NUL.
 fn is_json(content_type: Option<&str>, data: &[u8]) -> bool {
     content_type.is_some_and(|given| given.to_ascii_lowercase().starts_with(JSON))
         && serde_json::from_slice::<IgnoredAny>(data).is_ok()
@@ -304,7 +308,7 @@ fn is_json(content_type: Option<&str>, data: &[u8]) -> bool {
 
 impl Statements {
     fn of(&self, step: &Step<'_>) -> &Sql {
-        match (step.change, step.must) {
+        match (step.change, step.condition) {
             (Change::Set(_), Condition::Nothing) => &self.set,
             (Change::Set(_), Condition::Absent) => &self.set_absent,
             (Change::Set(_), Condition::Etag(_)) => &self.set_matching,
@@ -316,7 +320,7 @@ impl Statements {
 
     fn new(tables: &Tables) -> Self {
         let Tables { version, state, .. } = tables;
-        // How each layout calls its columns, and how it keeps data.
+        // The column names and value encoding of each layout.
         let (etag, expires, updated, flag, kept, data, tag) = match version {
             Version::One => (
                 "xmin::text",
@@ -423,7 +427,7 @@ impl ExternalStore for StateStore {
         limit: usize,
     ) -> BoxFuture<'a, Result<Listing, GetError>> {
         Box::pin(async move {
-            // Rows have numbers that they keep: what is written meanwhile comes at the end.
+            // Row ids are stable, so rows inserted during a listing come at the end.
             let after: i64 = after.and_then(|after| after.parse().ok()).unwrap_or(i64::MIN);
             let limit = i64::try_from(limit.clamp(1, limits::PAGE_ENTRIES_MAX)).unwrap_or(1);
             let values: Values<'_> = &[&after, &prefix, &limit];

@@ -4,7 +4,7 @@
 //! the lock on its row.
 
 use super::client::{Lease, Sql};
-use super::fault::Fault;
+use super::fault::PostgresFault;
 use outrigger_resources::{Issue, Settings};
 use tokio_postgres::{error::SqlState, types::Type};
 
@@ -54,10 +54,11 @@ impl Tables {
         })
     }
 
-    /// Makes what is missing. Where nothing is, it only reads, so a user without the right to make tables can use them.
-    pub(super) async fn prepare(&self, lease: &mut Lease) -> Result<(), Fault> {
-        let steps = self.steps();
-        if self.made(lease).await? >= steps.len() {
+    /// Runs the missing migrations. If there are none it only reads, so a user who may not create tables can use
+    /// existing ones.
+    pub(super) async fn prepare(&self, lease: &mut Lease) -> Result<(), PostgresFault> {
+        let migrations = self.migrations();
+        if self.migration_level(lease).await? >= migrations.len() {
             return Ok(());
         }
         let Self { settings, progress, .. } = self;
@@ -65,15 +66,15 @@ impl Tables {
             "CREATE TABLE IF NOT EXISTS {settings} (key text NOT NULL PRIMARY KEY, value text NOT NULL);
              INSERT INTO {settings} (key, value) VALUES ('lock', 'lock') ON CONFLICT (key) DO NOTHING"
         );
-        let mut tries = 1;
+        let mut attempts = 1;
         while let Err(fault) = lease.batch(&shared).await {
-            if fault.code() != Some(&SqlState::UNIQUE_VIOLATION) || tries == ATTEMPTS {
+            if fault.code() != Some(&SqlState::UNIQUE_VIOLATION) || attempts == ATTEMPTS {
                 return Err(fault);
             }
-            tries += 1;
+            attempts += 1;
         }
-        // All or nothing. Another process may have done it while this one waits for the lock: then nothing changes.
-        let (all, count) = (steps.join(";\n"), steps.len());
+        // Atomic. If another process has migrated while this one waited for the lock, nothing changes.
+        let (all, count) = (migrations.join(";\n"), migrations.len());
         let text = format!(
             "SELECT value FROM {settings} WHERE key = 'lock' FOR UPDATE;
              {all};
@@ -84,12 +85,12 @@ impl Tables {
     }
 
     /// The migration level.
-    async fn made(&self, lease: &mut Lease) -> Result<usize, Fault> {
-        let there = Sql::new(
+    async fn migration_level(&self, lease: &mut Lease) -> Result<usize, PostgresFault> {
+        let exists = Sql::new(
             "SELECT to_regclass($1) IS NOT NULL AND to_regclass($2) IS NOT NULL",
             [Type::TEXT, Type::TEXT],
         );
-        let rows = lease.read(&there, &[&self.settings, &self.state]).await?;
+        let rows = lease.read(&exists, &[&self.settings, &self.state]).await?;
         // Several stores can share the metadata table, where layout 1 has one key for all.
         if !rows.first().is_some_and(|row| row.get(0)) {
             return Ok(0);
@@ -100,7 +101,7 @@ impl Tables {
         Ok(level.unwrap_or_default())
     }
 
-    fn steps(&self) -> Vec<String> {
+    fn migrations(&self) -> Vec<String> {
         let Self { state, .. } = self;
         let bare = state.rsplit('.').next().unwrap_or(state);
         let numbered = format!(

@@ -38,8 +38,7 @@ const DRIVER_KEYS: [&str; 15] = [
     "target_session_attrs",
 ];
 
-/// Keys that mean something to other drivers, and nothing here. All that is in none of these lists is a setting of the session,
-/// such as `search_path`.
+/// Keys of other drivers, which are ignored. A key in neither list is a session setting, such as `search_path`.
 const IGNORED_KEYS: [&str; 14] = [
     "default_query_exec_mode",
     "description_cache_capacity",
@@ -59,7 +58,7 @@ const IGNORED_KEYS: [&str; 14] = [
 
 /// The addresses and credentials of a server, or of several of which one is used.
 #[derive(Clone)]
-pub(super) struct Target {
+pub(super) struct PostgresTarget {
     pub(super) config: Config,
     pub(super) tls: ClientConfig,
     /// The addresses, for messages.
@@ -71,13 +70,13 @@ pub(super) struct Target {
     pub(super) connections: usize,
     pub(super) idle: Duration,
     pub(super) request_timeout: Duration,
-    /// Whether statements are prepared once for each connection. Some proxies hand out another connection for each transaction,
-    /// which does not know them.
+    /// Whether statements are prepared once for each connection. Some proxies use another server connection for each
+    /// transaction, which lacks the prepared statements.
     pub(super) prepares: bool,
 }
 
-impl Target {
-    /// Reads the settings that all components of this system have in common.
+impl PostgresTarget {
+    /// Reads the settings that all PostgreSQL components have in common.
     pub(super) fn read(settings: &Settings<'_>, origin: String) -> Result<Self, Issue> {
         let named = settings.text("connectionString").map(|text| ("connectionString", text));
         let named = named.or_else(|| settings.text("url").map(|text| ("url", text)));
@@ -141,7 +140,7 @@ impl Target {
     }
 }
 
-/// A time under the first of `names` that is given; a number counts seconds.
+/// The duration under the first of `names` that is set; a bare number counts seconds.
 pub(super) fn time(
     settings: &Settings<'_>,
     names: &[&'static str],
@@ -189,7 +188,7 @@ pub(super) fn driver(
             session.push_str(&format!(" -c {key}={value}"));
         }
     }
-    // The driver's own words may repeat a value, but the password has no form that it could refuse.
+    // The driver's error may quote an invalid value, but never the password, since every password is valid.
     let mut config: Config = text.parse().map_err(|error| reason(&error))?;
     if !session.trim().is_empty() {
         config.options(session.trim());
@@ -230,7 +229,7 @@ pub(super) fn pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
         None => from_words(text)?,
     };
     let known = found.into_iter().filter(|(_, value)| !value.is_empty());
-    // Some write the database's name as the settings call it.
+    // Accept `database`, the name of the component setting, for `dbname`.
     let names = known.map(|(key, value)| match key.to_ascii_lowercase().as_str() {
         "database" => ("dbname".to_owned(), value),
         key => (key.to_owned(), value),
@@ -242,9 +241,9 @@ pub(super) fn pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
 fn from_url(url: &str) -> Vec<(String, String)> {
     let plain = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let (rest, query) = url.split_once('?').unwrap_or((url, ""));
-    let (who, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let (userinfo, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
     let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
-    let (user, password) = who.split_once(':').unwrap_or((who, ""));
+    let (user, password) = userinfo.split_once(':').unwrap_or((userinfo, ""));
     let (mut names, mut ports) = (Vec::new(), Vec::new());
     for host in hosts.split(',') {
         // IPv6 addresses stand in brackets, since they have colons of their own.
@@ -313,7 +312,7 @@ mod tests {
     use tokio_postgres::config::{Host, SslMode};
 
     #[test]
-    fn both_forms_say_the_same() {
+    fn url_and_key_value_forms_are_equivalent() {
         for text in [
             "postgres://me:p%40ss%20w@db:6432/shop?sslmode=disable&search_path=app",
             r"host=db port=6432 user=me password='p@ss w' dbname=shop sslmode=disable search_path=app",
@@ -335,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn several_hosts_sockets_and_what_is_left_out() {
+    fn several_hosts_sockets_and_defaults_are_parsed() {
         let mut params =
             pairs("postgresql://a:1,[::1]:2,c/x?target_session_attrs=read-write").unwrap();
         let (config, _) = driver(&mut params).unwrap();

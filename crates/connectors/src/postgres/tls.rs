@@ -11,18 +11,18 @@ use rustls::{
 };
 use std::sync::Arc;
 
-/// What is checked of the server's certificate.
+/// How far the server's certificate is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
     /// Nothing: the connection is encrypted, to whichever server answers.
     Nothing,
-    /// That an authority we trust has signed it.
+    /// The certificate is signed by a trusted authority.
     Authority,
-    /// That, and that it is for the name we asked for.
+    /// The certificate is signed by a trusted authority and valid for the host name.
     Name,
 }
 
-/// The files that a component names. The authorities can also stand in the setting itself.
+/// The TLS files that a component names. The authorities may also be given inline as PEM text.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Files {
     pub(super) authorities: Option<String>,
@@ -30,7 +30,7 @@ pub(super) struct Files {
     pub(super) key: Option<String>,
 }
 
-/// The configuration of a client that checks this much. The error names the file that cannot be used.
+/// The client configuration for the level `check`. The error names the file that cannot be used.
 pub(super) fn config(check: Check, files: &Files) -> Result<ClientConfig, String> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let chain = match check {
@@ -69,7 +69,7 @@ fn authorities(named: Option<&str>) -> Result<RootCertStore, String> {
     } else {
         CertificateDer::pem_file_iter(named).and_then(Iterator::collect)
     };
-    // A text is not repeated: it may be long.
+    // Inline PEM text is not quoted in errors: it may be long.
     let place = if named.contains('\n') { "the certificate" } else { named };
     let (added, _) =
         roots.add_parsable_certificates(read.map_err(|error| format!("{place}: {error}"))?);

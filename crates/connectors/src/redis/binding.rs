@@ -1,23 +1,23 @@
 //! Redis as an output binding: single keys with plain values.
 
-use super::{Client, Fault};
+use super::{RedisClient, RedisFault};
 use outrigger_bindings::{BindingError, Output, Request, Response};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use redis::cmd;
 use std::sync::Arc;
 
-/// A Redis that an app calls.
+/// A Redis output binding.
 pub(crate) struct RedisBinding {
-    client: Client,
+    client: RedisClient,
     world: Arc<dyn World>,
 }
 
 impl RedisBinding {
-    pub(crate) fn new(client: Client, world: Arc<dyn World>) -> Self {
+    pub(crate) fn new(client: RedisClient, world: Arc<dyn World>) -> Self {
         Self { client, world }
     }
 
-    async fn carry_out(&self, request: &Request) -> Result<Response, BindingError> {
+    async fn execute(&self, request: &Request) -> Result<Response, BindingError> {
         let key = request.entry("key").filter(|key| !key.is_empty());
         let key = key.ok_or_else(|| BindingError::Invalid("metadata.key is missing".to_owned()))?;
         let ttl = match request.entry("ttlInSeconds").filter(|text| !text.is_empty()) {
@@ -28,7 +28,7 @@ impl RedisBinding {
                 })?)
             }
         };
-        let mut answer = Response::default();
+        let mut response = Response::default();
         match request.operation.as_str() {
             "create" => {
                 let mut set = cmd("SET");
@@ -45,7 +45,7 @@ impl RedisBinding {
                 } else {
                     self.client.read(cmd("GET").arg(key)).await?
                 };
-                answer.data = found.map(Into::into);
+                response.data = found.map(Into::into);
             }
             "delete" => self.client.write::<()>(cmd("DEL").arg(key)).await?,
             "increment" => {
@@ -61,7 +61,7 @@ impl RedisBinding {
                 )));
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -76,16 +76,16 @@ impl Output for RedisBinding {
         due: Deadline,
     ) -> BoxFuture<'_, Result<Response, BindingError>> {
         Box::pin(async move {
-            let late = || BindingError::Failed("Redis did not answer in time".to_owned());
-            within(&*self.world, due, self.carry_out(&request))
+            let timed_out = || BindingError::Failed("Redis did not answer in time".to_owned());
+            within(&*self.world, due, self.execute(&request))
                 .await
-                .unwrap_or_else(|_| Err(late()))
+                .unwrap_or_else(|_| Err(timed_out()))
         })
     }
 }
 
-impl From<Fault> for BindingError {
-    fn from(fault: Fault) -> Self {
+impl From<RedisFault> for BindingError {
+    fn from(fault: RedisFault) -> Self {
         let message = fault.to_string();
         if fault.is_transient() { Self::Unavailable(message) } else { Self::Failed(message) }
     }

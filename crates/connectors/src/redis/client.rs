@@ -2,17 +2,17 @@
 //!
 //! | for | use |
 //! |---|---|
-//! | commands that change nothing | [`Client::read`], [`Client::read_all`]: sent again once if the connection is lost |
-//! | other commands and scripts | [`Client::write`], [`Client::write_all`], [`Client::run`] |
-//! | commands that wait, such as `XREADGROUP ... BLOCK` | a connection of their own: [`Client::dedicated`] |
-//! | channels and key space notifications | [`Client::pubsub`] |
+//! | commands that change nothing | [`RedisClient::read`], [`RedisClient::read_all`]: sent again once if the connection is lost |
+//! | other commands and scripts | [`RedisClient::write`], [`RedisClient::write_all`], [`RedisClient::run`] |
+//! | commands that wait, such as `XREADGROUP ... BLOCK` | a connection of their own: [`RedisClient::dedicated`] |
+//! | channels and key space notifications | [`RedisClient::pubsub`] |
 //!
 //! Commands are pipelined. There is no background task: the next command reconnects, and a failed connect is cached for a
 //! moment.
 
 use super::{
-    fault::Fault,
-    target::{Kind, Target, older},
+    fault::RedisFault,
+    target::{Kind, RedisTarget, with_resp2},
 };
 use crate::ConnectorContext;
 use arc_swap::ArcSwapOption;
@@ -37,19 +37,19 @@ use tokio::sync::Mutex;
 
 /// How long a failed connect is cached.
 const FAILURE_TTL: Duration = Duration::from_millis(250);
-/// Commands that wait to be written to the connection.
+/// Capacity of the connection's command queue.
 const QUEUE: usize = 1_024;
 
-/// A Redis as a component names it. Cheap to clone; clones share the connection.
+/// A client for a component's Redis. Cheap to clone; clones share the connection.
 #[derive(Clone)]
-pub struct Client(Arc<Inner>);
+pub struct RedisClient(Arc<RedisClientInner>);
 
-struct Inner {
-    target: Target,
-    means: ConnectorContext,
+struct RedisClientInner {
+    target: RedisTarget,
+    context: ConnectorContext,
     shared: ArcSwapOption<Shared>,
     /// Single flight for connecting, with the cached failure and its expiry.
-    connecting: Mutex<Option<(Mono, Fault)>>,
+    connecting: Mutex<Option<(Mono, RedisFault)>>,
     connections: AtomicU64,
 }
 
@@ -58,24 +58,24 @@ struct Shared {
     connection: Connection,
 }
 
-/// A connection to a server, or to all of a cluster.
+/// A connection to one server, or to all servers of a cluster.
 #[derive(Clone)]
 pub enum Connection {
     /// To one server.
     Node(MultiplexedConnection),
-    /// To all servers of a cluster: commands find their way by their first key.
+    /// To all servers of a cluster: commands are routed by their first key.
     Cluster(ClusterConnection),
 }
 
-impl Client {
-    /// Reads what all components of this system have in common. Connects to nothing.
+impl RedisClient {
+    /// Reads the settings that all Redis components have in common, without connecting.
     ///
     /// # Errors
-    /// What is wrong with the settings.
-    pub fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
-        Ok(Self(Arc::new(Inner {
-            target: Target::read(settings, means.origin())?,
-            means: means.clone(),
+    /// If a setting is missing or invalid.
+    pub fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
+        Ok(Self(Arc::new(RedisClientInner {
+            target: RedisTarget::read(settings, context.origin())?,
+            context: context.clone(),
             shared: ArcSwapOption::empty(),
             connecting: Mutex::default(),
             connections: AtomicU64::default(),
@@ -88,143 +88,151 @@ impl Client {
         self.0.target.kind == Kind::Cluster
     }
 
-    /// The number of its database.
+    /// The database number.
     #[must_use]
     pub fn database(&self) -> i64 {
         self.0.target.database
     }
 
-    /// The answer to a command that changes nothing.
+    /// Runs a read-only command, and retries once if the connection is lost.
     ///
     /// # Errors
-    /// What went wrong.
-    pub async fn read<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
+    /// If the connection fails or the server returns an error.
+    pub async fn read<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, RedisFault> {
         match self.write(command).await {
             Err(fault) if fault.is_uncertain() => {
-                self.write(command).await.map_err(Fault::of_reading)
+                self.write(command).await.map_err(RedisFault::for_read)
             }
-            answer => answer,
+            reply => reply,
         }
     }
 
-    /// The answers to commands that change nothing. In a cluster, all of their keys are in one slot.
+    /// Runs a read-only pipeline, and retries once if the connection is lost. In a cluster, all keys must be in one
+    /// slot.
     ///
     /// # Errors
-    /// What went wrong.
-    pub async fn read_all<T: FromRedisValue>(&self, commands: &Pipeline) -> Result<T, Fault> {
+    /// If the connection fails or the server returns an error.
+    pub async fn read_all<T: FromRedisValue>(&self, commands: &Pipeline) -> Result<T, RedisFault> {
         match self.write_all(commands).await {
             Err(fault) if fault.is_uncertain() => {
-                self.write_all(commands).await.map_err(Fault::of_reading)
+                self.write_all(commands).await.map_err(RedisFault::for_read)
             }
-            answer => answer,
+            reply => reply,
         }
     }
 
-    /// The answer to a command that changes nothing; in a cluster, of the primary that has `slot`.
+    /// Runs a read-only command; in a cluster, on the primary that owns `slot`.
     ///
     /// # Errors
-    /// What went wrong.
-    pub async fn read_at<T: FromRedisValue>(&self, slot: u16, command: &Cmd) -> Result<T, Fault> {
+    /// If the connection fails or the server returns an error.
+    pub async fn read_at<T: FromRedisValue>(
+        &self,
+        slot: u16,
+        command: &Cmd,
+    ) -> Result<T, RedisFault> {
         let shared = self.shared().await?;
         let Connection::Cluster(cluster) = &shared.connection else {
             return self.read(command).await;
         };
         let primary = SingleNodeRoutingInfo::SpecificNode(Route::new(slot, SlotAddr::Master));
         let routing = RoutingInfo::SingleNode(primary);
-        let answer = cluster.clone().route_command(command.clone(), routing).await;
-        let answer = answer.and_then(|answer| Ok(T::from_redis_value(answer)?));
-        answer.map_err(|error| self.failed(&shared, &error).of_reading())
+        let reply = cluster.clone().route_command(command.clone(), routing).await;
+        let reply = reply.and_then(|reply| Ok(T::from_redis_value(reply)?));
+        reply.map_err(|error| self.failed(&shared, &error).for_read())
     }
 
-    /// Carries out a command.
+    /// Runs a command, without a retry.
     ///
     /// # Errors
-    /// What went wrong.
-    pub async fn write<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
+    /// If the connection fails or the server returns an error.
+    pub async fn write<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, RedisFault> {
         let shared = self.shared().await?;
-        let answer = command.query_async(&mut shared.connection.clone()).await;
-        answer.map_err(|error| self.failed(&shared, &error))
+        let reply = command.query_async(&mut shared.connection.clone()).await;
+        reply.map_err(|error| self.failed(&shared, &error))
     }
 
-    /// Carries out several commands. In a cluster, all of their keys are in one slot.
+    /// Runs a pipeline, without a retry. In a cluster, all keys must be in one slot.
     ///
     /// # Errors
-    /// What went wrong.
-    pub async fn write_all<T: FromRedisValue>(&self, commands: &Pipeline) -> Result<T, Fault> {
+    /// If the connection fails or the server returns an error.
+    pub async fn write_all<T: FromRedisValue>(&self, commands: &Pipeline) -> Result<T, RedisFault> {
         let shared = self.shared().await?;
-        let answer = commands.query_async(&mut shared.connection.clone()).await;
-        answer.map_err(|error| self.failed(&shared, &error))
+        let reply = commands.query_async(&mut shared.connection.clone()).await;
+        reply.map_err(|error| self.failed(&shared, &error))
     }
 
-    /// Runs a script. In a cluster, all of its keys are in one slot.
+    /// Runs a script. In a cluster, all keys must be in one slot.
     ///
     /// # Errors
-    /// What went wrong.
-    pub async fn run<T: FromRedisValue>(&self, script: &ScriptInvocation<'_>) -> Result<T, Fault> {
+    /// If the connection fails or the server returns an error.
+    pub async fn run<T: FromRedisValue>(
+        &self,
+        script: &ScriptInvocation<'_>,
+    ) -> Result<T, RedisFault> {
         let shared = self.shared().await?;
-        let answer = script.invoke_async(&mut shared.connection.clone()).await;
-        answer.map_err(|error| self.failed(&shared, &error))
+        let reply = script.invoke_async(&mut shared.connection.clone()).await;
+        reply.map_err(|error| self.failed(&shared, &error))
     }
 
-    /// A connection of the caller's own, for commands that wait for up to `block` before they answer. When it fails, drop it and ask
-    /// for another; [`Client::explain`] says why in words.
+    /// Opens an unshared connection for commands that block for up to `block`. When it fails, drop it and open another;
+    /// [`RedisClient::explain`] describes the error.
     ///
     /// # Errors
-    /// Why there is none.
-    pub async fn dedicated(&self, block: Duration) -> Result<Connection, Fault> {
-        let limit = self.0.target.answer_within.map(|limit| limit + block);
-        self.in_time(self.due(), self.0.connect(limit, None)).await
+    /// If connecting fails.
+    pub async fn dedicated(&self, block: Duration) -> Result<Connection, RedisFault> {
+        let limit = self.0.target.response_timeout.map(|limit| limit + block);
+        self.connect_until(self.due(), self.0.connect(limit, None)).await
     }
 
-    /// A connection that receives what is published. It ends when the connection is lost; then ask for another. In a cluster it
-    /// is to one of its servers, which hears what is published anywhere but tells of changes to its own keys only.
+    /// Opens a subscriber connection, which does not reconnect. In a cluster it goes to one server, which receives
+    /// messages published anywhere but sends keyspace notifications for its own keys only.
     ///
     /// # Errors
-    /// Why there is none.
-    pub async fn pubsub(&self) -> Result<PubSub, Fault> {
+    /// If connecting fails.
+    pub async fn pubsub(&self) -> Result<PubSub, RedisFault> {
         let connecting = async {
             let client = match &self.0.target.kind {
                 Kind::Sentinel { master } => self.0.target.primary(master).await?,
                 Kind::Single | Kind::Cluster => self.0.target.client()?,
             };
-            older(&client)?.get_async_pubsub().await
+            with_resp2(&client)?.get_async_pubsub().await
         };
-        self.in_time(self.due(), connecting).await
+        self.connect_until(self.due(), connecting).await
     }
 
-    /// An error of a [`dedicated`](Self::dedicated) connection in words.
+    /// Converts an error of a [`dedicated`](Self::dedicated) connection into a message with cause and remedy.
     #[must_use]
-    pub fn explain(&self, error: &RedisError) -> Fault {
-        Fault::of(&self.0.target, error)
+    pub fn explain(&self, error: &RedisError) -> RedisFault {
+        RedisFault::of(&self.0.target, error)
     }
 
-    /// That a connection of the caller's own has ended.
+    /// The error for a lost unshared connection.
     #[must_use]
-    pub fn lost(&self) -> Fault {
-        self.explain(&std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()).of_reading()
+    pub fn lost(&self) -> RedisFault {
+        self.explain(&std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()).for_read()
     }
 
-    async fn shared(&self) -> Result<Arc<Shared>, Fault> {
+    async fn shared(&self) -> Result<Arc<Shared>, RedisFault> {
         match self.0.shared.load_full() {
             Some(shared) => Ok(shared),
-            // Boxed: connecting is rare, and needs much room.
+            // Boxed: connecting is rare, and its future is large.
             None => Box::pin(self.connect()).await,
         }
     }
 
-    async fn connect(&self) -> Result<Arc<Shared>, Fault> {
+    async fn connect(&self) -> Result<Arc<Shared>, RedisFault> {
         let inner = &self.0;
-        let mut found = inner.connecting.lock().await;
+        let mut last_failure = inner.connecting.lock().await;
         if let Some(shared) = inner.shared.load_full() {
             return Ok(shared);
         }
-        let world = &*inner.means.world;
-        if let Some((until, fault)) = &*found
+        let world = &*inner.context.world;
+        if let Some((until, fault)) = &*last_failure
             && world.mono() < *until
         {
             return Err(fault.clone());
         }
-        *found = None;
+        *last_failure = None;
         let number = inner.connections.fetch_add(1, Ordering::Relaxed);
         match self.connect_with_retries(number).await {
             Ok(connection) => {
@@ -233,69 +241,71 @@ impl Client {
                 Ok(shared)
             }
             Err(fault) => {
-                *found = Some((world.mono().plus(FAILURE_TTL), fault.clone()));
+                *last_failure = Some((world.mono().plus(FAILURE_TTL), fault.clone()));
                 Err(fault)
             }
         }
     }
 
     /// Connects, and retries transient failures.
-    async fn connect_with_retries(&self, number: u64) -> Result<Connection, Fault> {
-        let Inner { target, means, .. } = &*self.0;
-        let mut pause = target.pauses.0;
-        let (mut tries, due) = (0, self.due());
+    async fn connect_with_retries(&self, number: u64) -> Result<Connection, RedisFault> {
+        let RedisClientInner { target, context, .. } = &*self.0;
+        let mut delay = target.backoff.0;
+        let (mut retries, due) = (0, self.due());
         loop {
-            let connecting = self.0.connect(target.answer_within, Some((self, number)));
-            let outcome = self.in_time(due, connecting).await;
-            let is_transient = outcome.as_ref().is_err_and(Fault::is_transient);
-            if !is_transient || tries == target.retries || due.remaining(means.world.mono()) < pause
+            let connecting = self.0.connect(target.response_timeout, Some((self, number)));
+            let outcome = self.connect_until(due, connecting).await;
+            let is_transient = outcome.as_ref().is_err_and(RedisFault::is_transient);
+            if !is_transient
+                || retries == target.retries
+                || due.remaining(context.world.mono()) < delay
             {
                 return outcome;
             }
-            tries += 1;
-            means.world.sleep(pause).await;
-            pause = (pause * 2).min(target.pauses.1);
+            retries += 1;
+            context.world.sleep(delay).await;
+            delay = (delay * 2).min(target.backoff.1);
         }
     }
 
-    /// By when a connection has to be there.
+    /// The connect deadline.
     fn due(&self) -> Deadline {
-        Deadline::after(&*self.0.means.world, self.0.target.connect_within)
+        Deadline::after(&*self.0.context.world, self.0.target.connect_timeout)
     }
 
-    async fn in_time<T>(
+    async fn connect_until<T>(
         &self,
         due: Deadline,
         connecting: impl Future<Output = RedisResult<T>>,
-    ) -> Result<T, Fault> {
-        let Inner { target, means, .. } = &*self.0;
-        let outcome = within(&*means.world, due, connecting).await;
+    ) -> Result<T, RedisFault> {
+        let RedisClientInner { target, context, .. } = &*self.0;
+        let outcome = within(&*context.world, due, connecting).await;
         let outcome = outcome
             .unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()));
-        outcome.map_err(|error| Fault::connecting(target, &error))
+        outcome.map_err(|error| RedisFault::connecting(target, &error))
     }
 
-    /// What went wrong, and whether that connection is of no use any more.
-    fn failed(&self, shared: &Shared, error: &RedisError) -> Fault {
+    /// Converts `error`, and discards the shared connection if it is no longer usable.
+    fn failed(&self, shared: &Shared, error: &RedisError) -> RedisFault {
         let lost = matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse);
         let moved = matches!(error.code(), Some("READONLY" | "NOAUTH"));
         if !self.is_cluster() && (lost || moved) {
             self.0.forget(shared.number);
         }
-        Fault::of(&self.0.target, error)
+        RedisFault::of(&self.0.target, error)
     }
 }
 
-impl Inner {
-    /// Connects. With a client, its shared connection is forgotten as soon as the server closes it.
+impl RedisClientInner {
+    /// Connects. With `shared`, that client's connection is discarded as soon as the server closes it.
     async fn connect(
         &self,
-        answer_within: Option<Duration>,
-        shared: Option<(&Client, u64)>,
+        response_timeout: Option<Duration>,
+        shared: Option<(&RedisClient, u64)>,
     ) -> RedisResult<Connection> {
         let client = match &self.target.kind {
             Kind::Cluster => {
-                let cluster = self.target.cluster(answer_within)?;
+                let cluster = self.target.cluster(response_timeout)?;
                 return cluster.get_async_connection().await.map(Connection::Cluster);
             }
             Kind::Sentinel { master } => self.target.primary(master).await?,
@@ -303,9 +313,9 @@ impl Inner {
         };
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(None)
-            .set_response_timeout(answer_within)
+            .set_response_timeout(response_timeout)
             .set_pipeline_buffer_size(QUEUE);
-        let told = match shared {
+        let push_config = match shared {
             None => config.clone(),
             Some((client, number)) => {
                 let inner = Arc::downgrade(&client.0);
@@ -319,18 +329,19 @@ impl Inner {
                 })
             }
         };
-        let connected = match client.get_multiplexed_async_connection_with_config(&told).await {
-            // Servers before Redis 6 word it in their own ways.
-            Err(error)
-                if error.kind() == ErrorKind::RESP3NotSupported
-                    || error.to_string().contains("unknown command") =>
-            {
-                older(&client)?.get_multiplexed_async_connection_with_config(&config).await
-            }
-            outcome => outcome,
-        };
+        let connected =
+            match client.get_multiplexed_async_connection_with_config(&push_config).await {
+                // Servers before Redis 6 reject RESP3 with differing errors.
+                Err(error)
+                    if error.kind() == ErrorKind::RESP3NotSupported
+                        || error.to_string().contains("unknown command") =>
+                {
+                    with_resp2(&client)?.get_multiplexed_async_connection_with_config(&config).await
+                }
+                outcome => outcome,
+            };
         let mut connection = connected?;
-        // A server that still loads its data takes connections already.
+        // A server accepts connections while it is still loading its data.
         match redis::cmd("PING").exec_async(&mut connection).await {
             Err(error) if error.code() == Some("LOADING") => Err(error),
             _ => Ok(Connection::Node(connection)),
@@ -345,7 +356,7 @@ impl Inner {
     }
 }
 
-impl fmt::Debug for Client {
+impl fmt::Debug for RedisClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Redis {:?}", self.0.target)
     }

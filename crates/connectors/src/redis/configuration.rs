@@ -3,7 +3,7 @@
 //! Changes arrive as keyspace notifications, which are enabled on first use. A cluster node notifies only of its own
 //! keys, so a cluster is polled.
 
-use super::{Client, Fault, state::literal};
+use super::{RedisClient, RedisFault, state::escape_glob};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_configuration::{ExternalStore, ExternalWatch, GetError, Version, limits};
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
@@ -13,11 +13,11 @@ use redis::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// What separates a value from its version.
+/// The separator between a value and its version.
 const SEPARATOR: &str = "||";
-/// Values that are read at once.
+/// Maximum number of concurrent reads.
 const READS_AT_ONCE: usize = 64;
-/// Most keys of a store whose values are asked for all at once.
+/// Maximum number of keys when a whole store is read.
 const KEYS_MAX: usize = 100_000;
 /// Ping interval of an idle connection, and poll interval of a cluster.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -27,16 +27,16 @@ const NOTIFICATIONS: &str = "Kg$xe";
 
 /// A configuration store in Redis.
 pub(crate) struct RedisConfiguration {
-    client: Client,
+    client: RedisClient,
     world: Arc<dyn World>,
 }
 
 impl RedisConfiguration {
-    pub(crate) fn new(client: Client, world: Arc<dyn World>) -> Self {
+    pub(crate) fn new(client: RedisClient, world: Arc<dyn World>) -> Self {
         Self { client, world }
     }
 
-    async fn value(&self, key: &str) -> Result<Option<Version>, Fault> {
+    async fn value(&self, key: &str) -> Result<Option<Version>, RedisFault> {
         let found: Option<Vec<u8>> = match self.client.read(cmd("GET").arg(key)).await {
             // Keys of other types are skipped.
             Err(fault) if fault.code() == Some("WRONGTYPE") => return Ok(None),
@@ -45,7 +45,7 @@ impl RedisConfiguration {
         Ok(found.and_then(|text| version(&String::from_utf8_lossy(&text))))
     }
 
-    /// All keys that have a string.
+    /// All keys of type string.
     async fn keys(&self) -> Result<Vec<String>, GetError> {
         if self.client.is_cluster() {
             let why = "name the keys: those of a Redis Cluster cannot be listed".to_owned();
@@ -73,8 +73,9 @@ impl RedisConfiguration {
         }
         let all = if keys.is_empty() { self.keys().await? } else { Vec::new() };
         let keys = if keys.is_empty() { &all } else { keys };
-        let reading = stream::iter(0..keys.len())
-            .map(|at| async move { Ok::<_, Fault>((&keys[at], self.value(&keys[at]).await?)) });
+        let reading = stream::iter(0..keys.len()).map(|at| async move {
+            Ok::<_, RedisFault>((&keys[at], self.value(&keys[at]).await?))
+        });
         let mut reading = reading.buffer_unordered(READS_AT_ONCE);
         let (mut found, mut bytes) = (BTreeMap::new(), 0);
         while let Some((key, version)) = reading.try_next().await? {
@@ -90,8 +91,8 @@ impl RedisConfiguration {
 
     /// Adds our flags to `notify-keyspace-events`. Where `CONFIG` is denied, an operator may have set them.
     async fn enable_notifications(&self) {
-        let asked = self.client.read(cmd("CONFIG").arg("GET").arg("notify-keyspace-events")).await;
-        let current = asked.map(|(_, flags): (String, String)| flags);
+        let reply = self.client.read(cmd("CONFIG").arg("GET").arg("notify-keyspace-events")).await;
+        let current = reply.map(|(_, flags): (String, String)| flags);
         let has = |flags: &str, flag| flags.contains(flag) || (flag != 'K' && flags.contains('A'));
         let outcome = match current {
             Ok(flags) if NOTIFICATIONS.chars().all(|flag| has(&flags, flag)) => Ok(()),
@@ -110,19 +111,19 @@ impl RedisConfiguration {
         }
     }
 
-    async fn listen(&self, keys: &[String]) -> Result<Listener, Fault> {
+    async fn listen(&self, keys: &[String]) -> Result<KeyspaceListener, RedisFault> {
         self.enable_notifications().await;
-        let start = format!("__keyspace@{}__:", self.client.database());
+        let prefix = format!("__keyspace@{}__:", self.client.database());
         let (mut sink, stream) = self.client.pubsub().await?.split();
         let subscribed = if keys.is_empty() {
-            sink.psubscribe(format!("{}*", literal(&start))).await
+            sink.psubscribe(format!("{}*", escape_glob(&prefix))).await
         } else {
-            let channels: Vec<String> = keys.iter().map(|key| format!("{start}{key}")).collect();
+            let channels: Vec<String> = keys.iter().map(|key| format!("{prefix}{key}")).collect();
             sink.subscribe(&channels[..]).await
         };
         subscribed.map_err(|error| self.client.explain(&error))?;
         let (client, world) = (self.client.clone(), Arc::clone(&self.world));
-        Ok(Listener { sink, stream, start, client, world })
+        Ok(KeyspaceListener { sink, stream, prefix, client, world })
     }
 }
 
@@ -140,7 +141,7 @@ impl ExternalStore for RedisConfiguration {
     ) -> BoxFuture<'a, Result<Box<dyn ExternalWatch>, GetError>> {
         Box::pin(async move {
             Ok::<Box<dyn ExternalWatch>, _>(if self.client.is_cluster() {
-                Box::new(Poller(Arc::clone(&self.world)))
+                Box::new(ClusterPoller(Arc::clone(&self.world)))
             } else {
                 Box::new(self.listen(keys).await?)
             })
@@ -153,23 +154,23 @@ impl ExternalStore for RedisConfiguration {
 }
 
 /// Watches by keyspace notifications.
-struct Listener {
+struct KeyspaceListener {
     sink: PubSubSink,
     stream: PubSubStream,
-    /// What the names of all channels begin with.
-    start: String,
-    client: Client,
+    /// The prefix of all channel names.
+    prefix: String,
+    client: RedisClient,
     world: Arc<dyn World>,
 }
 
-impl ExternalWatch for Listener {
+impl ExternalWatch for KeyspaceListener {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async move {
             loop {
                 let due = Deadline::after(&*self.world, PING_INTERVAL);
                 match within(&*self.world, due, self.stream.next()).await {
                     Ok(Some(message)) => {
-                        let key = message.get_channel_name().strip_prefix(&self.start);
+                        let key = message.get_channel_name().strip_prefix(&self.prefix);
                         if let Some(key) = key {
                             return Ok(vec![key.to_owned()]);
                         }
@@ -177,8 +178,8 @@ impl ExternalWatch for Listener {
                     Ok(None) => return Err(self.client.lost().into()),
                     Err(_) => {
                         let due = Deadline::after(&*self.world, PING_INTERVAL);
-                        let asked = within(&*self.world, due, self.sink.ping::<redis::Value>());
-                        if !matches!(asked.await, Ok(Ok(_))) {
+                        let reply = within(&*self.world, due, self.sink.ping::<redis::Value>());
+                        if !matches!(reply.await, Ok(Ok(_))) {
                             return Err(self.client.lost().into());
                         }
                     }
@@ -189,9 +190,9 @@ impl ExternalWatch for Listener {
 }
 
 /// Watches by polling.
-struct Poller(Arc<dyn World>);
+struct ClusterPoller(Arc<dyn World>);
 
-impl ExternalWatch for Poller {
+impl ExternalWatch for ClusterPoller {
     fn changed(&mut self) -> BoxFuture<'_, Result<Vec<String>, GetError>> {
         Box::pin(async {
             self.0.sleep(CLUSTER_POLL_INTERVAL).await;
@@ -200,7 +201,7 @@ impl ExternalWatch for Poller {
     }
 }
 
-/// What a stored text says; `None` for an empty value, which counts as none.
+/// Parses a stored string; `None` for an empty value, which counts as absent.
 fn version(text: &str) -> Option<Version> {
     let (value, rest) = text.split_once(SEPARATOR).unwrap_or((text, ""));
     let label = rest.split(SEPARATOR).next().unwrap_or_default();
@@ -217,7 +218,7 @@ mod tests {
     use super::version;
 
     #[test]
-    fn values_and_versions() {
+    fn stored_strings_are_split_into_value_and_version() {
         let read = |text| version(text).map(|read| (read.value.unwrap(), read.label.unwrap()));
         let pair = |value: &str, label: &str| Some((value.to_owned(), label.to_owned()));
         assert_eq!(read("red||2"), pair("red", "2"));

@@ -1,6 +1,6 @@
 //! Redis errors as messages with cause and remedy.
 
-use super::target::{Kind, Target};
+use super::target::{Kind, RedisTarget};
 use outrigger_keyspace::StoreFault;
 use redis::{ErrorKind, RedisError};
 
@@ -9,35 +9,35 @@ const CLOSED: &str = "closed the connection";
 /// A command that failed. Its text names the server, the cause and the remedy, and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Fault {
+pub struct RedisFault {
     message: String,
     code: Option<String>,
-    effect: Effect,
+    effect: CommandEffect,
     transient: bool,
 }
 
-/// What the command may have done.
+/// The effect that the failed command may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Effect {
+enum CommandEffect {
     /// Nothing.
     Nothing,
-    /// Nothing, since there is no room.
+    /// Nothing, because memory or disk is full.
     Full,
-    /// That is not known.
+    /// The command may or may not have taken effect.
     Unknown,
 }
 
-impl Fault {
-    /// The first word of the server's answer, such as `BUSYGROUP`, if it is one of the server's.
+impl RedisFault {
+    /// The server's error code, such as `BUSYGROUP`, if the error came from the server.
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         self.code.as_deref()
     }
 
-    /// Whether the command may have been carried out all the same.
+    /// Whether the command may have taken effect despite the error.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
-        self.effect == Effect::Unknown
+        self.effect == CommandEffect::Unknown
     }
 
     /// Whether a retry may succeed.
@@ -45,38 +45,42 @@ impl Fault {
         self.transient
     }
 
-    /// The same fault of a command that changes nothing.
+    /// This fault for a read-only command, whose effect is never uncertain.
     #[must_use]
-    pub(super) fn of_reading(mut self) -> Self {
+    pub(super) fn for_read(mut self) -> Self {
         if self.is_uncertain() {
-            self.effect = Effect::Nothing;
+            self.effect = CommandEffect::Nothing;
         }
         self
     }
 
-    /// Of a connection that could not be made.
-    pub(super) fn connecting(target: &Target, error: &RedisError) -> Self {
-        let mut fault = Self { effect: Effect::Nothing, ..Self::of(target, error) };
+    /// The fault of a failed connect.
+    pub(super) fn connecting(target: &RedisTarget, error: &RedisError) -> Self {
+        let mut fault = Self { effect: CommandEffect::Nothing, ..Self::of(target, error) };
         if fault.message.contains(CLOSED) && target.tls.is_none() {
             fault.message.push_str("; does it want TLS (enableTLS)?");
         }
         fault
     }
 
-    /// Of a command that was sent.
-    pub(super) fn of(target: &Target, error: &RedisError) -> Self {
-        // Of several commands, the first that failed says why.
+    /// The fault of a command that was sent.
+    pub(super) fn of(target: &RedisTarget, error: &RedisError) -> Self {
+        // In a pipeline, the first failed command gives the cause.
         let first = error.clone().into_server_errors().and_then(|all| all.first().cloned());
         let error = &first.map_or_else(|| error.clone(), |(_, first)| RedisError::from(first));
         let text = error.to_string();
         let code = error.code().map(str::to_owned);
         let effect = match code.as_deref() {
-            // A script's error has that of the command inside.
-            Some("OOM" | "MISCONF") => Effect::Full,
-            _ if text.contains("OOM command") || text.contains("MISCONF Redis") => Effect::Full,
-            Some(_) => Effect::Nothing,
-            None if matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse) => Effect::Unknown,
-            None => Effect::Nothing,
+            // A script's error contains the error of the failed command.
+            Some("OOM" | "MISCONF") => CommandEffect::Full,
+            _ if text.contains("OOM command") || text.contains("MISCONF Redis") => {
+                CommandEffect::Full
+            }
+            Some(_) => CommandEffect::Nothing,
+            None if matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse) => {
+                CommandEffect::Unknown
+            }
+            None => CommandEffect::Nothing,
         };
         let place = target.place();
         let describe = describe(target, error, code.as_deref(), &text);
@@ -103,18 +107,18 @@ impl Fault {
     }
 }
 
-impl From<Fault> for StoreFault {
-    fn from(fault: Fault) -> Self {
+impl From<RedisFault> for StoreFault {
+    fn from(fault: RedisFault) -> Self {
         match fault.effect {
-            Effect::Nothing => Self::Unavailable(fault.message),
-            Effect::Full => Self::Full(fault.message),
-            Effect::Unknown => Self::Unknown(fault.message),
+            CommandEffect::Nothing => Self::Unavailable(fault.message),
+            CommandEffect::Full => Self::Full(fault.message),
+            CommandEffect::Unknown => Self::Unknown(fault.message),
         }
     }
 }
 
-/// The rest of a sentence that begins with the server.
-fn describe(target: &Target, error: &RedisError, code: Option<&str>, text: &str) -> String {
+/// Cause and remedy, to follow "Redis at ADDRESS".
+fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: &str) -> String {
     let has = |part: &str| text.contains(part);
     if error.kind() == ErrorKind::AuthenticationFailed || code == Some("WRONGPASS") {
         return "refuses the login: check redisUsername and redisPassword".to_owned();
@@ -129,7 +133,7 @@ fn describe(target: &Target, error: &RedisError, code: Option<&str>, text: &str)
         Some("MOVED" | "ASK") if target.kind != Kind::Cluster => {
             "is part of a cluster: set redisType: cluster"
         }
-        // The others come from scripts, before and since Redis 7.2.
+        // The two texts are the errors of scripts, before and since Redis 7.2.
         _ if code == Some("NOPERM") || has("can't run this command") || has("ACL failure") => {
             let user = target.user.as_deref().unwrap_or("default");
             return format!(

@@ -1,7 +1,7 @@
 //! Locks in Redis, stored as by Dapr's component: the key `lock||RESOURCE` has the owner as its value, and the lock's
 //! lifetime.
 
-use super::Client;
+use super::RedisClient;
 use outrigger_coordination::{ExternalLocks, LockError, Released};
 use outrigger_kernel::BoxFuture;
 use redis::{Script, Value, cmd};
@@ -29,7 +29,7 @@ return redis.call("PEXPIRE", KEYS[1], ARGV[2])
 });
 
 /// A lock store in Redis.
-pub(crate) struct RedisLocks(pub(crate) Client);
+pub(crate) struct RedisLocks(pub(crate) RedisClient);
 
 impl ExternalLocks for RedisLocks {
     fn try_acquire<'a>(
@@ -39,10 +39,10 @@ impl ExternalLocks for RedisLocks {
         ttl: Duration,
     ) -> BoxFuture<'a, Result<bool, LockError>> {
         Box::pin(async move {
-            let mut take = cmd("SET");
-            take.arg(key(resource)).arg(owner).arg("NX").arg("PX").arg(milliseconds(ttl));
-            let answer: Value = self.0.write(&take).await?;
-            Ok(answer != Value::Nil)
+            let mut set = cmd("SET");
+            set.arg(key(resource)).arg(owner).arg("NX").arg("PX").arg(milliseconds(ttl));
+            let reply: Value = self.0.write(&set).await?;
+            Ok(reply != Value::Nil)
         })
     }
 

@@ -12,8 +12,8 @@ mod state;
 mod target;
 
 pub(crate) use binding::RedisBinding;
-pub use client::{Client, Connection};
+pub use client::{Connection, RedisClient};
 pub(crate) use configuration::RedisConfiguration;
-pub use fault::Fault;
+pub use fault::RedisFault;
 pub(crate) use locks::RedisLocks;
 pub(crate) use state::RedisState;

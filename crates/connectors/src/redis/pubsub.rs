@@ -7,7 +7,7 @@
 //! An unacknowledged entry stays pending with its consumer. Others claim it once it has been idle for `processingTimeout`;
 //! they check every `redeliverInterval`.
 
-use super::{Client, Connection, Fault};
+use super::{Connection, RedisClient, RedisFault};
 use crate::ConnectorContext;
 use outrigger_events::{
     ExternalBroker, NewMessage, PublishError, Reader, Receipt, Received, SubscribeError,
@@ -21,9 +21,9 @@ use tokio::sync::Mutex;
 
 /// How long one command waits for messages.
 const BLOCK: Duration = Duration::from_secs(5);
-/// Most entries named in one command.
+/// Maximum number of entry ids in one command.
 const BATCH_MAX: usize = 1_000;
-/// Before the first entry.
+/// The id before the first entry.
 const START: &str = "0-0";
 /// Upper bound of all durations.
 const TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -44,31 +44,31 @@ const REMOVE: &str = r"
         redis.call(unpack(claim))
     end";
 
-/// A Redis whose streams are topics.
+/// A broker whose topics are Redis streams.
 pub(crate) struct Streams {
-    client: Client,
+    client: RedisClient,
     world: Arc<dyn World>,
-    options: Options,
+    options: StreamOptions,
 }
 
 /// The component's stream settings.
 #[derive(Clone, Debug)]
-struct Options {
+struct StreamOptions {
     /// Idle time after which entries are claimed, and the interval of that check.
     redelivery: Option<(Duration, Duration)>,
-    /// Most entries read at once.
+    /// Maximum number of entries read at once.
     queue_depth: usize,
     concurrency: u32,
-    /// About how many entries a stream keeps.
+    /// Approximate maximum length of a stream.
     max_len: Option<i64>,
-    /// For how long it keeps them.
+    /// How long a stream keeps its entries.
     stream_ttl: Option<Duration>,
 }
 
 impl Streams {
-    pub(crate) fn open(settings: &Settings<'_>, means: &ConnectorContext) -> Result<Self, Issue> {
-        let time = |name, otherwise| match settings.text(name) {
-            None => Ok(otherwise),
+    pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
+        let time = |name, default| match settings.text(name) {
+            None => Ok(default),
             Some(text) => match spellings::duration_or(text, Duration::from_millis(1)) {
                 Ok(time) if time <= TIME_MAX => Ok(time),
                 _ => Err(settings.malformed(name, "a time, such as 60s")),
@@ -78,7 +78,7 @@ impl Streams {
         let after = time("processingTimeout", Duration::from_secs(60))?;
         let depth = settings.integer("queueDepth", 1..=100_000)?.unwrap_or(100);
         let concurrency = settings.integer("concurrency", 1..=10_000)?.unwrap_or(10);
-        let options = Options {
+        let options = StreamOptions {
             redelivery: (!every.is_zero() && !after.is_zero()).then_some((after, every)),
             queue_depth: usize::try_from(depth).unwrap_or(usize::MAX),
             concurrency: u32::try_from(concurrency).unwrap_or(u32::MAX),
@@ -89,8 +89,8 @@ impl Streams {
             let wanted = "to be left out where maxLenApprox is set: a stream is cut by one of them";
             return Err(settings.malformed("streamTTL", wanted));
         }
-        let client = Client::open(settings, means)?;
-        Ok(Self { client, world: Arc::clone(&means.world), options })
+        let client = RedisClient::open(settings, context)?;
+        Ok(Self { client, world: Arc::clone(&context.world), options })
     }
 
     fn append(&self, topic: &str, message: &NewMessage) -> Cmd {
@@ -123,7 +123,7 @@ impl ExternalBroker for Streams {
         _: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
-            let published: Result<Value, Fault> = if let [message] = &messages[..] {
+            let published: Result<Value, RedisFault> = if let [message] = &messages[..] {
                 self.client.write(&self.append(topic, message)).await
             } else {
                 let mut all = Pipeline::with_capacity(messages.len());
@@ -144,7 +144,7 @@ impl ExternalBroker for Streams {
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>> {
         Box::pin(async move {
-            let refused = |fault: Fault| SubscribeError::External(fault.to_string());
+            let refused = |fault: RedisFault| SubscribeError::External(fault.to_string());
             let mut create = cmd("XGROUP");
             create.arg("CREATE").arg(topic).arg(group).arg("0").arg("MKSTREAM");
             match self.client.write::<Value>(&create).await {
@@ -152,9 +152,13 @@ impl ExternalBroker for Streams {
                 _ => {}
             }
             let connection = self.client.dedicated(BLOCK).await.map_err(refused)?;
-            // Entries of members that are gone are looked for at once.
-            let state = Position { connection, own: Some(Receipt::default()), claim_at: Mono(0) };
-            Ok(Arc::new(Member {
+            // Claim the entries of departed members immediately.
+            let state = Position {
+                connection,
+                pending_cursor: Some(Receipt::default()),
+                claim_at: Mono(0),
+            };
+            Ok(Arc::new(StreamReader {
                 client: self.client.clone(),
                 world: Arc::clone(&self.world),
                 options: self.options.clone(),
@@ -174,42 +178,42 @@ impl ExternalBroker for Streams {
         Box::pin(async move {
             let mut destroy = cmd("XGROUP");
             destroy.arg("DESTROY").arg(topic).arg(group);
-            let answer = self.client.write::<Value>(&destroy).await;
-            answer.map(drop).map_err(|fault| fault.to_string())
+            let reply = self.client.write::<Value>(&destroy).await;
+            reply.map(drop).map_err(|fault| fault.to_string())
         })
     }
 }
 
 /// One consumer of a group.
-struct Member {
-    client: Client,
+struct StreamReader {
+    client: RedisClient,
     world: Arc<dyn World>,
-    options: Options,
+    options: StreamOptions,
     topic: String,
     group: String,
     name: String,
-    /// `None` once it has left.
+    /// `None` once the consumer has left its group.
     state: Mutex<Option<Position>>,
 }
 
-/// Where it reads.
+/// A consumer's read state.
 struct Position {
-    /// For commands that wait.
+    /// The connection for blocking commands.
     connection: Connection,
-    /// Cursor in its own pending entries, which it reads again after a reconnect.
-    own: Option<Receipt>,
+    /// Cursor in the consumer's own pending entries, which are read again after a reconnect.
+    pending_cursor: Option<Receipt>,
     /// When to claim idle entries next.
     claim_at: Mono,
 }
 
-impl Member {
-    async fn ask<T: FromRedisValue>(
+impl StreamReader {
+    async fn query<T: FromRedisValue>(
         &self,
         connection: &mut Connection,
         command: &Cmd,
     ) -> Result<T, String> {
-        let answer: RedisResult<T> = command.query_async(connection).await;
-        answer.map_err(|error| self.client.explain(&error).to_string())
+        let reply: RedisResult<T> = command.query_async(connection).await;
+        reply.map_err(|error| self.client.explain(&error).to_string())
     }
 
     /// Reads after `from`: the consumer's own entries after an id, or new ones after `>`.
@@ -225,9 +229,9 @@ impl Member {
             read.arg("BLOCK").arg(BLOCK.as_millis().to_string());
         }
         read.arg("STREAMS").arg(&self.topic).arg(from);
-        let entries = match self.ask(connection, &read).await? {
+        let entries = match self.query(connection, &read).await? {
             Value::Map(streams) => streams.into_iter().next().map(|(_, entries)| entries),
-            // In the older protocol.
+            // RESP2 replies with an array.
             Value::Array(streams) => match streams.into_iter().next() {
                 Some(Value::Array(pair)) => pair.into_iter().nth(1),
                 _ => None,
@@ -249,11 +253,11 @@ impl Member {
             let mut claim = cmd("XAUTOCLAIM");
             claim.arg(&self.topic).arg(&self.group).arg(&self.name);
             claim.arg(after.as_millis().to_string()).arg(from).arg("COUNT").arg(max);
-            // Where to go on, entries, and from newer servers the ids of those that are not there any more.
-            let answer: Vec<Value> = self.ask(connection, &claim).await?;
-            let mut answer = answer.into_iter();
-            let next = answer.next().and_then(|next| String::from_redis_value(next).ok());
-            let claimed = messages(answer.next());
+            // The reply has the next cursor, the entries, and on newer servers the ids of deleted entries.
+            let reply: Vec<Value> = self.query(connection, &claim).await?;
+            let mut reply = reply.into_iter();
+            let next = reply.next().and_then(|next| String::from_redis_value(next).ok());
+            let claimed = messages(reply.next());
             from = next.unwrap_or_else(|| START.to_owned());
             if !claimed.is_empty() || from == START {
                 return Ok(claimed);
@@ -273,23 +277,23 @@ impl Member {
             command(&mut cmd);
             cmd.arg(chunk.iter().map(|receipt| id(*receipt)).collect::<Vec<_>>());
             end(&mut cmd);
-            let answer = self.client.write::<Value>(&cmd).await;
-            answer.map_err(|fault| fault.to_string())?;
+            let reply = self.client.write::<Value>(&cmd).await;
+            reply.map_err(|fault| fault.to_string())?;
         }
         Ok(())
     }
 }
 
-impl Reader for Member {
+impl Reader for StreamReader {
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>> {
         Box::pin(async move {
             let max = max.min(self.options.queue_depth);
             let mut state = self.state.lock().await;
             let Some(position) = &mut *state else { return std::future::pending().await };
-            let Position { connection, own, claim_at } = position;
-            if let Some(after) = own {
+            let Position { connection, pending_cursor, claim_at } = position;
+            if let Some(after) = pending_cursor {
                 let again = self.read(connection, &id(*after), max).await?;
-                *own = again.last().map(|message| message.receipt);
+                *pending_cursor = again.last().map(|message| message.receipt);
                 if !again.is_empty() {
                     return Ok(again);
                 }

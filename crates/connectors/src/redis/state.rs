@@ -9,7 +9,7 @@
 //! The lifetime is that of the key. What is stored otherwise (a plain string, a JSON document of Dapr) is read too, and
 //! replaced by a hash when it is written.
 
-use super::{Client, Fault};
+use super::{RedisClient, RedisFault};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, logical::HybridStamp, within};
@@ -24,14 +24,14 @@ use std::{
     time::Duration,
 };
 
-/// Keys that are read at once.
+/// Maximum number of concurrent reads.
 const READS_AT_ONCE: usize = 64;
-/// Most keys that one step of a listing looks at.
+/// Maximum `COUNT` of one `SCAN`.
 const SCAN_MAX: usize = 10_000;
 
-/// Checks every condition, then makes every change. For each key there are five arguments: what to do (`set`, `del`), the
-/// condition (`any`, `absent`, or an etag), the value, the lifetime in milliseconds (0 for ever), and whether it is marked
-/// as a first write. Answers 0, or the number of the first key whose condition does not hold.
+/// Checks every condition, then applies every change. Each key has five arguments: the operation (`set`, `del`), the
+/// condition (`any`, `absent`, or an etag), the value, the TTL in milliseconds (0 for none), and whether the key is
+/// marked as first-write. Returns 0, or the 1-based index of the first key whose condition fails.
 static APPLY: LazyLock<Script> = LazyLock::new(|| {
     Script::new(
         r#"
@@ -94,16 +94,16 @@ return 0
 
 /// A state store in Redis.
 pub(crate) struct RedisState {
-    client: Client,
+    client: RedisClient,
     world: Arc<dyn World>,
 }
 
 impl RedisState {
-    pub(crate) fn new(client: Client, world: Arc<dyn World>) -> Self {
+    pub(crate) fn new(client: RedisClient, world: Arc<dyn World>) -> Self {
         Self { client, world }
     }
 
-    async fn get(&self, key: &str) -> Result<Option<Item>, Fault> {
+    async fn get(&self, key: &str) -> Result<Option<Item>, RedisFault> {
         let mut reading = pipe();
         reading.cmd("HMGET").arg(key).arg("data").arg("version").cmd("PTTL").arg(key);
         type Found = ((Option<Vec<u8>>, Option<String>), i64);
@@ -114,8 +114,8 @@ impl RedisState {
         Ok(data.zip(version).map(|(data, etag)| self.item(data.into(), etag, ttl)))
     }
 
-    /// What is no hash: a plain string, which has no etag, or a document of the JSON module.
-    async fn get_other(&self, key: &str) -> Result<Option<Item>, Fault> {
+    /// Reads a key that is not a hash: a plain string, which has no etag, or a document of the JSON module.
+    async fn get_other(&self, key: &str) -> Result<Option<Item>, RedisFault> {
         let mut command = cmd("GET");
         match self.client.read::<Option<Vec<u8>>>(command.arg(key)).await {
             Err(fault) if fault.code() == Some("WRONGTYPE") => {}
@@ -135,14 +135,14 @@ impl RedisState {
         }))
     }
 
-    /// `ttl` is as Redis tells it: milliseconds, and below zero for none.
+    /// `ttl` is the reply of `PTTL`: milliseconds, negative for none.
     fn item(&self, data: Bytes, etag: String, ttl: i64) -> Item {
         let ttl = u64::try_from(ttl).ok().map(Duration::from_millis);
         let expires_at: Option<Wall> = ttl.map(|ttl| self.world.wall().plus(ttl));
         Item { data, content_type: None, etag, expires_at, stamp: HybridStamp::default() }
     }
 
-    /// Makes all changes, or none.
+    /// Applies all changes atomically.
     async fn apply_together(&self, changes: &[Change]) -> Result<(), ApplyError> {
         let failed: usize = self.client.run(&script(changes)).await?;
         match failed.checked_sub(1).and_then(|index| changes.get(index)) {
@@ -153,7 +153,7 @@ impl RedisState {
 
     async fn apply_all(&self, changes: &[Change]) -> Result<(), ApplyError> {
         match self.apply_together(changes).await {
-            // Keys on several servers cannot change together: each changes by itself.
+            // Keys on several servers cannot change atomically, so each change is applied separately.
             Err(ApplyError::Store(StoreFault::Unavailable(why)))
                 if self.client.is_cluster() && changes.len() > 1 && why.contains("CROSSSLOT") =>
             {
@@ -172,11 +172,11 @@ impl RedisState {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Listing, GetError> {
-        // Each server of a cluster lists its own keys. `after` is its first slot, and how far it is.
+        // Each server of a cluster lists its own keys. `after` holds the server's first slot and its scan cursor.
         let (slot, cursor) = after.and_then(|after| after.split_once(' ')).unwrap_or(("0", "0"));
         let slot = slot.parse().unwrap_or_default();
         let mut scan = cmd("SCAN");
-        scan.arg(cursor).arg("MATCH").arg(format!("{}*", literal(prefix)));
+        scan.arg(cursor).arg("MATCH").arg(format!("{}*", escape_glob(prefix)));
         scan.arg("COUNT").arg(limit.clamp(1, SCAN_MAX));
         let (cursor, keys): (String, Vec<String>) = self.client.read_at(slot, &scan).await?;
         let next = match &*cursor {
@@ -190,12 +190,12 @@ impl RedisState {
     }
 
     /// The first slot of the primary after the one whose first slot is `slot`.
-    async fn next_server(&self, slot: u16) -> Result<Option<u16>, Fault> {
+    async fn next_server(&self, slot: u16) -> Result<Option<u16>, RedisFault> {
         if !self.client.is_cluster() {
             return Ok(None);
         }
         let nodes: String = self.client.read(cmd("CLUSTER").arg("NODES")).await?;
-        // Slots come after eight other words, and only primaries have some.
+        // Slots start at the ninth field, and only primaries have any.
         let first = |line: &str| line.split(' ').nth(8)?.split('-').next()?.parse().ok();
         Ok(nodes.lines().filter_map(first).filter(|first| *first > slot).min())
     }
@@ -230,9 +230,9 @@ impl ExternalStore for RedisState {
             if changes.len() > OPERATIONS_MAX {
                 return Err(ApplyError::TooManyOperations { count: changes.len() });
             }
-            let strange = |etag: &&str| !etag.bytes().all(|byte| byte.is_ascii_digit());
+            let is_malformed = |etag: &&str| !etag.bytes().all(|byte| byte.is_ascii_digit());
             for change in &changes {
-                if let Some(etag) = change.etag().filter(strange) {
+                if let Some(etag) = change.etag().filter(is_malformed) {
                     let (key, etag) = (change.key().to_owned(), etag.to_owned());
                     return Err(ApplyError::EtagMalformed { key, etag });
                 }
@@ -289,9 +289,9 @@ fn script(changes: &[Change]) -> ScriptInvocation<'static> {
     run
 }
 
-/// 0 for ever.
+/// The TTL in milliseconds; 0 for none.
 fn milliseconds(ttl: Ttl) -> u64 {
-    /// The longest that Redis takes without counting past its end, 285 million years.
+    /// The longest TTL that Redis accepts without overflow, 285 million years.
     const MAX: u64 = i64::MAX as u64 / 1_024;
     match ttl {
         Ttl::Never | Ttl::After(Duration::ZERO) => 0,
@@ -299,8 +299,8 @@ fn milliseconds(ttl: Ttl) -> u64 {
     }
 }
 
-/// `text` as a pattern that matches nothing else.
-pub(super) fn literal(text: &str) -> String {
+/// Escapes `text` so that it matches only itself as a glob pattern.
+pub(super) fn escape_glob(text: &str) -> String {
     let mut pattern = String::with_capacity(text.len());
     for letter in text.chars() {
         if matches!(letter, '*' | '?' | '[' | ']' | '\\') {

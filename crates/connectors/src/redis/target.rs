@@ -13,7 +13,7 @@ use std::{fmt, time::Duration};
 
 /// Default response timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a connection is tried again before a call fails.
+/// Default number of connect retries before a call fails.
 const RETRIES: u32 = 3;
 /// First and longest delay between these attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
@@ -33,7 +33,7 @@ pub(super) enum Kind {
 
 /// The addresses and credentials of a server, or of several.
 #[derive(Clone)]
-pub(super) struct Target {
+pub(super) struct RedisTarget {
     /// See [`ConnectorContext::origin`](crate::ConnectorContext::origin).
     pub(super) origin: String,
     pub(super) kind: Kind,
@@ -45,15 +45,15 @@ pub(super) struct Target {
     pub(super) database: i64,
     pub(super) tls: Option<TlsMode>,
     identity: Option<ClientTlsConfig>,
-    pub(super) connect_within: Duration,
+    pub(super) connect_timeout: Duration,
     /// `None` for no limit.
-    pub(super) answer_within: Option<Duration>,
+    pub(super) response_timeout: Option<Duration>,
     pub(super) retries: u32,
-    pub(super) pauses: (Duration, Duration),
+    pub(super) backoff: (Duration, Duration),
 }
 
-impl Target {
-    /// Reads the settings that all components of this system have in common.
+impl RedisTarget {
+    /// Reads the settings that all Redis components have in common.
     pub(super) fn read(settings: &Settings<'_>, origin: String) -> Result<Self, Issue> {
         let cluster = match settings.text("redisType").map(str::to_ascii_lowercase).as_deref() {
             None | Some("node") => false,
@@ -77,26 +77,29 @@ impl Target {
             (Some(true), _) => Some(TlsMode::Secure),
             _ => None,
         };
-        let own = |name| settings.text(name).map(str::to_owned);
-        let identity = own("clientCert").zip(own("clientKey"));
-        let pause =
-            |name, otherwise| Ok::<_, Issue>(time(settings, name)?.flatten().unwrap_or(otherwise));
+        let text = |name| settings.text(name).map(str::to_owned);
+        let identity = text("clientCert").zip(text("clientKey"));
+        let duration =
+            |name, default| Ok::<_, Issue>(time(settings, name)?.flatten().unwrap_or(default));
         let target = Self {
             origin,
             kind,
             addresses: addresses(settings)?,
-            user: own("redisUsername"),
-            password: own("redisPassword"),
-            sentinel_user: own("sentinelUsername"),
-            sentinel_password: own("sentinelPassword"),
+            user: text("redisUsername"),
+            password: text("redisPassword"),
+            sentinel_user: text("sentinelUsername"),
+            sentinel_password: text("sentinelPassword"),
             database: settings.integer("redisDB", 0..=1_000_000)?.unwrap_or_default(),
             tls,
             identity: identity.map(|(cert, key)| ClientTlsConfig {
                 client_cert: cert.into_bytes(),
                 client_key: key.into_bytes(),
             }),
-            connect_within: pause("dialTimeout", CONNECT_WITHIN)?,
-            answer_within: match (time(settings, "readTimeout")?, time(settings, "writeTimeout")?) {
+            connect_timeout: duration("dialTimeout", CONNECT_WITHIN)?,
+            response_timeout: match (
+                time(settings, "readTimeout")?,
+                time(settings, "writeTimeout")?,
+            ) {
                 (None, None) => Some(RESPONSE_TIMEOUT),
                 // Reads and writes share a connection, so the longer timeout applies.
                 (read, write) => read.or(Some(Some(Duration::ZERO))).flatten().max(write.flatten()),
@@ -106,9 +109,9 @@ impl Target {
                 None | Some(0) => RETRIES,
                 Some(count) => u32::try_from(count).unwrap_or(RETRIES),
             },
-            pauses: (
-                pause("redisMinRetryInterval", BACKOFF.0)?,
-                pause("redisMaxRetryInterval", BACKOFF.1)?,
+            backoff: (
+                duration("redisMinRetryInterval", BACKOFF.0)?,
+                duration("redisMaxRetryInterval", BACKOFF.1)?,
             ),
         };
         if target.identity.is_some() && target.tls.is_some() && target.client().is_err() {
@@ -124,7 +127,7 @@ impl Target {
         written.collect::<Vec<_>>().join(", ")
     }
 
-    /// The one server, or the first of several.
+    /// A client for the single server, or for the first of several.
     pub(super) fn client(&self) -> RedisResult<Client> {
         let address = self.nodes().into_iter().next();
         let address = address.ok_or((ErrorKind::InvalidClientConfig, "no address"))?;
@@ -136,7 +139,7 @@ impl Target {
         }
     }
 
-    /// The server that Sentinel says is the primary.
+    /// A client for the primary that Sentinel reports.
     pub(super) async fn primary(&self, master: &str) -> RedisResult<Client> {
         let kind = SentinelServerType::Master;
         let mut builder = SentinelClientBuilder::new(self.nodes(), master, kind)?
@@ -167,14 +170,14 @@ impl Target {
         builder.build()?.async_get_client().await
     }
 
-    /// All nodes of a cluster.
-    pub(super) fn cluster(&self, answer_within: Option<Duration>) -> RedisResult<ClusterClient> {
+    /// A client for all nodes of a cluster.
+    pub(super) fn cluster(&self, response_timeout: Option<Duration>) -> RedisResult<ClusterClient> {
         let mut builder = ClusterClientBuilder::new(self.nodes())
             .tcp_settings(tcp())
             .retries(self.retries)
-            .connection_timeout(self.connect_within)
-            .response_timeout(answer_within.unwrap_or(TIME_MAX))
-            .overall_response_timeout(answer_within);
+            .connection_timeout(self.connect_timeout)
+            .response_timeout(response_timeout.unwrap_or(TIME_MAX))
+            .overall_response_timeout(response_timeout);
         if let Some(user) = &self.user {
             builder = builder.username(user);
         }
@@ -222,14 +225,14 @@ impl Target {
     }
 }
 
-impl fmt::Debug for Target {
+impl fmt::Debug for RedisTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} at {}", self.kind, self.place())
     }
 }
 
-/// The same server with RESP2.
-pub(super) fn older(client: &Client) -> RedisResult<Client> {
+/// A client for the same server that speaks RESP2.
+pub(super) fn with_resp2(client: &Client) -> RedisResult<Client> {
     let info: ConnectionInfo = client.get_connection_info().clone();
     let login = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
     Client::open(info.set_redis_settings(login))
@@ -254,8 +257,8 @@ fn addresses(settings: &Settings<'_>) -> Result<Vec<(String, u16)>, Issue> {
     Ok(found.into_iter().map(|at| (at.host, at.port)).collect())
 }
 
-/// A time, where a bare number counts milliseconds: `None` when it is not set, `Some(None)` for a negative one, which means
-/// that there is no limit.
+/// A duration setting; a bare number counts milliseconds. `None` if it is not set, `Some(None)` if it is negative,
+/// which means no limit.
 fn time(settings: &Settings<'_>, name: &'static str) -> Result<Option<Option<Duration>>, Issue> {
     let Some(text) = settings.text(name) else { return Ok(None) };
     if text.trim().starts_with('-') {
