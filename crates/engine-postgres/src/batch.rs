@@ -1,7 +1,7 @@
 //! A batch: the combined writes of several commits, applied in one SQL transaction.
 
 use crate::{
-    holder::{name_bytes, names_before},
+    holder::{commit_id_cutoff, encode_commit_id},
     schema::{self, INDEXED_BYTES_MAX, Parameter, ms, signed},
 };
 use bytes::Bytes;
@@ -10,12 +10,12 @@ use outrigger_keyspace::{Committed, KeyRange, Value, sequencer::Plan};
 use std::{collections::BTreeMap, ops::Bound};
 use tokio_postgres::{Client, Error, types::Type};
 
-/// Ranges that become empty, and then what becomes of each key.
+/// The ranges to clear, and then the new value of each key (`None` deletes it).
 pub(crate) struct Batch {
     clears: Vec<KeyRange>,
     rows: BTreeMap<Bytes, Option<Value>>,
-    names: Vec<u8>,
-    /// The last commit before it, and the last one of it.
+    commit_ids: Vec<u8>,
+    /// The last commit before the batch, and the last commit in it.
     pub(crate) before: Committed,
     pub(crate) last: Committed,
 }
@@ -32,8 +32,8 @@ pub(crate) fn in_range<T>(rows: &BTreeMap<Bytes, T>, range: &KeyRange) -> Vec<By
 
 impl Batch {
     pub(crate) fn after(before: Committed) -> Self {
-        let (clears, rows, names) = (Vec::new(), BTreeMap::new(), Vec::new());
-        Self { clears, rows, names, before, last: before }
+        let (clears, rows, commit_ids) = (Vec::new(), BTreeMap::new(), Vec::new());
+        Self { clears, rows, commit_ids, before, last: before }
     }
 
     pub(crate) fn add(&mut self, plan: &Plan) {
@@ -45,18 +45,18 @@ impl Batch {
             self.rows.insert(change.key.clone(), change.value.clone());
         }
         if let Some(id) = plan.id {
-            self.names.extend(name_bytes(id, plan.committed));
+            self.commit_ids.extend(encode_commit_id(id, plan.committed));
         }
         self.last = plan.committed;
     }
 
-    /// Whether it writes keys that are too long for the index.
+    /// Whether the batch writes keys that are too long for the index.
     pub(crate) fn has_long(&self) -> bool {
         self.rows.iter().any(|(key, value)| key.len() > INDEXED_BYTES_MAX && value.is_some())
     }
 
-    /// Writes all of it, or nothing: as the holder `epoch`. `has_long` says whether there are long keys in the database, or will
-    /// be.
+    /// Writes the batch atomically, fenced by `epoch`. `has_long` says whether the database has long keys, or will
+    /// have.
     pub(crate) async fn write(
         &self,
         client: &Client,
@@ -72,10 +72,10 @@ impl Batch {
             (&epoch, Type::INT8),
             (&before, Type::INT8),
         ];
-        // All is sent before the first answer, so it takes one way there and back; what fails undoes everything.
+        // Pipelined: one round trip. A failed statement rolls the whole transaction back.
         let mut steps: Vec<BoxFuture<'_, Result<(), Error>>> = vec![
             Box::pin(client.batch_execute("BEGIN")),
-            Box::pin(async { client.query_typed(schema::GO_ON, &head).await.map(drop) }),
+            Box::pin(async { client.query_typed(schema::ADVANCE_HEAD, &head).await.map(drop) }),
         ];
         for clear in &self.clears {
             for table in
@@ -85,21 +85,21 @@ impl Batch {
             }
         }
         steps.extend(tables.iter().flat_map(|table| table.steps(client)));
-        let old = names_before(self.last.time);
-        if !self.names.is_empty() {
-            let names = [
+        let old = commit_id_cutoff(self.last.time);
+        if !self.commit_ids.is_empty() {
+            let commit_ids = [
                 (&revision as _, Type::INT8),
                 (&time as _, Type::INT8),
-                (&self.names as _, Type::BYTEA),
+                (&self.commit_ids as _, Type::BYTEA),
             ];
             steps.push(Box::pin(async move {
-                client.execute_typed(schema::NAME, &names).await.map(drop)
+                client.execute_typed(schema::INSERT_COMMIT_IDS, &commit_ids).await.map(drop)
             }));
-            // Seldom is enough: what is older than a minute is not read as a name any more.
+            // Pruning rarely is enough: ids older than a minute are ignored anyway.
             if self.last.revision % 256 < self.last.revision - self.before.revision {
                 steps.push(Box::pin(async move {
                     client
-                        .execute_typed(schema::FORGET_NAMES, &[(&old, Type::INT8)])
+                        .execute_typed(schema::PRUNE_COMMIT_IDS, &[(&old, Type::INT8)])
                         .await
                         .map(drop)
                 }));
@@ -126,10 +126,10 @@ async fn delete_range(client: &Client, table: &str, range: &KeyRange) -> Result<
     }
 }
 
-/// What becomes of the keys of one table, a column each.
+/// The changes to one table, column by column.
 #[derive(Default)]
 pub(crate) struct Rows<'a> {
-    /// The statements that delete and put.
+    /// The delete statement and the put statement.
     statements: [&'static str; 2],
     deleted: Vec<&'a [u8]>,
     keys: Vec<&'a [u8]>,
@@ -147,7 +147,7 @@ impl<'a> Rows<'a> {
         for (key, value) in rows {
             let is_long = key.len() > INDEXED_BYTES_MAX;
             let all = &mut tables[usize::from(is_long)];
-            // A long key has no index that finds the row which it replaces.
+            // Long keys have no unique index for an upsert, so the old row is deleted first.
             if value.is_none() || is_long {
                 all.deleted.push(key);
             }

@@ -4,11 +4,11 @@
 use crate::{
     Connect, Shared,
     batch::Batch,
-    connection::{self, PAUSE, RETRY_FOR, is_transient, message_of},
+    connection::{self, RETRY_DELAY, RETRY_TIMEOUT, is_transient, message_of},
     holder::{self, Held},
     latest::LatestCache,
     replication,
-    schema::{self, CLAIM, Parameter, signed, unsigned},
+    schema::{self, CLAIM_TTL, Parameter, signed, unsigned},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall};
@@ -23,20 +23,20 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 use tokio_postgres::{Client, Error, error::SqlState, types::Type};
 
-/// Most commits in one SQL transaction, and their bytes.
-const GATHERED_MAX: usize = 1_000;
-const GATHERED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Limits of one SQL transaction: commits and bytes.
+const BATCH_COMMITS_MAX: usize = 1_000;
+const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-type Answer = Result<Committed, CommitError>;
-type Reply = oneshot::Sender<Answer>;
+type CommitResult = Result<Committed, CommitError>;
+type Reply = oneshot::Sender<CommitResult>;
 
 /// A request to the committer.
 pub(crate) enum Request {
-    /// Commit this.
+    /// Commits a transaction.
     Commit(Box<Transaction>, Reply),
-    /// Make absent what is due.
+    /// Expires the keys that are due.
     Advance(oneshot::Sender<()>),
-    /// Let go of the database.
+    /// Releases the claim to the database.
     Close(oneshot::Sender<()>),
 }
 
@@ -47,9 +47,10 @@ pub(crate) struct Committer {
     name: String,
     epoch: i64,
     sequencer: Sequencer,
-    /// Whether the sequencer has decided on something that will not be in the database, and has to be rebuilt.
+    /// Whether the sequencer has accepted commits that will not reach the database, and has to be rebuilt.
     is_stale: bool,
-    /// The batch that was sent and not confirmed. Only the very same is sent again, since the first copy may still arrive.
+    /// The batch that was sent and not confirmed. It is only ever resent unchanged, since the first copy may still
+    /// arrive.
     in_doubt: Option<Decided>,
     /// The last commit in the database.
     last: Committed,
@@ -57,12 +58,12 @@ pub(crate) struct Committer {
     shared: Arc<Shared>,
 }
 
-/// A batch, with what to publish and answer once it is written.
+/// A batch, with the plans to publish and the results to return once it is written.
 struct Decided {
     batch: Batch,
     plans: Vec<Plan>,
-    /// One for each commit; `None` once the callers were told that the outcome is unknown.
-    answers: Option<Vec<Answer>>,
+    /// One result for each commit; `None` once the callers have received an unknown outcome.
+    results: Option<Vec<CommitResult>>,
 }
 
 /// Why an attempt has failed.
@@ -92,27 +93,27 @@ impl Committer {
         }
     }
 
-    pub(crate) async fn run(mut self, mut orders: mpsc::Receiver<Request>) {
-        let mut gathered = Vec::new();
-        self.tell_due();
+    pub(crate) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
+        let mut pending = Vec::new();
+        self.publish_next_expiry();
         loop {
-            if gathered.is_empty() {
+            if pending.is_empty() {
                 let due = self.sequencer.next_due().map(|due| due.since(self.now()));
-                let rest = due.unwrap_or(Duration::MAX).min(CLAIM / 3);
+                let idle_for = due.unwrap_or(Duration::MAX).min(CLAIM_TTL / 3);
                 tokio::select! {
-                    count = orders.recv_many(&mut gathered, GATHERED_MAX) => {
+                    count = requests.recv_many(&mut pending, BATCH_COMMITS_MAX) => {
                         if count == 0 {
-                            return self.let_go().await;
+                            return self.release_claim().await;
                         }
                     }
-                    () = self.shared.world.sleep(rest) => {}
+                    () = self.shared.world.sleep(idle_for) => {}
                 }
             }
-            let (commits, advances, closing) = take(&mut gathered);
-            let answers = self.round(&commits).await;
-            self.tell_due();
-            for ((_, reply), answer) in commits.into_iter().zip(answers) {
-                drop(reply.send(answer));
+            let (commits, advances, closing) = take(&mut pending);
+            let results = self.commit_batch(&commits).await;
+            self.publish_next_expiry();
+            for ((_, reply), result) in commits.into_iter().zip(results) {
+                drop(reply.send(result));
             }
             if self.shared.failed.borrow().is_some() {
                 return;
@@ -121,7 +122,7 @@ impl Committer {
                 let _gone = done.send(());
             }
             if let Some(done) = closing {
-                self.let_go().await;
+                self.release_claim().await;
                 let _gone = done.send(());
                 return;
             }
@@ -132,21 +133,21 @@ impl Committer {
         self.shared.clock.now(&*self.shared.world)
     }
 
-    /// Tells readers when they have to ask for what is due to go first.
-    fn tell_due(&self) {
+    /// Publishes the time of the next expiry, after which readers must request an `Advance` first.
+    fn publish_next_expiry(&self) {
         let due = self.sequencer.next_due().map_or(u64::MAX, |due| due.0);
         self.shared.next_due.store(due, Ordering::Release);
     }
 
-    /// Decides on `commits` and writes them, however often the connection is lost in between.
-    async fn round(&mut self, commits: &Commits) -> Vec<Answer> {
-        let deadline = Deadline::after(&*self.shared.world, RETRY_FOR);
+    /// Sequences and writes `commits`, and retries after lost connections.
+    async fn commit_batch(&mut self, commits: &Commits) -> Vec<CommitResult> {
+        let deadline = Deadline::after(&*self.shared.world, RETRY_TIMEOUT);
         let failed = loop {
             match self.attempt(commits).await {
-                Ok(Some(answers)) => return answers,
+                Ok(Some(results)) => return results,
                 Ok(None) => {}
                 Err(AttemptFailure::Database(error)) => {
-                    self.shared.world.sleep(PAUSE).await;
+                    self.shared.world.sleep(RETRY_DELAY).await;
                     if !is_transient(&error) || deadline.expired(self.shared.world.mono()) {
                         tracing::warn!(
                             error = message_of(&error),
@@ -161,7 +162,7 @@ impl Committer {
                 }
             }
         };
-        let were_sent = self.in_doubt.as_mut().and_then(|sent| sent.answers.take()).is_some();
+        let were_sent = self.in_doubt.as_mut().and_then(|sent| sent.results.take()).is_some();
         let full = [Some(&SqlState::DISK_FULL), Some(&SqlState::OUT_OF_MEMORY)];
         let error = match &failed {
             _ if were_sent => CommitError::Unknown,
@@ -172,7 +173,10 @@ impl Committer {
     }
 
     /// Writes the batch that is in doubt, or else a new one of `commits`. `None` if the batch was that of an earlier round.
-    async fn attempt(&mut self, commits: &Commits) -> Result<Option<Vec<Answer>>, AttemptFailure> {
+    async fn attempt(
+        &mut self,
+        commits: &Commits,
+    ) -> Result<Option<Vec<CommitResult>>, AttemptFailure> {
         let (client, found) = match self.client.take() {
             Some(client) => (client, self.last.revision),
             None => self.reconnect().await?,
@@ -184,7 +188,7 @@ impl Committer {
         let Decided { batch, plans, .. } = &decided;
         let now = self.shared.world.mono();
         if batch.last.revision != found
-            || (plans.is_empty() && now.since(self.renewed) >= CLAIM / 3)
+            || (plans.is_empty() && now.since(self.renewed) >= CLAIM_TTL / 3)
         {
             let adds_long = batch.has_long();
             let has_long = self.shared.has_long.fetch_or(adds_long, Ordering::AcqRel) || adds_long;
@@ -198,7 +202,7 @@ impl Committer {
         self.client = Some(client);
         self.last = batch.last;
         self.publish(plans);
-        Ok(decided.answers)
+        Ok(decided.results)
     }
 
     async fn decide(&mut self, client: &Client, commits: &Commits) -> Result<Decided, Error> {
@@ -208,16 +212,16 @@ impl Committer {
         }
         holder::look_up_expiries(client, &mut self.sequencer).await?;
         let (now, mono) = (self.now(), self.shared.world.mono());
-        let (mut known, mut batch, mut plans) =
+        let (mut cache, mut batch, mut plans) =
             (LatestCache::default(), Batch::after(self.last), Vec::new());
         if self.sequencer.is_due(now) {
-            known.fetch_due(client, now).await?;
+            cache.fetch_due(client, now).await?;
         }
         loop {
-            match self.sequencer.advance(now, mono, &known) {
+            match self.sequencer.advance(now, mono, &cache) {
                 Ok(None) => break,
-                Ok(Some(plan)) => accept(plan, &mut known, &mut batch, &mut plans),
-                Err(_) => known.fetch_missing(client).await?,
+                Ok(Some(plan)) => accept(plan, &mut cache, &mut batch, &mut plans),
+                Err(_) => cache.fetch_missing(client).await?,
             }
         }
         let added =
@@ -226,25 +230,26 @@ impl Committer {
                 _ => None,
             });
         let added: Vec<Bytes> = added.collect();
-        known.fetch(client, added).await?;
-        let answers = commits.iter().map(|(transaction, _)| {
-            // A copy: after a failover that lost commits, it is decided on again.
-            let plan = self.sequencer.sequence(mono, (**transaction).clone(), &known)?;
+        cache.fetch(client, added).await?;
+        let results = commits.iter().map(|(transaction, _)| {
+            // Cloned: after a failover that lost commits, the transaction is sequenced again.
+            let plan = self.sequencer.sequence(mono, (**transaction).clone(), &cache)?;
             let committed = plan.committed;
             if !plan.is_empty() {
-                accept(plan, &mut known, &mut batch, &mut plans);
+                accept(plan, &mut cache, &mut batch, &mut plans);
             }
             Ok(committed)
         });
-        let answers = Some(answers.collect());
+        let results = Some(results.collect());
         self.is_stale = false;
-        Ok(Decided { batch, plans, answers })
+        Ok(Decided { batch, plans, results })
     }
 
-    /// A new connection, and the revision of the database: that of the last commit, or that of the batch in doubt.
+    /// Reconnects, and returns the database's revision: that of the last commit, or that of the batch in doubt.
     async fn reconnect(&mut self) -> Result<(Client, u64), AttemptFailure> {
         let client = connection::open(&self.connect, &*self.shared.world).await?;
-        // A write: it waits for a transaction that is still under way, and until a synchronous standby has what it finds.
+        // As a write, this waits for a transaction still in progress, and until a synchronous standby has the state it
+        // reads.
         let claim: [Parameter<'_>; 2] = [(&self.epoch, Type::INT8), (&self.name, Type::TEXT)];
         let head = holder::claim(&client, schema::RECLAIM, &claim)
             .await?
@@ -263,7 +268,7 @@ impl Committer {
                 (&timeline, Type::TEXT),
                 (&self.epoch, Type::INT8),
             ];
-            client.execute_typed(schema::MOVE, &moved).await?;
+            client.execute_typed(schema::SET_TIMELINE, &moved).await?;
         }
         if !is_intact {
             (self.in_doubt, self.is_stale, self.last.revision) = (None, true, revision);
@@ -275,7 +280,7 @@ impl Committer {
         Ok((client, revision))
     }
 
-    /// Makes what was written visible, and wakes its waiters.
+    /// Makes written commits visible, and wakes watches.
     fn publish(&self, plans: &[Plan]) {
         let Some(last) = plans.last() else { return };
         self.shared.visible.send_replace(last.committed.revision);
@@ -284,9 +289,10 @@ impl Committer {
         self.shared.registry.notify(changed, cleared);
     }
 
-    async fn let_go(&self) {
+    async fn release_claim(&self) {
         if let Some(client) = &self.client {
-            let left = client.execute_typed(schema::LET_GO, &[(&self.epoch, Type::INT8)]).await;
+            let left =
+                client.execute_typed(schema::RELEASE_CLAIM, &[(&self.epoch, Type::INT8)]).await;
             if let Err(error) = left {
                 tracing::debug!(%error, "the claim to the database ends by itself");
             }
@@ -296,33 +302,33 @@ impl Committer {
 
 type Commits = Vec<(Box<Transaction>, Reply)>;
 
-/// As many requests as go into one transaction.
+/// Takes as many requests as fit into one SQL transaction.
 fn take(
-    orders: &mut Vec<Request>,
+    requests: &mut Vec<Request>,
 ) -> (Commits, Vec<oneshot::Sender<()>>, Option<oneshot::Sender<()>>) {
-    let (mut commits, mut ticks, mut closing, mut bytes) = (Vec::new(), Vec::new(), None, 0);
+    let (mut commits, mut advances, mut closing, mut bytes) = (Vec::new(), Vec::new(), None, 0);
     let mut taken = 0;
-    for order in orders.iter() {
+    for request in requests.iter() {
         taken += 1;
-        if let Request::Commit(transaction, _) = order {
+        if let Request::Commit(transaction, _) = request {
             bytes += outrigger_keyspace::sequencer::size(transaction).unwrap_or(0);
         }
-        if bytes > GATHERED_BYTES_MAX || matches!(order, Request::Close(_)) {
+        if bytes > BATCH_BYTES_MAX || matches!(request, Request::Close(_)) {
             break;
         }
     }
-    for order in orders.drain(..taken) {
-        match order {
+    for request in requests.drain(..taken) {
+        match request {
             Request::Commit(transaction, reply) => commits.push((transaction, reply)),
-            Request::Advance(done) => ticks.push(done),
+            Request::Advance(done) => advances.push(done),
             Request::Close(done) => closing = Some(done),
         }
     }
-    (commits, ticks, closing)
+    (commits, advances, closing)
 }
 
-fn accept(plan: Plan, known: &mut LatestCache, batch: &mut Batch, plans: &mut Vec<Plan>) {
-    known.apply(&plan);
+fn accept(plan: Plan, cache: &mut LatestCache, batch: &mut Batch, plans: &mut Vec<Plan>) {
+    cache.apply(&plan);
     batch.add(&plan);
     plans.push(plan);
 }

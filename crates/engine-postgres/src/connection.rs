@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio_postgres::{Client, Error, error::Severity};
 
 /// How long an operation is retried while the server is unavailable.
-pub(crate) const RETRY_FOR: Duration = Duration::from_secs(30);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two attempts.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Opens a connection and spawns the task that drives it.
 pub(crate) async fn open(connect: &Connect, world: &dyn World) -> Result<Client, Error> {
@@ -20,7 +20,7 @@ pub(crate) async fn open(connect: &Connect, world: &dyn World) -> Result<Client,
 /// The message of the server or of the connection.
 pub(crate) fn message_of(error: &Error) -> String {
     match (error.as_db_error(), std::error::Error::source(error)) {
-        (Some(said), _) => said.message().to_owned(),
+        (Some(db_error), _) => db_error.message().to_owned(),
         (None, Some(source)) => format!("{error}: {source}"),
         (None, None) => error.to_string(),
     }
@@ -28,10 +28,10 @@ pub(crate) fn message_of(error: &Error) -> String {
 
 /// Whether another attempt on a new connection may succeed. Otherwise the server has rolled the transaction back.
 pub(crate) fn is_transient(error: &Error) -> bool {
-    let Some(said) = error.as_db_error() else { return true };
+    let Some(db_error) = error.as_db_error() else { return true };
     // Connection exceptions (all errors of PgBouncer), serialization failures, shutdown, too many connections, a read-only
-    // server, a lock timeout, and the failed check in `schema::GO_ON`.
+    // server, a lock timeout, and the failed check in `schema::ADVANCE_HEAD`.
     let codes = ["08", "40", "57P", "53300", "25006", "55P03", "22012"];
-    matches!(said.parsed_severity(), Some(Severity::Fatal | Severity::Panic))
-        || codes.iter().any(|code| said.code().code().starts_with(code))
+    matches!(db_error.parsed_severity(), Some(Severity::Fatal | Severity::Panic))
+        || codes.iter().any(|code| db_error.code().code().starts_with(code))
 }

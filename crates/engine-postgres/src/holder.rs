@@ -11,22 +11,22 @@ use outrigger_keyspace::{CommitId, Committed, sequencer::Sequencer};
 use std::sync::Arc;
 use tokio_postgres::{Client, Error, Row, error::SqlState, types::Type};
 
-/// Why a database is not held.
+/// Why the database cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another runtime holds it.
+    /// Another runtime holds the database.
     #[error("it is held by {holder}")]
     InUse {
-        /// Its name.
+        /// The name of that runtime.
         holder: String,
     },
     /// The tables belong to a newer version.
     #[error("its tables have the layout {layout}, which a newer version made")]
     Newer {
-        /// Their layout.
+        /// The layout version of the tables.
         layout: i32,
     },
-    /// The server does not answer, or refuses.
+    /// The server is unreachable, or returned an error.
     #[error("{0}")]
     Database(String),
 }
@@ -37,7 +37,7 @@ impl From<Error> for OpenError {
     }
 }
 
-/// What a holder begins with.
+/// The initial state of a new holder.
 pub(crate) struct Held {
     pub(crate) client: Client,
     pub(crate) epoch: i64,
@@ -46,7 +46,7 @@ pub(crate) struct Held {
     pub(crate) sequencer: Sequencer,
 }
 
-/// Which history of the database this is; nothing where the server does not tell.
+/// The database's WAL timeline; empty if the server does not report it.
 pub(crate) async fn timeline(client: &Client) -> Result<String, Error> {
     match client.query_typed_one(schema::TIMELINE, &[]).await {
         Ok(row) => Ok(row.try_get(0).unwrap_or_default()),
@@ -55,12 +55,12 @@ pub(crate) async fn timeline(client: &Client) -> Result<String, Error> {
     }
 }
 
-/// Makes the tables if there are none, and answers the last holder and its timeline.
+/// Creates the tables if they are missing, and returns the last holder and its timeline.
 pub(crate) async fn prepare(client: &Client) -> Result<(String, String), OpenError> {
     if !schema::has_table(client, "outrigger_head").await? {
-        client.batch_execute(schema::MAKE).await?;
+        client.batch_execute(schema::CREATE_TABLES).await?;
     }
-    let head = client.query_typed_one(schema::LOOK, &[]).await?;
+    let head = client.query_typed_one(schema::READ_HEAD, &[]).await?;
     let layout: i32 = head.try_get(0)?;
     if layout > schema::LAYOUT {
         return Err(OpenError::Newer { layout });
@@ -95,10 +95,10 @@ pub(crate) async fn hold(
     world: &Arc<dyn World>,
 ) -> Result<Held, OpenError> {
     let client = connection::open(connect, &**world).await?;
-    // Servers that only speak the protocol may not tell.
+    // Servers that only implement the wire protocol may not support this query.
     let standby = Standby::of(&client).await.ok();
     let mut warning = standby.and_then(Standby::warning);
-    // The first write waits for a disconnected standby, so that is said before it.
+    // The first write would block on a disconnected standby, so warn before it.
     if let Some(warning) = warning.take_if(|_| standby == Some(Standby::Disconnected)) {
         tracing::warn!("{warning}");
     }
@@ -106,7 +106,7 @@ pub(crate) async fn hold(
     let (timeline, gap) = (timeline(&client).await?, signed(schema::REVISION_GAP));
     let values: [Parameter<'_>; 3] =
         [(&name, Type::TEXT), (&timeline, Type::TEXT), (&gap, Type::INT8)];
-    let row = match claim(&client, schema::CLAIM_IT, &values).await {
+    let row = match claim(&client, schema::ACQUIRE_CLAIM, &values).await {
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => None,
         claimed => claimed?,
     };
@@ -124,17 +124,17 @@ pub(crate) async fn hold(
     Ok(Held { client, epoch: row.get(0), last, has_long: row.get(3), sequencer })
 }
 
-/// A sequencer that goes on after `last`, and knows what expires and which commits were accepted lately.
+/// Builds a sequencer that continues after `last`, with the upcoming expiries and the ids of recent commits.
 pub(crate) async fn sequencer(
     client: &Client,
     last: Committed,
     world: &dyn World,
 ) -> Result<Sequencer, Error> {
     let mut sequencer = Sequencer::new(last.revision, last.time);
-    for row in client.query_typed(schema::NAMES, &[]).await? {
+    for row in client.query_typed(schema::READ_COMMIT_IDS, &[]).await? {
         let ids: &[u8] = row.get(0);
-        for name in ids.chunks_exact(NAME_BYTES) {
-            let (id, committed) = name_from(name);
+        for name in ids.chunks_exact(COMMIT_ID_RECORD_BYTES) {
+            let (id, committed) = decode_commit_id(name);
             sequencer.remember(id, committed, world.mono());
         }
     }
@@ -142,10 +142,10 @@ pub(crate) async fn sequencer(
     Ok(sequencer)
 }
 
-/// Most expiries in memory that are looked up at once; there may be twice as many.
+/// Maximum number of expiries loaded at once; up to twice as many stay in memory.
 const EXPIRIES_MAX: usize = 500_000;
 
-/// Keeps the expiries in memory that come next.
+/// Keeps the nearest expiries in memory: drops the excess, and loads more when few are left.
 pub(crate) async fn look_up_expiries(
     client: &Client,
     sequencer: &mut Sequencer,
@@ -162,7 +162,7 @@ pub(crate) async fn look_up_expiries(
     }
 }
 
-/// Tells `sequencer` of the next expiries, those at `from` included.
+/// Loads the expiries from the given time and key on into `sequencer`.
 async fn find_expiries(
     client: &Client,
     sequencer: &mut Sequencer,
@@ -184,19 +184,19 @@ async fn find_expiries(
     Ok(())
 }
 
-/// What a name takes: the id, the revision and the time.
-const NAME_BYTES: usize = 32;
+/// Size of a commit id record: the id, the revision and the time.
+const COMMIT_ID_RECORD_BYTES: usize = 32;
 
-/// A commit's name with how it was answered, as the table has it.
-pub(crate) fn name_bytes(id: CommitId, committed: Committed) -> [u8; NAME_BYTES] {
-    let mut bytes = [0; NAME_BYTES];
+/// Encodes a commit's id with its result, as stored in the table.
+pub(crate) fn encode_commit_id(id: CommitId, committed: Committed) -> [u8; COMMIT_ID_RECORD_BYTES] {
+    let mut bytes = [0; COMMIT_ID_RECORD_BYTES];
     bytes[..16].copy_from_slice(&id.0);
     bytes[16..24].copy_from_slice(&committed.revision.to_be_bytes());
     bytes[24..].copy_from_slice(&committed.time.0.to_be_bytes());
     bytes
 }
 
-fn name_from(bytes: &[u8]) -> (CommitId, Committed) {
+fn decode_commit_id(bytes: &[u8]) -> (CommitId, Committed) {
     let number =
         |at: usize| bytes[at..at + 8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
     let mut id = CommitId([0; 16]);
@@ -204,8 +204,8 @@ fn name_from(bytes: &[u8]) -> (CommitId, Committed) {
     (id, Committed { revision: number(16), time: Wall(number(24)) })
 }
 
-/// Before when names are forgotten.
-pub(crate) fn names_before(time: Wall) -> i64 {
+/// The time before which commit ids are deleted.
+pub(crate) fn commit_id_cutoff(time: Wall) -> i64 {
     let kept = outrigger_keyspace::limits::COMMIT_ID_AGE_MAX.as_millis();
     ms(Wall(time.0.saturating_sub(2 * u64::try_from(kept).unwrap_or(0))))
 }

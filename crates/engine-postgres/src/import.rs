@@ -45,7 +45,8 @@ pub async fn import(
         true => Ok(()),
         false => Err(ImportError::Occupied),
     };
-    // Before locking too: the lock would stall a runtime that uses the database. One that starts meanwhile waits for it.
+    // Checked before locking too: the lock would stall a runtime that uses the database. A runtime that starts
+    // meanwhile waits for the lock.
     free().await?;
     client.batch_execute("BEGIN; LOCK TABLE outrigger_head").await?;
     free().await?;

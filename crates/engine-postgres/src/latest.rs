@@ -16,11 +16,11 @@ use std::{
 };
 use tokio_postgres::{Client, Error, Row, types::Type};
 
-/// Due keys that are looked up at once.
-const DUE: i64 = 1_000;
+/// Maximum number of due keys fetched at once.
+const DUE_KEYS_MAX: i64 = 1_000;
 
-/// What is known of the newest state. The sequencer cannot wait for the database: what it asks for and is not known is noted,
-/// and it is asked again once that was fetched.
+/// The cached part of the newest state. The sequencer cannot wait for the database: a cache miss is recorded, and the
+/// sequencer is called again once the key has been fetched.
 #[derive(Default)]
 pub(crate) struct LatestCache {
     values: BTreeMap<Bytes, Option<Value>>,
@@ -29,7 +29,7 @@ pub(crate) struct LatestCache {
     missing: Mutex<Option<Bytes>>,
 }
 
-/// A value as the tables have it.
+/// Decodes a value from a table row.
 pub(crate) fn value(row: &Row) -> Value {
     let expires: Option<i64> = row.get(3);
     Value {
@@ -40,15 +40,15 @@ pub(crate) fn value(row: &Row) -> Value {
 }
 
 impl LatestCache {
-    /// Fetches the values at `keys`, unless they are known.
+    /// Fetches the values of the `keys` that are not cached.
     pub(crate) async fn fetch(&mut self, client: &Client, keys: Vec<Bytes>) -> Result<(), Error> {
         let keys: Vec<Bytes> = keys.into_iter().filter(|key| self.find(key).is_none()).collect();
         if keys.is_empty() {
             return Ok(());
         }
         let sql = schema::find(true);
-        let asked: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-        let values: [Parameter<'_>; 1] = [(&asked, Type::BYTEA_ARRAY)];
+        let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
+        let values: [Parameter<'_>; 1] = [(&slices, Type::BYTEA_ARRAY)];
         let found = client.query_typed(&sql, &values).await?;
         self.values.extend(keys.into_iter().map(|key| (key, None)));
         for row in &found {
@@ -57,11 +57,11 @@ impl LatestCache {
         Ok(())
     }
 
-    /// Fetches when those keys expire that are due at `now`.
+    /// Fetches the expiry times of the keys that are due at `now`.
     pub(crate) async fn fetch_due(&mut self, client: &Client, now: Wall) -> Result<(), Error> {
         let entries = schema::entries(true);
         let sql = format!(
-            "SELECT key, expires_ms FROM {entries} WHERE expires_ms <= $1 ORDER BY expires_ms LIMIT {DUE}"
+            "SELECT key, expires_ms FROM {entries} WHERE expires_ms <= $1 ORDER BY expires_ms LIMIT {DUE_KEYS_MAX}"
         );
         for row in client.query_typed(&sql, &[(&ms(now), Type::INT8)]).await? {
             let at = Wall(unsigned(row.get(1)));
@@ -70,13 +70,13 @@ impl LatestCache {
         Ok(())
     }
 
-    /// Fetches what was asked for and is not known.
+    /// Fetches the key of the last cache miss.
     pub(crate) async fn fetch_missing(&mut self, client: &Client) -> Result<(), Error> {
         let missing = self.missing.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         self.fetch(client, missing.into_iter().collect()).await
     }
 
-    /// What `plan` changes is so from now on.
+    /// Applies the changes of `plan` to the cache.
     pub(crate) fn apply(&mut self, plan: &Plan) {
         for clear in &plan.clears {
             in_range(&self.values, clear).iter().for_each(|key| drop(self.values.remove(key)));

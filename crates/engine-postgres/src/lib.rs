@@ -55,24 +55,24 @@ use std::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_postgres::{Client, Error};
 
-/// Makes a connection: the client, and the task that drives it.
+/// Opens a connection: the client, and the task that drives it.
 pub type Connect = Arc<
     dyn Fn() -> BoxFuture<'static, Result<(Client, BoxFuture<'static, ()>), Error>> + Send + Sync,
 >;
 
-/// Commits that wait to be decided on; more wait for room.
+/// Capacity of the commit queue; further callers wait.
 const QUEUE: usize = 1_024;
-/// How long a caller waits for a server that is connected and silent, as one is that waits for its standby.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+/// Timeout for a server that is connected but does not respond, for example while it waits for its standby.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The key space in a PostgreSQL database. See the crate's head.
+/// The key space in a PostgreSQL database. See the crate documentation.
 pub struct Postgres {
-    orders: mpsc::Sender<Request>,
+    requests: mpsc::Sender<Request>,
     pool: Arc<Pool>,
     shared: Arc<Shared>,
 }
 
-/// What the committer tells the rest of the engine.
+/// State that the committer shares with the rest of the engine.
 pub(crate) struct Shared {
     pub(crate) world: Arc<dyn World>,
     pub(crate) clock: SteadyClock,
@@ -83,12 +83,13 @@ pub(crate) struct Shared {
     pub(crate) next_due: AtomicU64,
     /// Whether there are keys too long for the index.
     pub(crate) has_long: AtomicBool,
-    /// Why it has stopped for good.
+    /// Why the engine has failed permanently.
     pub(crate) failed: watch::Sender<Option<String>>,
 }
 
 impl Postgres {
-    /// Holds the database that `connect` leads to; its tables are made if there are none. `name` tells others who does.
+    /// Claims the database behind `connect`, and creates its tables if they are missing. `name` identifies this holder
+    /// to other runtimes.
     ///
     /// # Errors
     /// [`OpenError::InUse`] while another runtime holds it.
@@ -107,44 +108,47 @@ impl Postgres {
             failed: watch::Sender::new(None),
             world: Arc::clone(&world),
         });
-        let (orders, taken) = mpsc::channel(QUEUE);
+        let (requests, receiver) = mpsc::channel(QUEUE);
         let pool = Pool::new(Arc::clone(&connect), held.epoch, Arc::clone(&shared));
         let committer = Committer::new(connect, name, held, Arc::clone(&shared));
-        drop(world.spawn("PostgreSQL committer", Box::pin(committer.run(taken))));
-        Ok(Arc::new(Self { orders, pool, shared }))
+        drop(world.spawn("PostgreSQL committer", Box::pin(committer.run(receiver))));
+        Ok(Arc::new(Self { requests, pool, shared }))
     }
 
-    /// Waits until the engine has stopped for good, and answers why: another runtime holds the database.
+    /// Waits until the engine has failed permanently, and returns the reason: another runtime holds the database.
     pub async fn failure(&self) -> String {
         let mut failed = self.shared.failed.subscribe();
         let failed = failed.wait_for(Option::is_some).await;
         failed.ok().and_then(|why| why.clone()).unwrap_or_default()
     }
 
-    /// Finishes the commits that wait, and lets go of the database.
+    /// Finishes the queued commits, and releases the claim to the database.
     pub async fn close(&self) {
-        // After a failure it holds nothing any more, or its claim expires.
-        drop(self.ask(Request::Close).await);
+        // After a failure the claim is already lost, or it expires.
+        drop(self.call(Request::Close).await);
     }
 
-    /// Makes absent what is due by now.
+    /// Expires the keys that are due by now.
     async fn advance(&self) -> Result<(), ReadError> {
         if self.shared.next_due.load(Ordering::Acquire) > self.now().0 {
             return Ok(());
         }
-        self.ask(Request::Advance).await.map_err(ReadError::Unavailable)
+        self.call(Request::Advance).await.map_err(ReadError::Unavailable)
     }
 
-    /// Sends a request to the committer, and waits for its answer.
-    async fn ask<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, String> {
-        let (reply, answer) = oneshot::channel();
-        let asked = async {
-            drop(self.orders.send(order(reply)).await);
-            answer.await.map_err(|_| self.stopped())
+    /// Sends a request to the committer, and waits for its response.
+    async fn call<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request,
+    ) -> Result<T, String> {
+        let (reply, response) = oneshot::channel();
+        let exchange = async {
+            drop(self.requests.send(request(reply)).await);
+            response.await.map_err(|_| self.stopped())
         };
         let world = &*self.shared.world;
-        let answer = within(world, Deadline::after(world, ANSWER_WITHIN), asked).await;
-        answer.unwrap_or_else(|_| Err("PostgreSQL does not answer".to_owned()))
+        let response = within(world, Deadline::after(world, RESPONSE_TIMEOUT), exchange).await;
+        response.unwrap_or_else(|_| Err("PostgreSQL does not answer".to_owned()))
     }
 
     fn stopped(&self) -> String {
@@ -172,11 +176,11 @@ impl KeySpace for Postgres {
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
         Box::pin(async move {
             sequencer::size(&transaction)?;
-            if self.orders.is_closed() {
+            if self.requests.is_closed() {
                 return Err(CommitError::Unavailable(self.stopped()));
             }
-            let answer = self.ask(|reply| Request::Commit(Box::new(transaction), reply)).await;
-            answer.map_err(CommitError::Unknown)?
+            let response = self.call(|reply| Request::Commit(Box::new(transaction), reply)).await;
+            response.map_err(CommitError::Unknown)?
         })
     }
 

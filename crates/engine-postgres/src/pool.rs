@@ -5,7 +5,7 @@
 
 use crate::{
     Connect, Shared,
-    connection::{self, PAUSE, message_of},
+    connection::{self, RETRY_DELAY, message_of},
     schema::{Parameter, unsigned},
 };
 use outrigger_kernel::{Mono, World};
@@ -23,9 +23,9 @@ use tokio_postgres::{Client, Error, Row};
 
 /// With the committer's connection, these fit into PgBouncer's default pool of 20.
 const CONNECTIONS: usize = 16;
-/// Further connections, for idle transactions that would keep others waiting.
+/// Additional connections, for idle transactions that would keep other snapshots waiting.
 const PARKED: usize = 32;
-/// For how long others may join a transaction, since the server keeps for it what was deleted meanwhile.
+/// How long other snapshots may join a transaction. Limited, since the server retains deleted rows for it.
 const SHARED_FOR: Duration = Duration::from_secs(1);
 /// How long a transaction may be idle while others wait for its connection and no more can be parked.
 const IDLE_MAX: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ impl Pool {
                     biased;
                     _ = open.changed() => {}
                     Ok(permit) = &mut permit => return self.begin(permit, floor, sql, values).await,
-                    () = self.world().sleep(PAUSE) => self.reclaim_idle(),
+                    () = self.world().sleep(RETRY_DELAY) => self.reclaim_idle(),
                 }
             }
         };
@@ -191,7 +191,7 @@ impl Pool {
 pub(crate) struct Pinned {
     pub(crate) revision: u64,
     begun: Mono,
-    /// `None` once it has ended.
+    /// `None` once the transaction has ended.
     lease: Mutex<Option<Arc<Lease>>>,
 }
 
@@ -213,7 +213,7 @@ impl Pinned {
     }
 }
 
-/// A connection in a transaction. Dropped, it returns to the pool, unless it was parked.
+/// A connection in a transaction. On drop it returns to the pool, unless it was parked.
 struct Lease {
     pool: Arc<Pool>,
     used: Mutex<Mono>,

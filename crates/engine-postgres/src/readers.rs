@@ -1,7 +1,7 @@
 //! Snapshots: each is pinned to a read-only transaction by its first read.
 
 use crate::{
-    connection::{PAUSE, RETRY_FOR},
+    connection::{RETRY_DELAY, RETRY_TIMEOUT},
     latest::value,
     pool::{Pinned, Pool, ReadFailure},
     schema::{self, Parameter, unsigned},
@@ -16,10 +16,10 @@ use std::{collections::HashMap, sync::Arc};
 use tokio::sync::OnceCell;
 use tokio_postgres::{Row, types::Type};
 
-/// A consistent view.
+/// A consistent snapshot.
 pub(crate) struct View {
     pool: Arc<Pool>,
-    /// The revision that it has to see at least.
+    /// The minimum revision that the snapshot must see.
     floor: u64,
     pinned: OnceCell<Arc<Pinned>>,
 }
@@ -50,7 +50,7 @@ impl View {
         values: &[Parameter<'_>],
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let world = self.pool.world();
-        let deadline = Deadline::after(world, RETRY_FOR);
+        let deadline = Deadline::after(world, RETRY_TIMEOUT);
         let mut last = ReadFailure::TimedOut;
         while !deadline.expired(world.mono()) {
             match within(world, deadline, Box::pin(self.pool.read(self.floor, sql, values))).await {
@@ -58,7 +58,7 @@ impl View {
                 Ok(read) => return read,
                 Err(_) => break,
             }
-            world.sleep(PAUSE).await;
+            world.sleep(RETRY_DELAY).await;
         }
         Err(last)
     }
@@ -83,8 +83,8 @@ impl Snapshot for View {
     ) -> BoxFuture<'a, Result<Vec<Option<Value>>, ReadError>> {
         Box::pin(async move {
             let sql = schema::find(self.pool.has_long());
-            let asked: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-            let rows = self.rows(&sql, &[(&asked, Type::BYTEA_ARRAY)]).await?;
+            let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
+            let rows = self.rows(&sql, &[(&slices, Type::BYTEA_ARRAY)]).await?;
             let found: HashMap<&[u8], &Row> = rows.iter().map(|row| (row.get(0), row)).collect();
             Ok(keys.iter().map(|key| found.get(&key[..]).map(|row| value(row))).collect())
         })
@@ -107,7 +107,7 @@ impl Snapshot for View {
             };
             let entries = schema::entries(self.pool.has_long());
             let end = if range.end.is_some() { "AND key < $2" } else { "" };
-            // A page ends with the entry that takes it past its bound; one more than asked for tells whether there is more.
+            // A page ends with the entry that exceeds its size limit; one extra row shows whether there are more.
             let sql = format!(
                 "SELECT key, value, revision, expires_ms, total FROM \
                  (SELECT *, count(*) OVER () AS total, sum(size) OVER (ORDER BY {order} ROWS UNBOUNDED PRECEDING) - size AS before \

@@ -10,7 +10,7 @@ use tokio_postgres::{Client, Error};
 /// Whether commits reach a standby before they are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standby {
-    /// They do.
+    /// A synchronous standby is connected.
     Synchronous,
     /// The server does not wait for a standby.
     NotRequired,
@@ -19,7 +19,7 @@ pub enum Standby {
 }
 
 impl Standby {
-    /// The consequence and the remedy, unless all is well.
+    /// The consequence and the remedy; `None` for a synchronous standby.
     #[must_use]
     pub fn warning(self) -> Option<&'static str> {
         match self {
@@ -48,17 +48,17 @@ impl Standby {
 /// The replication state of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
-    /// Whether it has a synchronous standby.
+    /// Whether the database has a synchronous standby.
     pub standby: Standby,
-    /// Acknowledged commits that it has lost in the last seven days.
+    /// Acknowledged commits that the database has lost in the last seven days.
     pub lost_commits: u64,
 }
 
 impl Replication {
-    /// Asks the server. Changes nothing, and works while a runtime holds the database.
+    /// Queries the server. Read-only, and works while a runtime holds the database.
     ///
     /// # Errors
-    /// When the server does not answer, or refuses.
+    /// If the server is unreachable, or returns an error.
     pub async fn read(connect: &Connect, world: &dyn World) -> Result<Self, OpenError> {
         let client = connection::open(connect, world).await?;
         let mut lost_commits = 0;

@@ -5,7 +5,7 @@
 //! | `outrigger_head` | one row: the layout, who holds the database, and the last revision |
 //! | `outrigger_entry` | the map |
 //! | `outrigger_long_entry` | entries whose keys are too long for an index |
-//! | `outrigger_names` | the names of the commits of the last minute, a row for each transaction |
+//! | `outrigger_names` | the ids of the commits of the last minute, a row for each transaction |
 //! | `outrigger_loss` | a row for each time that acknowledged commits were lost; made with the first |
 //!
 //! No statement is prepared by name and no setting outlives its transaction, so that poolers in transaction mode work.
@@ -24,13 +24,13 @@ pub(crate) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 pub(crate) const LAYOUT: i32 = 1;
 /// Longest key that the index takes, with room to spare: its rows have at most 2,704 bytes.
 pub(crate) const INDEXED_BYTES_MAX: usize = 2_000;
-/// For how long a claim holds that is not renewed; the statements below have it in milliseconds.
-pub(crate) const CLAIM: Duration = Duration::from_secs(5);
+/// How long a claim lasts without renewal; the statements below repeat this value in milliseconds.
+pub(crate) const CLAIM_TTL: Duration = Duration::from_secs(5);
 /// Revisions that are skipped where commits may have been lost, so that none is given out twice.
 pub(crate) const REVISION_GAP: u64 = 1 << 40;
 
-/// Two that make the tables at once wait for each other.
-pub(crate) const MAKE: &str = "
+/// Creates the tables. An advisory lock serializes concurrent runs.
+pub(crate) const CREATE_TABLES: &str = "
 BEGIN;
 SELECT pg_advisory_xact_lock(7741526020);
 CREATE TABLE IF NOT EXISTS outrigger_head (one bool PRIMARY KEY DEFAULT true CHECK (one), layout int NOT NULL,
@@ -51,11 +51,12 @@ pub(crate) async fn has_table(client: &Client, name: &str) -> Result<bool, Error
     Ok(client.query_typed_one(sql, &[(&name, Type::TEXT)]).await?.get(0))
 }
 
-/// Which history of the database this is: another one after a standby took over, which may lack the last commits.
+/// The WAL timeline. It changes when a standby is promoted, which may lack the last commits.
 pub(crate) const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
-/// Where a new history may lack commits, revisions go on far beyond all that were answered, so that none is given out twice.
-pub(crate) const CLAIM_IT: &str = "
+/// Claims the database. After a timeline change, which may have lost commits, revisions skip far beyond all
+/// acknowledged ones, so that none is used twice.
+pub(crate) const ACQUIRE_CLAIM: &str = "
 UPDATE outrigger_head SET epoch = epoch + 1, holder = $1, timeline = $2,
   until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000,
   revision = CASE WHEN timeline IN ('', $2) THEN revision ELSE revision + $3 END
@@ -67,7 +68,7 @@ pub(crate) const RECLAIM: &str = "
 UPDATE outrigger_head SET epoch = $1, holder = $2, until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000
 WHERE epoch < $1 OR (epoch = $1 AND holder = $2) RETURNING revision, timeline, EXISTS (SELECT FROM outrigger_long_entry)";
 
-pub(crate) const MOVE: &str =
+pub(crate) const SET_TIMELINE: &str =
     "UPDATE outrigger_head SET revision = greatest(revision, $1), timeline = $2 WHERE epoch = $3";
 
 /// A holder that is paused or cut off in the middle of a transaction keeps the head locked. Once its claim has expired, this
@@ -77,7 +78,7 @@ SELECT pg_terminate_backend(pid) FROM pg_stat_activity, outrigger_head AS head
 WHERE backend_xid = head.xmax AND wait_event = 'ClientRead' AND xact_start < clock_timestamp() - interval '1 second'
   AND until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint";
 
-pub(crate) const LOOK: &str = "SELECT layout, holder, timeline FROM outrigger_head";
+pub(crate) const READ_HEAD: &str = "SELECT layout, holder, timeline FROM outrigger_head";
 
 /// Whether commits wait for a standby, and whether one is connected. Users without `pg_monitor` see no `sync_state`.
 pub(crate) const STANDBY: &str = "
@@ -99,14 +100,15 @@ SELECT until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint
 
 pub(crate) const IMPORTED: &str = "UPDATE outrigger_head SET epoch = epoch + 1, revision = greatest(revision, $1), time_ms = greatest(time_ms, $2)";
 
-/// Divides by zero, which undoes the transaction, if the holder was replaced or the database is at another revision.
-pub(crate) const GO_ON: &str = "
+/// Advances the head and renews the claim. Divides by zero, which aborts the transaction, if the holder was replaced or
+/// the database is at another revision.
+pub(crate) const ADVANCE_HEAD: &str = "
 WITH held AS (UPDATE outrigger_head SET revision = $1, time_ms = $2,
   until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000
   WHERE epoch = $3 AND revision = $4 RETURNING 1)
 SELECT 1 / count(*) FROM held";
 
-pub(crate) const LET_GO: &str = "UPDATE outrigger_head SET until_ms = 0 WHERE epoch = $1";
+pub(crate) const RELEASE_CLAIM: &str = "UPDATE outrigger_head SET until_ms = 0 WHERE epoch = $1";
 
 pub(crate) const PUT: &str = "
 INSERT INTO outrigger_entry SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bigint[], $4::bigint[])
@@ -115,11 +117,11 @@ pub(crate) const PUT_LONG: &str = "
 INSERT INTO outrigger_long_entry SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bigint[], $4::bigint[])";
 pub(crate) const DELETE: &str = "DELETE FROM outrigger_entry WHERE key = ANY($1)";
 pub(crate) const DELETE_LONG: &str = "DELETE FROM outrigger_long_entry WHERE key = ANY($1)";
-pub(crate) const NAME: &str = "INSERT INTO outrigger_names VALUES ($1, $2, $3)";
-pub(crate) const FORGET_NAMES: &str = "DELETE FROM outrigger_names WHERE time_ms < $1";
-pub(crate) const NAMES: &str = "SELECT ids FROM outrigger_names ORDER BY revision";
+pub(crate) const INSERT_COMMIT_IDS: &str = "INSERT INTO outrigger_names VALUES ($1, $2, $3)";
+pub(crate) const PRUNE_COMMIT_IDS: &str = "DELETE FROM outrigger_names WHERE time_ms < $1";
+pub(crate) const READ_COMMIT_IDS: &str = "SELECT ids FROM outrigger_names ORDER BY revision";
 
-/// The map: the table of entries, or both where some keys are long.
+/// The relation to read entries from: the entry table, or its union with the table of long keys.
 pub(crate) fn entries(has_long: bool) -> &'static str {
     if has_long {
         "(SELECT * FROM outrigger_entry UNION ALL SELECT * FROM outrigger_long_entry) AS entries"
@@ -134,12 +136,12 @@ pub(crate) fn find(has_long: bool) -> String {
     format!("SELECT key, value, revision, expires_ms FROM {entries} WHERE key = ANY($1)")
 }
 
-/// A time as the tables have it.
+/// A time in milliseconds, as stored in the tables.
 pub(crate) fn ms(time: Wall) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }
 
-/// A number that the tables keep, which are never negative.
+/// Converts a stored number, which is never negative.
 pub(crate) fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or_default()
 }
