@@ -31,19 +31,19 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How long a commit or a read is tried, all attempts together.
+/// Timeout of a commit or a read, over all attempts.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Most commits or reads in a queue; more wait outside.
+/// Capacity of the commit and read queues; further callers wait.
 pub(crate) const QUEUE: usize = 4096;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Runs work that waits for a disk.
+/// Runs blocking disk work.
 #[derive(Clone)]
 pub struct Blocking(pub Arc<dyn Fn(Job) + Send + Sync>);
 
 impl Blocking {
-    /// On the blocking threads of the present tokio runtime.
+    /// Uses the blocking threads of the current tokio runtime.
     #[must_use]
     pub fn on_threads() -> Self {
         let runtime = Handle::current();
@@ -64,20 +64,20 @@ impl Blocking {
     }
 }
 
-/// What can be set about a node.
+/// The options of a node.
 #[derive(Clone)]
 pub struct Options {
     /// Where the other nodes reach this one.
     pub address: String,
-    /// Nodes that a new one asks to be let in.
+    /// Addresses of the nodes that a new node sends its join request to.
     pub seeds: Vec<String>,
-    /// A follower that has not heard the leader for 1.5 to 2 times this starts an election. At least 12 ms.
+    /// A follower starts an election after 1.5 to 2 times this without a message from the leader. At least 12 ms.
     pub election_timeout: Duration,
-    /// Recent changes in memory at which a checkpoint begins.
+    /// Bytes of recent changes in memory at which a checkpoint begins.
     pub checkpoint_bytes: usize,
-    /// Entries in memory for nodes that are behind. One that is further behind gets a snapshot.
+    /// Bytes of log entries kept in memory for lagging nodes. A node that is further behind gets a snapshot.
     pub log_bytes_kept: usize,
-    /// The clock that stamps commits, where that is not the node's own world.
+    /// The clock that stamps commits, if it is not the node's own world.
     pub clock: Option<Arc<dyn World>>,
 }
 
@@ -104,7 +104,7 @@ impl Options {
             quorum_loss_probe_interval: Some(2 * timeout),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
-            // A follower whose disk lied about a sync is caught up again, and does not stop the leader.
+            // A follower whose disk lost synced entries is caught up again, and does not stop the leader.
             allow_log_reversion: Some(true),
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
@@ -115,7 +115,7 @@ impl Options {
     }
 }
 
-/// One node of a cluster. See the crate's head.
+/// One node of a cluster. See the crate documentation.
 pub struct Cluster {
     pub(crate) id: u64,
     pub(crate) options: Options,
@@ -124,7 +124,7 @@ pub struct Cluster {
     pub(crate) network: Arc<Network>,
     pub(crate) route: watch::Sender<Route>,
     pub(crate) silent_ticks: AtomicU32,
-    /// Commits for this node to decide on, and those for another.
+    /// The queues of commits that this node sequences, and of commits that it forwards to the leader.
     pub(crate) proposed: mpsc::Sender<Queued>,
     pub(crate) forwarded: mpsc::Sender<Queued>,
     pub(crate) reads: mpsc::Sender<oneshot::Sender<Verdict>>,
@@ -170,7 +170,7 @@ impl Cluster {
             StateMachine { machine: machine.clone(), recent_bytes_max, world: world.clone() };
         let raft = Raft::new(id, Arc::new(options.raft()?), network.clone(), log, state);
         let raft = in_world(world.clone(), raft).await.map_err(io::Error::other)?;
-        // Its metrics are empty until it has begun to run.
+        // The Raft metrics are empty until its task has started.
         in_world(world.clone(), raft.is_initialized()).await.map_err(io::Error::other)?;
         let (proposed, to_propose) = mpsc::channel(QUEUE);
         let (forwarded, to_forward) = mpsc::channel(QUEUE);
@@ -200,11 +200,11 @@ impl Cluster {
         node.spawn("cluster members", node.clone().maintain_members().boxed());
         node.spawn("cluster disk", node.clone().maintain_disk().boxed());
         node.spawn("cluster log", node.clone().maintain_log().boxed());
-        node.spawn("cluster room", node.clone().watch_room().boxed());
+        node.spawn("cluster room", node.clone().watch_disk_space().boxed());
         Ok(node)
     }
 
-    /// Runs `work` until the node stops. If it fails, the node does.
+    /// Runs `work` until the node stops. If `work` fails, the node fails.
     fn spawn(self: &Arc<Self>, name: &'static str, work: BoxFuture<'static, io::Result<()>>) {
         let node = Arc::clone(self);
         let task = async move {
@@ -223,7 +223,7 @@ impl Cluster {
         drop(self.world.spawn(name, Box::pin(in_world(self.world.clone(), task))));
     }
 
-    /// Whether this node has the cluster's data. One that has just joined must not be read before.
+    /// Whether this node has the cluster's data. A node that has just joined must not be read until it does.
     #[must_use]
     pub fn has_data(&self) -> bool {
         self.machine.applied().id.is_some()
@@ -265,7 +265,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until the node has stopped for good, and answers why. One that is closed never does.
+    /// Waits until the node has failed, and returns the reason. Never returns after a regular close.
     pub async fn failure(&self) -> String {
         self.stop.cancelled().await;
         match self.failure.get() {
@@ -336,7 +336,7 @@ impl KeySpace for Cluster {
 
     fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
         Box::pin(async move {
-            // Without a majority, what this node has is worth a backup all the more.
+            // Without a majority, a backup of this node's data is all the more valuable.
             let current = self.linearize().await;
             let (view, cluster, target) =
                 (self.machine.view(), self.network.cluster, target.to_owned());

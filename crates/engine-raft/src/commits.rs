@@ -19,12 +19,12 @@ use outrigger_keyspace::{CommitError, CommitId, Committed, Transaction, sequence
 use std::{io, iter, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 
-/// A batch ends with so many commits, or with the one that passes so many bytes.
+/// A batch ends at this many commits, or with the commit that exceeds this many bytes.
 const BATCH_COMMITS_MAX: usize = 1024;
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-type Answer = oneshot::Sender<Verdict>;
-pub(crate) type Queued = (Proposal, Answer);
+type VerdictSender = oneshot::Sender<Verdict>;
+pub(crate) type Queued = (Proposal, VerdictSender);
 
 impl Cluster {
     pub(crate) async fn commit_anywhere(
@@ -34,7 +34,7 @@ impl Cluster {
         sequencer::size(&transaction)?;
         transaction.id.get_or_insert_with(|| CommitId::random(&*self.world));
         let until = Deadline::after(&*self.world, REQUEST_TIMEOUT);
-        // Set by the first attempt that may have committed it.
+        // Set by the first attempt that may have committed the transaction.
         let mut uncertain_after = None;
         loop {
             let after = uncertain_after.unwrap_or_else(|| self.machine.last().revision);
@@ -44,13 +44,14 @@ impl Cluster {
                 if matches!(route, Route::To { .. }) { &self.forwarded } else { &self.proposed };
             match (submit(queue, proposal).await, uncertain_after) {
                 (Verdict::Accepted { committed }, _) => {
-                    // So that a local read finds it. It is committed whether or not that comes about.
+                    // Wait until the commit is applied here, so that a local read sees it. It is committed even if this
+                    // times out.
                     let soon = Deadline::after(&*self.world, self.options.election_timeout * 4);
                     let _ =
                         within(&*self.world, soon, self.machine.reach(committed.revision)).await;
                     return Ok(committed);
                 }
-                // An earlier attempt that is still on its way may fare better.
+                // An earlier attempt that is still in flight may yet succeed.
                 (Verdict::Refused { error: CommitError::Full(why) }, Some(_)) => {
                     return Err(CommitError::Unknown(why));
                 }
@@ -67,44 +68,44 @@ impl Cluster {
             if planted::is(Bug::ResendUnderNewId) {
                 transaction.id = Some(CommitId::random(&*self.world));
             }
-            let given_up = if uncertain_after.is_some() {
+            let to_error = if uncertain_after.is_some() {
                 CommitError::Unknown
             } else {
                 CommitError::Unavailable
             };
-            self.pause(route, until).await.map_err(given_up)?;
+            self.pause(route, until).await.map_err(to_error)?;
         }
     }
 
-    /// Decides on the commits of another node.
+    /// Sequences the commits that another node has forwarded.
     pub(crate) async fn commit_forwarded(&self, proposals: Vec<Proposal>) -> Vec<Verdict> {
         join_all(proposals.into_iter().map(|proposal| submit(&self.proposed, proposal))).await
     }
 
-    /// At the leader: commits a batch, so that keys expire that are due.
+    /// On the leader: commits a batch, so that due keys expire.
     pub(crate) async fn expire(&self) -> Verdict {
         submit(&self.proposed, Proposal { transaction: Transaction::default(), after: 0 }).await
     }
 
-    /// Sends the commits of this node to the leader, all that wait in one request.
+    /// Forwards this node's commits to the leader, all queued ones in one request.
     pub(crate) async fn forward(
         self: Arc<Self>,
         mut queue: mpsc::Receiver<Queued>,
     ) -> io::Result<()> {
-        while let Some((proposals, answers)) = next_batch(&mut queue).await {
+        while let Some((proposals, senders)) = next_batch(&mut queue).await {
             let route = self.route();
             let Route::To { node, .. } = route else {
-                answer(answers, Err(route.refusal()));
+                send_verdicts(senders, Err(route.refusal()));
                 continue;
             };
             let reply = self
                 .on_route(
                     route,
-                    self.network.peer(node).ask(Request::Commit { from: self.id, proposals }),
+                    self.network.peer(node).call(Request::Commit { from: self.id, proposals }),
                 )
                 .await;
-            answer(
-                answers,
+            send_verdicts(
+                senders,
                 match reply {
                     Some(Ok(Reply::Verdicts { verdicts })) => Ok(verdicts),
                     Some(Err(error)) if error.kind() == io::ErrorKind::NotConnected => {
@@ -117,24 +118,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// Decides on the commits that wait and replicates them, one batch after the other.
+    /// Sequences the queued commits and replicates them, one batch at a time.
     pub(crate) async fn propose(
         self: Arc<Self>,
         mut queue: mpsc::Receiver<Queued>,
     ) -> io::Result<()> {
         // The term in which the whole log is known to be applied.
         let mut settled = None;
-        while let Some((proposals, answers)) = next_batch(&mut queue).await {
+        while let Some((proposals, senders)) = next_batch(&mut queue).await {
             let _proposing = self.proposing.lock().await;
             let route = self.route();
             let Route::Here { term } = route else {
-                answer(answers, Err(route.refusal()));
+                send_verdicts(senders, Err(route.refusal()));
                 continue;
             };
             if settled != Some(term) {
                 let barrier = self.on_route(route, self.raft.write_blank()).await;
                 if !matches!(barrier, Some(Ok(written)) if written.log_id.leader_id.term == term) {
-                    answer(answers, Err(Verdict::Retry));
+                    send_verdicts(senders, Err(Verdict::Retry));
                     continue;
                 }
                 self.machine.lead()?;
@@ -148,7 +149,7 @@ impl Cluster {
                 None => self.confirm(term).await,
             };
             settled = outcome.is_ok().then_some(term);
-            answer(answers, outcome.map(|()| verdicts));
+            send_verdicts(senders, outcome.map(|()| verdicts));
         }
         Ok(())
     }
@@ -175,15 +176,17 @@ impl Cluster {
 }
 
 async fn submit(queue: &mpsc::Sender<Queued>, proposal: Proposal) -> Verdict {
-    let (answer, answered) = oneshot::channel();
-    match queue.send((proposal, answer)).await {
-        Ok(()) => answered.await.unwrap_or(Verdict::Uncertain),
+    let (sender, receiver) = oneshot::channel();
+    match queue.send((proposal, sender)).await {
+        Ok(()) => receiver.await.unwrap_or(Verdict::Uncertain),
         Err(_) => Verdict::Retry,
     }
 }
 
-/// Waits for a commit, and takes those behind it too.
-async fn next_batch(queue: &mut mpsc::Receiver<Queued>) -> Option<(Vec<Proposal>, Vec<Answer>)> {
+/// Waits for a commit, and adds the commits queued behind it.
+async fn next_batch(
+    queue: &mut mpsc::Receiver<Queued>,
+) -> Option<(Vec<Proposal>, Vec<VerdictSender>)> {
     let (mut first, mut bytes) = (Some(queue.recv().await?), 0);
     let batch = iter::from_fn(|| {
         let queued =
@@ -194,8 +197,8 @@ async fn next_batch(queue: &mut mpsc::Receiver<Queued>) -> Option<(Vec<Proposal>
     Some(batch.take(BATCH_COMMITS_MAX).unzip())
 }
 
-/// Gives each its own verdict, or all the same one.
-fn answer(answers: Vec<Answer>, verdicts: Result<Vec<Verdict>, Verdict>) {
-    let verdicts = verdicts.unwrap_or_else(|verdict| vec![verdict; answers.len()]);
-    answers.into_iter().zip(verdicts).for_each(|(answer, verdict)| drop(answer.send(verdict)));
+/// Sends each caller its own verdict, or on error the same verdict to all.
+fn send_verdicts(senders: Vec<VerdictSender>, verdicts: Result<Vec<Verdict>, Verdict>) {
+    let verdicts = verdicts.unwrap_or_else(|verdict| vec![verdict; senders.len()]);
+    senders.into_iter().zip(verdicts).for_each(|(sender, verdict)| drop(sender.send(verdict)));
 }

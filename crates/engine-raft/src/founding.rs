@@ -16,13 +16,13 @@ use outrigger_keyspace::{
 };
 use std::{io, mem};
 
-/// How many revisions a recovered cluster leaves out: the lost nodes may have given them out as etags and fencing tokens.
+/// How many revisions a recovered cluster skips: the lost nodes may have issued them as etags and fencing tokens.
 const REVISIONS_AHEAD: u64 = 1 << 40;
 
-/// Makes a storage without records, empty or not, the only voter of a new cluster.
+/// Initialises a storage without Raft records, with or without data, as the only voter of a new cluster.
 ///
 /// # Errors
-/// When the disk refuses.
+/// If writing to the disk fails.
 pub fn found(replica: &mut Replica, address: &str, world: &dyn World) -> io::Result<LogPosition> {
     let id = Some(EntryId { term: 0, index: 1 });
     let members = Members {
@@ -32,19 +32,19 @@ pub fn found(replica: &mut Replica, address: &str, world: &dyn World) -> io::Res
     begin(replica, world.random().max(1), Applied { id, members_id: id, members })
 }
 
-/// Makes a storage without records one that asks to join the cluster with this id. Its data will be replaced.
+/// Initialises a storage without Raft records to join the cluster with this id. Its data will be replaced.
 ///
 /// # Errors
-/// When the disk refuses.
+/// If writing to the disk fails.
 pub fn join(replica: &mut Replica, cluster: u64) -> io::Result<()> {
     begin(replica, cluster, Applied::default()).map(drop)
 }
 
-/// Founds a new cluster from a node whose cluster has lost its majority for good; answers the last commit that it had. That
-/// includes every entry in its log: any of them may have been acknowledged.
+/// Founds a new cluster from a node whose cluster has permanently lost its majority, and returns the node's last
+/// commit. Every entry in its log is applied: any of them may have been acknowledged.
 ///
 /// # Errors
-/// When the disk refuses, or the node never received the data.
+/// If the disk fails, or the node never received the data.
 pub fn recover(mut replica: Replica, address: &str, world: &dyn World) -> io::Result<Committed> {
     let (log, applied) = Contents::replay(mem::take(&mut replica.records))?;
     applied.id.ok_or_else(|| io::Error::other("this node never received the cluster's data"))?;

@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-/// After so many ticks without contact to a majority, requests are refused instead of waiting for an election. Ticks, not time:
-/// a process that was stopped has not missed any.
+/// After this many ticks without contact to a majority, requests fail instead of waiting for an election. Counted in
+/// ticks, not time, so that a process that was paused has not missed any.
 const SILENT_TICKS_MAX: u32 = 30;
 /// The pause before a request is sent to the same leader again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -26,7 +26,7 @@ pub(crate) enum Route {
 }
 
 impl Route {
-    /// What a request comes to that this route does not lead anywhere.
+    /// The verdict for a request that this route cannot serve.
     pub(crate) fn refusal(self) -> Verdict {
         if self == Self::NoMajority { Verdict::NoMajority } else { Verdict::Retry }
     }
@@ -57,7 +57,7 @@ impl Cluster {
         self.silent_ticks.store(0, Ordering::Relaxed);
     }
 
-    /// Does `work` for as long as `route` holds.
+    /// Runs `work`, and cancels it when the route changes from `route`.
     pub(crate) async fn on_route<T>(
         &self,
         route: Route,
@@ -71,7 +71,7 @@ impl Cluster {
         }
     }
 
-    /// Waits before the next attempt of a request that failed on `route`, or says why there is none.
+    /// Waits before retrying a request that failed on `route`; the error says why there is no retry.
     pub(crate) async fn pause(&self, route: Route, until: Deadline) -> Result<(), String> {
         if self.stop.is_cancelled() {
             return Err("this node of the cluster has stopped".to_owned());
@@ -139,7 +139,7 @@ impl Cluster {
 
     /// Finishes the batch in flight and passes leadership to the voter that is furthest ahead.
     pub(crate) async fn hand_over(&self) -> io::Result<()> {
-        let handed = async {
+        let transfer = async {
             let _no_batches = self.proposing.lock().await;
             let metrics = self.metrics();
             let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
@@ -153,22 +153,23 @@ impl Cluster {
             Ok(())
         };
         let until = Deadline::after(&*self.world, self.options.election_timeout * 4);
-        within(&*self.world, until, handed)
+        within(&*self.world, until, transfer)
             .await
             .map_err(|_| io::Error::other("no other voter took over in time"))?
     }
 
-    /// At the leader: the other members that have answered within so many election timeouts, each with the index up to which it has the log.
+    /// On the leader: the other members that have responded within `timeouts` election timeouts, each with its matched
+    /// log index.
     pub(crate) fn responsive(
         &self,
         metrics: &RaftMetrics<Types>,
         timeouts: u32,
     ) -> Vec<(u64, Option<u64>)> {
-        let heard = metrics.heartbeat.iter().flatten().filter(|(node, at)| {
+        let recent = metrics.heartbeat.iter().flatten().filter(|(node, at)| {
             **node != self.id
                 && at.is_some_and(|at| at.elapsed() < self.options.election_timeout * timeouts)
         });
         let matched = |node| Some(metrics.replication.as_ref()?.get(node)?.as_ref()?.index);
-        heard.map(|(node, _)| (*node, matched(node))).collect()
+        recent.map(|(node, _)| (*node, matched(node))).collect()
     }
 }

@@ -24,10 +24,10 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// The entries for one request to a follower end with the one that passes this size.
+/// A request to a follower ends with the entry that exceeds this size.
 const SENT_BYTES_MAX: usize = 1024 * 1024;
 
-/// What the records of a log come to.
+/// The state that results from replaying the log's records.
 #[derive(Default)]
 pub(crate) struct Contents {
     pub(crate) cluster: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Reads the records since a checkpoint; answers also what that checkpoint has applied.
+    /// Replays the records since a checkpoint; also returns the checkpoint's applied state.
     pub(crate) fn replay(records: Vec<Bytes>) -> io::Result<(Self, Applied)> {
         let mut records = records.into_iter().map(|record| decode(&record));
         let Some(Record::Base { cluster, vote, applied }) = records.next().transpose()? else {
@@ -72,7 +72,7 @@ impl Contents {
         after(self.purged) + self.entries.len() as u64
     }
 
-    /// Where in `entries` those from `index` on begin.
+    /// The position in `entries` of the entry with `index`.
     fn offset(&self, index: u64) -> usize {
         let offset = usize::try_from(index.saturating_sub(after(self.purged)));
         offset.unwrap_or(usize::MAX).min(self.entries.len())
@@ -88,8 +88,8 @@ fn after(id: Option<EntryId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }
 
-/// Told where the first of some records begins, once they are synced.
-type Synced = Box<dyn FnOnce(io::Result<LogPosition>) + Send>;
+/// Callback for a group of records: receives the position of the first once they are synced.
+type SyncCallback = Box<dyn FnOnce(io::Result<LogPosition>) + Send>;
 
 pub(crate) struct State {
     pub(crate) contents: Contents,
@@ -97,7 +97,7 @@ pub(crate) struct State {
     pub(crate) sync_time: Duration,
     /// Bytes of entries since the last checkpoint.
     pub(crate) recent_bytes: usize,
-    queue: Vec<(Vec<Record>, Option<Synced>)>,
+    queue: Vec<(Vec<Record>, Option<SyncCallback>)>,
     /// `None` while a job writes.
     disk: Option<Box<dyn ReplicaLog>>,
 }
@@ -131,7 +131,7 @@ impl Log {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues all that a checkpoint at `applied` needs of the log; the future answers where that begins, once it is synced.
+    /// Queues the records that a checkpoint at `applied` needs; the future returns their position once they are synced.
     pub(crate) fn write_base(
         &self,
         applied: Applied,
@@ -146,7 +146,7 @@ impl Log {
         self.write_and_sync(state, records)
     }
 
-    /// Notes what may be applied after a restart, even without a leader. Not synced.
+    /// Records up to which entry the log may be applied after a restart, even without a leader. Not synced.
     pub(crate) fn note_committed(&self, id: EntryId) {
         let mut state = self.state();
         if state.contents.committed.replace(id) != Some(id) {
@@ -159,7 +159,7 @@ impl Log {
         self.write_and_sync(self.state(), Vec::new())
     }
 
-    /// The last index that has to go for the entries in memory to take at most `bytes_max`.
+    /// The last index to purge so that the entries in memory take at most `bytes_max`.
     pub(crate) fn excess(&self, bytes_max: usize) -> Option<u64> {
         let mut bytes = 0;
         self.state().contents.entries.iter().rev().find_map(|entry| {
@@ -182,7 +182,7 @@ impl Log {
         &self,
         mut state: MutexGuard<'_, State>,
         records: Vec<Record>,
-        synced: Option<Synced>,
+        synced: Option<SyncCallback>,
     ) {
         state.queue.push((records, synced));
         let Some(disk) = state.disk.take() else { return };

@@ -29,14 +29,14 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Most steps of expiry in one batch.
+/// Maximum number of expiry steps in one batch.
 const STEPS_MAX: usize = 64;
-/// Most expiries in memory; later ones are looked up when their time comes near.
+/// Maximum number of expiries in memory; later ones are loaded as their time approaches.
 const EXPIRIES_MAX: usize = if cfg!(test) { 20_000 } else { 200_000 };
 
 pub(crate) struct Machine {
     state: Mutex<MachineState>,
-    /// What readers see. It changes under the lock of `state` only.
+    /// The state that readers see. It changes only under the lock of `state`.
     pub(crate) view: watch::Sender<Arc<dyn ReplicaView>>,
     pub(crate) registry: Registry,
     /// The last revision that is in the view and has woken its watches.
@@ -44,7 +44,7 @@ pub(crate) struct Machine {
     pub(crate) map: Arc<dyn ReplicaMap>,
     /// Held for a checkpoint, a compaction, a lookup of expiries and the installation of a snapshot.
     pub(crate) disk_work: tokio::sync::Mutex<()>,
-    /// At the leader: whether so many other voters have a full disk that the rest is no majority.
+    /// On the leader: whether so many other voters have a full disk that the rest is no majority.
     pub(crate) are_others_full: AtomicBool,
     pub(crate) log: Log,
     pub(crate) blocking: Blocking,
@@ -117,12 +117,13 @@ impl Machine {
             || state.sequencer.next_due().is_some_and(|due| due <= now)
     }
 
-    /// Prepares for deciding. Every entry in the log must be applied.
+    /// Prepares the sequencer for leading. Every entry in the log must be applied.
     pub(crate) fn lead(&self) -> io::Result<()> {
         self.state().rewind(&*self.map.view())
     }
 
-    /// Decides on commits. The verdicts hold once the batch is committed in `term`; without one, once leadership is confirmed.
+    /// Sequences commits. The verdicts hold once the batch is committed in `term` or, if there is no batch, once
+    /// leadership is confirmed.
     pub(crate) fn decide(
         &self,
         term: u64,
@@ -164,7 +165,7 @@ impl Machine {
         Ok((batch, verdicts))
     }
 
-    /// Deletes are always taken.
+    /// Why the disks have no room for `transaction`, if so. Deletes are always accepted.
     fn lacks_room(&self, transaction: &Transaction, mono: Mono) -> Option<String> {
         let frees =
             |write: &Write| matches!(write, Write::Delete { .. } | Write::DeleteRange { .. });
@@ -210,12 +211,12 @@ impl Machine {
         self.view.send_replace(view);
     }
 
-    /// Lets readers use the files of the last checkpoint or compaction, so that older ones can go.
+    /// Switches readers to the files of the last checkpoint or compaction, so that older files can be deleted.
     pub(crate) fn refresh(&self) {
         self.publish(&self.state());
     }
 
-    /// Calls `then` with the applied state, while nothing is applied.
+    /// Calls `then` with the applied state, and blocks applying meanwhile.
     pub(crate) fn with_head<T>(&self, then: impl FnOnce(SnapshotHead) -> T) -> T {
         let state = self.state();
         let last = self.last();
@@ -227,7 +228,7 @@ impl Machine {
         then(SnapshotHead { applied: state.applied.clone(), last, ids })
     }
 
-    /// Goes on from a snapshot that is in the map now. Anything may have changed, so all watches are woken.
+    /// Restarts from a snapshot that was installed in the map. Anything may have changed, so all watches are woken.
     pub(crate) fn restart(&self, head: SnapshotHead) {
         let (mut state, revision) = (self.state(), head.last.revision);
         *state = MachineState::new(head, self.world.mono());

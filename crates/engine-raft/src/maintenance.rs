@@ -13,22 +13,22 @@ use std::{
     time::Duration,
 };
 
-/// When nothing was applied for so many ticks, what is in memory is written out.
+/// After this many ticks without an applied change, the changes in memory are checkpointed.
 const IDLE_TICKS: u32 = 100;
-/// For a node that is catching up, the leader keeps so many times the usual log.
-const CATCHING_UP: usize = 16;
-/// A node answers nothing while it installs a snapshot, and counts as catching up for so many election timeouts.
+/// For a node that is catching up, the leader keeps this multiple of the usual log size.
+const CATCH_UP_LOG_FACTOR: usize = 16;
+/// A node does not respond while it installs a snapshot, and counts as catching up for this many election timeouts.
 const INSTALL_TIMEOUTS: u32 = 150;
-/// How long a checkpoint waits that found the disk full.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
+/// Retry delay of a checkpoint that found the disk full.
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Cluster {
     pub(crate) async fn maintain_disk(self: Arc<Self>) -> io::Result<()> {
         let machine = &self.machine;
-        let (mut is_untidy, mut idle_ticks, mut seen) = (true, 0, 0);
+        let (mut needs_compaction, mut idle_ticks, mut seen) = (true, 0, 0);
         loop {
             self.world.sleep(self.tick()).await;
-            let _alone = machine.disk_work.lock().await;
+            let _guard = machine.disk_work.lock().await;
             machine.look_up_expiries().await?;
             let bytes = machine.map.recent_bytes();
             idle_ticks = if bytes == seen && bytes > 0 { idle_ticks + 1 } else { 0 };
@@ -36,10 +36,10 @@ impl Cluster {
             let logged = machine.log.state().recent_bytes;
             if bytes.max(logged) >= self.options.checkpoint_bytes || idle_ticks >= IDLE_TICKS {
                 self.write_checkpoint(idle_ticks >= IDLE_TICKS).await?;
-                is_untidy = true;
-            } else if is_untidy {
+                needs_compaction = true;
+            } else if needs_compaction {
                 let map = Arc::clone(&machine.map);
-                is_untidy = machine.blocking.run(move || map.compact()).await?;
+                needs_compaction = machine.blocking.run(move || map.compact()).await?;
             } else {
                 continue;
             }
@@ -59,7 +59,7 @@ impl Cluster {
             match machine.blocking.run(move || map.checkpoint(from, ids, is_idle)).await {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                     tracing::warn!("there is no room to write the index; free some space");
-                    self.world.sleep(FULL_PAUSE).await;
+                    self.world.sleep(DISK_FULL_RETRY_DELAY).await;
                 }
                 written => return written,
             }
@@ -83,24 +83,25 @@ impl Cluster {
     }
 
     /// A follower cannot refuse an entry, so the leader refuses commits before a majority runs out of room.
-    pub(crate) async fn watch_room(self: Arc<Self>) -> io::Result<()> {
+    pub(crate) async fn watch_disk_space(self: Arc<Self>) -> io::Result<()> {
         loop {
             self.world.sleep(self.tick() * 10).await;
             let mut others: Vec<u64> = self.metrics().membership_config.voter_ids().collect();
             others.retain(|node| *node != self.id && matches!(self.route(), Route::Here { .. }));
-            let is_full = async |node: u64| match self.network.peer(node).ask(Request::Status).await
-            {
-                Ok(Reply::Status { status }) => status.map(|status| status.is_full),
-                _ => None,
-            };
-            let answers = join_all(others.into_iter().map(is_full)).await;
-            let with_room = answers.iter().filter(|answer| **answer == Some(false)).count();
-            let are_full = answers.contains(&Some(true)) && with_room * 2 < answers.len();
+            let is_full =
+                async |node: u64| match self.network.peer(node).call(Request::Status).await {
+                    Ok(Reply::Status { status }) => status.map(|status| status.is_full),
+                    _ => None,
+                };
+            let responses = join_all(others.into_iter().map(is_full)).await;
+            let with_room = responses.iter().filter(|response| **response == Some(false)).count();
+            let are_full = responses.contains(&Some(true)) && with_room * 2 < responses.len();
             self.machine.are_others_full.store(are_full, Ordering::Relaxed);
         }
     }
 
-    /// Drops old entries from memory; answers whether there were none to drop. A node that needs them gets a snapshot.
+    /// Drops old entries from memory; returns `true` if there were none to drop. A node that needs them gets a
+    /// snapshot.
     async fn purge(&self) -> bool {
         let (log, kept) = (&self.machine.log, self.options.log_bytes_kept);
         let Some(mut last) = log.excess(kept) else { return true };
@@ -110,7 +111,7 @@ impl Cluster {
             .map(|(_, matched)| matched.unwrap_or(0))
             .min();
         if let Some(slowest) = slowest.filter(|slowest| *slowest < last) {
-            last = slowest.max(log.excess(kept * CATCHING_UP).unwrap_or(0));
+            last = slowest.max(log.excess(kept * CATCH_UP_LOG_FACTOR).unwrap_or(0));
         }
         // openraft purges only what it knows to be in a snapshot. Both fail only when it has stopped.
         drop(self.raft.trigger().snapshot().await);

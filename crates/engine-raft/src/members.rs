@@ -14,9 +14,9 @@ use std::{
     sync::Arc,
 };
 
-/// Voters and learners together.
+/// Maximum number of members, voters and learners together.
 const MEMBERS_MAX: usize = 9;
-/// A learner has caught up when it lacks at most so many entries.
+/// A learner has caught up when it lacks at most this many entries.
 const LAG_MAX: u64 = 100;
 /// How many election timeouts a command may take.
 const COMMAND_TIMEOUTS: u32 = 10;
@@ -26,10 +26,10 @@ type Change = ChangeMembers<u64, String>;
 /// The members as the leader sees them.
 struct Membership {
     addresses: BTreeMap<u64, String>,
-    /// During a change, those that it leads to.
+    /// The voters; during a change, the new set.
     voters: BTreeSet<u64>,
     is_changing: bool,
-    /// Those that answer and have caught up.
+    /// The members that respond and have caught up.
     ready: BTreeSet<u64>,
 }
 
@@ -59,10 +59,10 @@ impl Membership {
         Ok(Change::ReplaceAllVoters(voters))
     }
 
-    /// What the leader changes without being asked.
+    /// The next change that the leader makes automatically.
     fn next_change(&self) -> Option<Change> {
         if self.is_changing {
-            // An earlier leader did not finish it.
+            // Finish the change that an earlier leader began.
             return Some(Change::ReplaceAllVoters(self.voters.clone()));
         }
         for node in &self.ready {
@@ -80,13 +80,13 @@ impl Membership {
 }
 
 impl Cluster {
-    fn roster(&self) -> Membership {
+    fn membership(&self) -> Membership {
         let metrics = self.metrics();
         let (members, last) = (&metrics.membership_config, metrics.last_log_index.unwrap_or(0));
         let sets = members.get_joint_config();
         let addresses: BTreeMap<_, _> =
             members.nodes().map(|(node, address)| (*node, address.clone())).collect();
-        // A node that died just now still counts as answering, but lacks the entry that added its successor.
+        // A node that died just now still counts as responsive, but lacks the entry that added its successor.
         let needed = last.saturating_sub(LAG_MAX).max(members.log_id().map_or(0, |id| id.index));
         let mut responsive = self.responsive(&metrics, 1);
         responsive.retain(|(_, matched)| {
@@ -101,26 +101,26 @@ impl Cluster {
         }
     }
 
-    /// Whether this node leads, and the one at `address` answers it and has caught up.
+    /// Whether this node leads, and the node at `address` responds to it and has caught up.
     pub async fn leads(&self, address: &str) -> bool {
         let Membership { ready, addresses, .. } =
-            in_world(self.world.clone(), async { self.roster() }).await;
+            in_world(self.world.clone(), async { self.membership() }).await;
         matches!(self.route(), Route::Here { .. })
             && ready.iter().any(|node| addresses[node] == address)
     }
 
-    /// Makes the change that `choose` finds for the members as they are.
+    /// Applies the change that `choose` returns for the current members.
     async fn change(
         &self,
         choose: impl FnOnce(&Membership) -> io::Result<Option<Change>>,
     ) -> io::Result<()> {
-        let _alone = self.changing.lock().await;
-        let Some(change) = choose(&self.roster())? else { return Ok(()) };
+        let _guard = self.changing.lock().await;
+        let Some(change) = choose(&self.membership())? else { return Ok(()) };
         let changed = self.on_route(self.route(), self.raft.change_membership(change, false)).await;
         changed
             .ok_or_else(|| io::Error::other("the leader changed meanwhile"))?
             .map_err(io::Error::other)?;
-        let Membership { addresses, voters, .. } = self.roster();
+        let Membership { addresses, voters, .. } = self.membership();
         tracing::info!(
             nodes = addresses.len(),
             voters = voters.len(),
@@ -129,16 +129,20 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) async fn carry_out(&self, command: Command, may_pass_on: bool) -> io::Result<()> {
+    pub(crate) async fn execute_command(
+        &self,
+        command: Command,
+        may_forward: bool,
+    ) -> io::Result<()> {
         let refused = |reason: &str| io::Error::other(reason.to_owned());
         match self.route() {
             Route::Here { .. } => {}
-            Route::To { node, .. } if may_pass_on => {
+            Route::To { node, .. } if may_forward => {
                 let request = Request::Command { command };
                 return self
                     .network
                     .peer(node)
-                    .ask_within(COMMAND_TIMEOUTS, request)
+                    .call_within(COMMAND_TIMEOUTS, request)
                     .await
                     .map(drop);
             }
@@ -151,28 +155,30 @@ impl Cluster {
                 let lacking = || {
                     refused("five voters need three voters and two learners that have caught up")
                 };
-                self.change(|roster| roster.grow_to(5).map(Some).ok_or_else(lacking)).await
+                self.change(|membership| membership.grow_to(5).map(Some).ok_or_else(lacking)).await
             }
             Command::Remove { node } => {
-                self.change(|roster| roster.remove(node, roster.ready_learners().next()).map(Some))
-                    .await
+                self.change(|membership| {
+                    membership.remove(node, membership.ready_learners().next()).map(Some)
+                })
+                .await
             }
             Command::Join { node, address } => {
                 let reached =
-                    self.network.ask(&address, node, COMMAND_TIMEOUTS / 2, Request::Status).await;
+                    self.network.call(&address, node, COMMAND_TIMEOUTS / 2, Request::Status).await;
                 reached.map_err(|error| {
                     refused(&format!("the leader does not reach it at {address}: {error}"))
                 })?;
                 let is_new = self.metrics().membership_config.get_node(&node) != Some(&address);
                 // A copy of a member's folder has that member's id.
-                if is_new && node != self.id && self.roster().ready.contains(&node) {
+                if is_new && node != self.id && self.membership().ready.contains(&node) {
                     return Err(refused(
                         "a node with the same id is running; a new node needs an empty data folder",
                     ));
                 }
-                self.change(|roster| {
-                    if roster.addresses.len() >= MEMBERS_MAX
-                        && !roster.addresses.contains_key(&node)
+                self.change(|membership| {
+                    if membership.addresses.len() >= MEMBERS_MAX
+                        && !membership.addresses.contains_key(&node)
                     {
                         return Err(refused(&format!("a cluster has at most {MEMBERS_MAX} nodes")));
                     }
@@ -193,10 +199,10 @@ impl Cluster {
             .find_map(|(node, address)| (node == self.id).then_some(address))
     }
 
-    /// Asks to be listed with this node's address.
+    /// Requests to be listed as a member with this node's address.
     ///
     /// # Errors
-    /// Why the last node that was asked did not do it.
+    /// The error of the last node that was tried, if none accepts the request.
     pub async fn announce(&self) -> io::Result<()> {
         let (members, own) = (self.metrics().membership_config, &self.options.address);
         let known: Vec<_> = [own]
@@ -210,7 +216,7 @@ impl Cluster {
             let command = Command::Join { node: self.id, address: own.clone() };
             outcome = self
                 .network
-                .ask(address, ANY, COMMAND_TIMEOUTS, Request::Command { command })
+                .call(address, ANY, COMMAND_TIMEOUTS, Request::Command { command })
                 .await
                 .map(drop);
             if outcome.is_ok() {
@@ -220,15 +226,15 @@ impl Cluster {
         outcome
     }
 
-    /// Gets this node listed, and at the leader promotes and replaces others.
+    /// Registers this node as a member and, on the leader, promotes and replaces other members.
     pub(crate) async fn maintain_members(self: Arc<Self>) -> io::Result<()> {
-        // Once it was listed, a node that is removed does not ask again.
+        // A node that was listed once and then removed does not request to join again.
         let mut was_listed = false;
         loop {
             was_listed = was_listed || self.listed_at().as_ref() == Some(&self.options.address);
             let mut outcome = if was_listed { Ok(()) } else { self.announce().await };
             if let Route::Here { .. } = self.route() {
-                outcome = self.change(|roster| Ok(roster.next_change())).await;
+                outcome = self.change(|membership| Ok(membership.next_change())).await;
             }
             if let Err(error) = outcome {
                 tracing::debug!(%error, "the members of the cluster were not changed");

@@ -86,14 +86,14 @@ pub(crate) enum Reply {
 /// A commit on its way to the leader.
 pub(crate) struct Proposal {
     pub(crate) transaction: Transaction,
-    /// A revision up to which it is known not to be committed.
+    /// A revision up to which the transaction is known not to be committed.
     pub(crate) after: u64,
 }
 
-/// What came of one attempt to commit or to read.
+/// The outcome of one attempt to commit or to read.
 #[derive(Clone)]
 pub(crate) enum Verdict {
-    /// Of a read: the last commit that it must see.
+    /// Success. For a read, `committed` is the last commit that the read must see.
     Accepted {
         committed: Committed,
     },
@@ -102,21 +102,21 @@ pub(crate) enum Verdict {
     },
     /// Nothing happened, and the next attempt may succeed.
     Retry,
-    /// It may or may not be committed.
+    /// The transaction may or may not be committed.
     Uncertain,
     /// The leader has forgotten ids since [`Proposal::after`].
     Forgotten,
     NoMajority,
 }
 
-/// A change of the cluster. Any node passes it on to the leader.
+/// A change to the cluster. Any node forwards it to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Adds a learner, or changes the address of a member.
     Join {
         /// The node's id.
         node: u64,
-        /// Where the others reach it.
+        /// The address at which the other nodes reach it.
         address: String,
     },
     /// Removes a member. A learner that has caught up takes the place of a voter.
@@ -130,7 +130,7 @@ pub enum Command {
     HandOver,
 }
 
-/// What a node says of itself.
+/// The status that a node reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
     /// The id of its cluster.
@@ -145,17 +145,17 @@ pub struct NodeStatus {
     pub last_entry: (u64, u64),
     /// The last revision that it has applied.
     pub revision: u64,
-    /// What its clock says.
+    /// Its wall clock time.
     pub time: Wall,
     /// A moving average of how long a sync of its log takes, in microseconds.
     pub sync_us: u64,
     /// Free bytes on its disk.
     pub free_bytes: u64,
-    /// Whether nothing is left of them but the reserve for deletes.
+    /// Whether the free space is down to the reserve for deletes.
     pub is_full: bool,
     /// The members that it knows of.
     pub members: Vec<Member>,
-    /// Its release.
+    /// Its release version.
     pub version: String,
 }
 
@@ -164,7 +164,7 @@ pub struct NodeStatus {
 pub struct Member {
     /// Its id.
     pub node: u64,
-    /// Where the others reach it.
+    /// The address at which the other nodes reach it.
     pub address: String,
     /// Whether it counts for a majority. A learner only has a copy of the data.
     pub is_voter: bool,

@@ -27,24 +27,24 @@ use std::{
     time::Duration,
 };
 
-/// An answer may take so many election timeouts, and a second more for each 10 MB of its request.
+/// The request timeout in election timeouts; one second is added for each 10 MB of the request.
 const TIMEOUTS: u32 = 5;
 
-/// How long the news that an entry is committed waits for the next entry, to share its request.
-const NEWS_DELAY: Duration = Duration::from_millis(1);
+/// How long an update of the commit index waits for the next entry, to share its request.
+const COMMIT_INDEX_DELAY: Duration = Duration::from_millis(1);
 
 /// Carries requests to [`crate::Cluster::answer`] of other nodes.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends `request` to `address` at most once, and waits for the answer without a limit in time. An error of the kind
-    /// [`io::ErrorKind::NotConnected`] says that it was not sent.
+    /// Sends `request` to `address` at most once, and waits for the response without a timeout. An error of the kind
+    /// [`io::ErrorKind::NotConnected`] means that the request was not sent.
     fn call<'a>(&'a self, address: &'a str, request: Vec<u8>)
     -> BoxFuture<'a, io::Result<Vec<u8>>>;
 }
 
-/// Asks the node at `address` for its status; `None` where it belongs to no cluster yet.
+/// Requests the status of the node at `address`; `None` if it belongs to no cluster yet.
 ///
 /// # Errors
-/// When it cannot be asked.
+/// If the request fails.
 pub async fn status(transport: &dyn Transport, address: &str) -> io::Result<Option<NodeStatus>> {
     let request = encode(&Envelope { cluster: ANY, node: ANY, request: Request::Status });
     match exchange(transport, address, request).await? {
@@ -53,10 +53,10 @@ pub async fn status(transport: &dyn Transport, address: &str) -> io::Result<Opti
     }
 }
 
-/// Has the cluster of the node at `address` carry out `command`.
+/// Sends `command` to the cluster of the node at `address`.
 ///
 /// # Errors
-/// When it cannot be asked, or refuses; with the reason.
+/// If the request fails or the cluster refuses the command; with the reason.
 pub async fn command(transport: &dyn Transport, address: &str, command: Command) -> io::Result<()> {
     let request = Envelope { cluster: ANY, node: ANY, request: Request::Command { command } };
     exchange(transport, address, encode(&request)).await.map(drop)
@@ -69,13 +69,13 @@ async fn exchange(transport: &dyn Transport, address: &str, request: Vec<u8>) ->
     }
 }
 
-/// The way from one node to the others of its cluster.
+/// A node's client for the other nodes of its cluster.
 pub(crate) struct Network {
     pub(crate) cluster: u64,
     pub(crate) transport: Arc<dyn Transport>,
     /// Looked up for every request, since a node may move.
     pub(crate) addresses: Mutex<BTreeMap<u64, String>>,
-    /// By node: when it last forwarded a commit or a read, which then waits for news of what is committed.
+    /// When each node last forwarded a commit or a read, after which it waits for the commit index to advance.
     pub(crate) waiting: Mutex<BTreeMap<u64, Mono>>,
     pub(crate) election_timeout: Duration,
     pub(crate) world: Arc<dyn World>,
@@ -101,8 +101,9 @@ impl Network {
         Peer { network: Arc::clone(self), node }
     }
 
-    /// Asks whichever node of this cluster is at `address`, or only the one with the id `node`.
-    pub(crate) async fn ask(
+    /// Sends a request to `address`. It is meant for the node with the id `node`, or with `ANY` for any node of this
+    /// cluster.
+    pub(crate) async fn call(
         &self,
         address: &str,
         node: u64,
@@ -112,9 +113,9 @@ impl Network {
         let request = encode(&Envelope { cluster: self.cluster, node, request });
         let time =
             self.election_timeout * timeouts + Duration::from_micros(request.len() as u64 / 10);
-        let asked = exchange(&*self.transport, address, request);
-        let answered = within(&*self.world, Deadline::after(&*self.world, time), asked).await;
-        answered.map_err(|_| io::ErrorKind::TimedOut)?
+        let rpc = exchange(&*self.transport, address, request);
+        let response = within(&*self.world, Deadline::after(&*self.world, time), rpc).await;
+        response.map_err(|_| io::ErrorKind::TimedOut)?
     }
 }
 
@@ -125,25 +126,25 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) async fn ask(&self, request: Request) -> io::Result<Reply> {
-        self.ask_within(TIMEOUTS, request).await
+    pub(crate) async fn call(&self, request: Request) -> io::Result<Reply> {
+        self.call_within(TIMEOUTS, request).await
     }
 
-    pub(crate) async fn ask_within(&self, timeouts: u32, request: Request) -> io::Result<Reply> {
+    pub(crate) async fn call_within(&self, timeouts: u32, request: Request) -> io::Result<Reply> {
         let address = self.network.addresses().get(&self.node).cloned();
         self.network
-            .ask(&address.ok_or(io::ErrorKind::NotConnected)?, self.node, timeouts, request)
+            .call(&address.ok_or(io::ErrorKind::NotConnected)?, self.node, timeouts, request)
             .await
     }
 
-    async fn ask_for_vote(
+    async fn request_vote(
         &self,
-        asked: VoteRequest<Types>,
+        rpc: VoteRequest<Types>,
         is_pre_vote: bool,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (vote, last) = (asked.vote.into(), asked.last_log_id.map(Into::into));
+        let (vote, last) = (rpc.vote.into(), rpc.last_log_id.map(Into::into));
         match self
-            .ask(Request::Vote { vote, last, is_transfer: asked.leadership_transfer, is_pre_vote })
+            .call(Request::Vote { vote, last, is_transfer: rpc.leadership_transfer, is_pre_vote })
             .await
         {
             Ok(Reply::Vote { vote, last, is_granted }) => Ok(VoteResponse {
@@ -156,7 +157,7 @@ impl Peer {
     }
 }
 
-/// Makes openraft try again after a pause.
+/// The error that makes openraft retry after a backoff.
 fn failed(reply: io::Result<Reply>) -> RPCError<Types> {
     Unreachable::new(&reply.err().unwrap_or_else(|| io::ErrorKind::InvalidData.into())).into()
 }
@@ -175,16 +176,16 @@ impl RaftNetworkV2<Types> for Peer {
 
     async fn append_entries(
         &mut self,
-        asked: AppendEntriesRequest<Types>,
+        rpc: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let request = Request::Append {
-            vote: asked.vote.into(),
-            previous: asked.prev_log_id.map(Into::into),
-            entries: asked.entries.into_iter().map(Into::into).collect(),
-            committed: asked.leader_commit.map(Into::into),
+            vote: rpc.vote.into(),
+            previous: rpc.prev_log_id.map(Into::into),
+            entries: rpc.entries.into_iter().map(Into::into).collect(),
+            committed: rpc.leader_commit.map(Into::into),
         };
-        match self.ask(request).await {
+        match self.call(request).await {
             Ok(Reply::Done) => Ok(AppendEntriesResponse::Success),
             Ok(Reply::Conflict) => Ok(AppendEntriesResponse::Conflict),
             Ok(Reply::Vote { vote, .. }) => Ok(AppendEntriesResponse::HigherVote(vote.into())),
@@ -192,7 +193,8 @@ impl RaftNetworkV2<Types> for Peer {
         }
     }
 
-    /// Leaves out a request without entries when another follows at once. Under load that halves the requests to a follower.
+    /// Skips a request without entries when another follows immediately. Under load that halves the requests to a
+    /// follower.
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
@@ -210,7 +212,7 @@ impl RaftNetworkV2<Types> for Peer {
             if request.entries.is_empty()
                 && !peer.network.is_waiting(peer.node)
                 && let Ok(Some(next)) =
-                    within(world, Deadline::after(world, NEWS_DELAY), requests.next()).await
+                    within(world, Deadline::after(world, COMMIT_INDEX_DELAY), requests.next()).await
             {
                 request = next;
             }
@@ -221,18 +223,18 @@ impl RaftNetworkV2<Types> for Peer {
 
     async fn vote(
         &mut self,
-        asked: VoteRequest<Types>,
+        rpc: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(asked, false).await
+        self.request_vote(rpc, false).await
     }
 
     async fn pre_vote(
         &mut self,
-        asked: VoteRequest<Types>,
+        rpc: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(asked, true).await
+        self.request_vote(rpc, true).await
     }
 
     async fn full_snapshot(
@@ -253,12 +255,12 @@ impl RaftNetworkV2<Types> for Peer {
 
     async fn transfer_leader(
         &mut self,
-        asked: TransferLeaderRequest<Types>,
+        rpc: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let (vote, last) =
-            ((*asked.from_leader()).into(), asked.last_log_id().copied().map(Into::into));
-        match self.ask(Request::Transfer { vote, to: *asked.to_node_id(), last }).await {
+            ((*rpc.from_leader()).into(), rpc.last_log_id().copied().map(Into::into));
+        match self.call(Request::Transfer { vote, to: *rpc.to_node_id(), last }).await {
             Ok(Reply::Done) => Ok(Ok(())),
             other => Err(failed(other)),
         }

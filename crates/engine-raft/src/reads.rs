@@ -14,7 +14,8 @@ use std::{io, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
 
 impl Cluster {
-    /// Waits until this node has applied every commit that was answered before the call; or says why it cannot.
+    /// Waits until this node has applied every commit that was acknowledged before the call; the error says why it
+    /// cannot.
     pub(crate) async fn linearize(&self) -> Result<(), String> {
         let until = Deadline::after(&*self.world, REQUEST_TIMEOUT);
         loop {
@@ -33,7 +34,7 @@ impl Cluster {
         }
     }
 
-    /// A round for the readers of another node.
+    /// Runs a read index round for the readers of another node.
     pub(crate) async fn read_forwarded(&self) -> Verdict {
         match self.route() {
             Route::Here { .. } => self.next_round().await,
@@ -42,9 +43,9 @@ impl Cluster {
     }
 
     async fn next_round(&self) -> Verdict {
-        let (answer, answered) = oneshot::channel();
-        drop(self.reads.send(answer).await);
-        answered.await.unwrap_or(Verdict::Retry)
+        let (sender, receiver) = oneshot::channel();
+        drop(self.reads.send(sender).await);
+        receiver.await.unwrap_or(Verdict::Retry)
     }
 
     pub(crate) async fn serve_reads(
@@ -54,7 +55,7 @@ impl Cluster {
         let mut waiting = Vec::new();
         while queue.recv_many(&mut waiting, QUEUE).await > 0 {
             let verdict = self.round().await;
-            waiting.drain(..).for_each(|answer| drop(answer.send(verdict.clone())));
+            waiting.drain(..).for_each(|sender| drop(sender.send(verdict.clone())));
         }
         Ok(())
     }
@@ -77,7 +78,7 @@ impl Cluster {
                 match self
                     .on_route(
                         route,
-                        self.network.peer(node).ask(Request::ReadIndex { from: self.id }),
+                        self.network.peer(node).call(Request::ReadIndex { from: self.id }),
                     )
                     .await
                 {
@@ -91,7 +92,7 @@ impl Cluster {
         }
     }
 
-    /// Confirms with a majority that this node leads in `term`, and waits until all that is committed is applied.
+    /// Confirms with a majority that this node leads in `term`, and waits until all committed entries are applied.
     pub(crate) async fn confirm(&self, term: u64) -> Result<(), Verdict> {
         if planted::is(Bug::SkipReadIndex) {
             return Ok(());

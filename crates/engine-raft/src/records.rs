@@ -127,7 +127,7 @@ impl Entry {
         if let Payload::Batch { batch } = &self.payload { Some(batch) } else { None }
     }
 
-    /// About what it takes in memory.
+    /// Approximate size in memory.
     pub(crate) fn bytes(&self) -> usize {
         128 + self.batch().map_or(0, |batch| batch.plans.len())
     }
@@ -147,7 +147,7 @@ impl fmt::Display for Batch {
 
 impl fmt::Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never users' data.
+        // Never print users' data.
         fmt::Display::fmt(self, f)
     }
 }

@@ -23,7 +23,7 @@ thread_local! {
     static WORLD: RefCell<Option<Arc<dyn World>>> = const { RefCell::new(None) };
 }
 
-/// `work`, with `world` as the world of openraft.
+/// Wraps `work` so that openraft uses `world` while it is polled.
 pub(crate) fn in_world<F: Future>(
     world: Arc<dyn World>,
     work: F,
@@ -47,7 +47,7 @@ pub(crate) struct Instant(Duration);
 
 impl openraft::Instant for Instant {
     fn now() -> Self {
-        // A day later, since openraft counts back from the present.
+        // Offset by a day, since openraft subtracts durations from the current instant.
         Self(Duration::from_nanos(world().mono().0) + Duration::from_hours(24))
     }
 }

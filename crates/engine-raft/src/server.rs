@@ -13,7 +13,7 @@ use openraft::{
 };
 use std::io;
 
-/// The answer to `request` of a node that has neither founded nor joined a cluster yet.
+/// The response to `request` from a node that has neither founded nor joined a cluster yet.
 #[must_use]
 pub fn answer_without_cluster(request: &[u8]) -> Vec<u8> {
     encode(&match decode(request) {
@@ -25,7 +25,7 @@ pub fn answer_without_cluster(request: &[u8]) -> Vec<u8> {
 }
 
 impl Cluster {
-    /// The answer to what a [`crate::Transport`] has brought.
+    /// Handles a request that a [`crate::Transport`] has delivered, and returns the response.
     pub async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
         let reply = match decode(&request) {
             Ok(Envelope { cluster, .. }) if ![ANY, self.network.cluster].contains(&cluster) => {
@@ -42,7 +42,7 @@ impl Cluster {
         encode(&reply.unwrap_or_else(|error| Reply::Refused { reason: error.to_string() }))
     }
 
-    async fn reply(&self, request: Request, may_pass_on: bool) -> io::Result<Reply> {
+    async fn reply(&self, request: Request, may_forward: bool) -> io::Result<Reply> {
         Ok(match request {
             Request::Append { vote, previous, entries, committed } => {
                 let request = AppendEntriesRequest {
@@ -68,14 +68,14 @@ impl Cluster {
             Request::Vote { vote, last, is_transfer, is_pre_vote } => {
                 let (vote, last_log_id) = (vote.into(), last.map(Into::into));
                 let request = VoteRequest { vote, last_log_id, leadership_transfer: is_transfer };
-                let answer = if is_pre_vote {
+                let response = if is_pre_vote {
                     self.raft.pre_vote(request).await
                 } else {
                     self.raft.vote(request).await
                 };
-                let answer = answer.map_err(io::Error::other)?;
-                let last = answer.last_log_id.map(Into::into);
-                Reply::Vote { vote: answer.vote.into(), last, is_granted: answer.vote_granted }
+                let response = response.map_err(io::Error::other)?;
+                let last = response.last_log_id.map(Into::into);
+                Reply::Vote { vote: response.vote.into(), last, is_granted: response.vote_granted }
             }
             Request::Transfer { vote, to, last } => {
                 let request = TransferLeaderRequest::new(vote.into(), to, last.map(Into::into));
@@ -91,8 +91,8 @@ impl Cluster {
                 let map = self.receiver.lock().await.take(snapshot, pages)?;
                 let meta = head.applied.clone().into();
                 let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(head, map) };
-                let answer = self.raft.install_full_snapshot(vote.into(), snapshot).await;
-                let vote = answer.map_err(io::Error::other)?.vote.into();
+                let response = self.raft.install_full_snapshot(vote.into(), snapshot).await;
+                let vote = response.map_err(io::Error::other)?.vote.into();
                 Reply::Vote { vote, last: None, is_granted: false }
             }
             Request::Commit { from, proposals } => {
@@ -105,7 +105,7 @@ impl Cluster {
             }
             Request::Status => Reply::Status { status: Some(self.node_status()) },
             Request::Command { command } => {
-                Box::pin(self.carry_out(command, may_pass_on)).await?;
+                Box::pin(self.execute_command(command, may_forward)).await?;
                 Reply::Done
             }
         })

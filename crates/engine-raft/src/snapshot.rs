@@ -23,12 +23,12 @@ use outrigger_keyspace::{
 };
 use std::{io, sync::Arc, time::Duration};
 
-/// Most rows of a page.
+/// Maximum number of rows in a page.
 const ROWS_MAX: usize = if cfg!(test) { 50 } else { usize::MAX };
-/// The receiver may have to wait for a compaction; so many election timeouts for each request.
+/// The timeout of each request, in election timeouts. Long, since the receiver may have to wait for a compaction.
 const TIMEOUTS: u32 = 50;
 
-/// Everything of the applied state but its rows.
+/// The applied state without its rows.
 #[derive(Clone)]
 pub(crate) struct SnapshotHead {
     pub(crate) applied: Applied,
@@ -37,13 +37,13 @@ pub(crate) struct SnapshotHead {
 }
 
 pub(crate) enum SnapshotData {
-    /// For openraft's books only, so that it purges the log.
-    Nothing,
+    /// A placeholder that makes openraft purge the log.
+    Placeholder,
     ToSend(SnapshotHead, Arc<dyn ReplicaView>),
     Received(SnapshotHead, Box<dyn Replacement>),
 }
 
-/// Sends a snapshot; answers the vote of the receiver.
+/// Sends a snapshot, and returns the receiver's vote.
 pub(crate) async fn send(peer: &Peer, vote: Vote, data: SnapshotData) -> io::Result<Vote> {
     let SnapshotData::ToSend(mut head, view) = data else {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -52,23 +52,23 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, data: SnapshotData) -> io::Res
         head.ids.clear();
     }
     // No page is read for a node that is down.
-    peer.ask(Request::Status).await?;
+    peer.call(Request::Status).await?;
     let (snapshot, mut pages, mut rest) = (peer.network.world.random(), 0, Some(KeyRange::all()));
     while let Some(range) = rest {
         let page =
             view.scan(&range, ROWS_MAX, Direction::Forward).await.map_err(io::Error::other)?;
         rest = page.entries.last().filter(|_| page.more).map(|last| range.after(&last.key));
-        peer.ask_within(TIMEOUTS, Request::Rows { snapshot, page: pages, rows: page.entries })
+        peer.call_within(TIMEOUTS, Request::Rows { snapshot, page: pages, rows: page.entries })
             .await?;
         pages += 1;
     }
-    match peer.ask_within(TIMEOUTS, Request::Install { snapshot, pages, vote, head }).await? {
+    match peer.call_within(TIMEOUTS, Request::Install { snapshot, pages, vote, head }).await? {
         Reply::Vote { vote, .. } => Ok(vote),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }
 
-/// The snapshot that is being received: its id, how many pages have come, and their rows.
+/// The snapshot being received: its id, the number of pages so far, and their rows.
 #[derive(Default)]
 pub(crate) struct Receiver(Option<(u64, u64, Box<dyn Replacement>)>);
 
@@ -87,7 +87,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// The rows, if exactly so many pages of this snapshot have come.
+    /// Takes the rows, if exactly `pages` pages of this snapshot have arrived.
     pub(crate) fn take(&mut self, snapshot: u64, pages: u64) -> io::Result<Box<dyn Replacement>> {
         let received = self.0.take_if(|(id, count, _)| (*id, *count) == (snapshot, pages));
         received
@@ -147,7 +147,7 @@ impl RaftStateMachine<Types> for StateMachine {
             return Err(io::ErrorKind::InvalidInput.into());
         };
         let machine = &self.machine;
-        let _alone = machine.disk_work.lock().await;
+        let _guard = machine.disk_work.lock().await;
         let SnapshotHead { applied, last, ids } = head.clone();
         let from = machine.log.write_base(applied).await?;
         machine.blocking.run(move || map.install(last, from, ids)).await?;
@@ -174,6 +174,6 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
-        Ok(Snapshot { meta: self.machine.applied().into(), snapshot: SnapshotData::Nothing })
+        Ok(Snapshot { meta: self.machine.applied().into(), snapshot: SnapshotData::Placeholder })
     }
 }

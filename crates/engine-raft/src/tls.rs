@@ -33,17 +33,17 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 pub const PROTOCOL: &[u8] = b"outrigger-raft/1";
 /// The name in every certificate.
 pub const SERVER_NAME: &str = "cluster.outrigger.internal";
-/// How long a connection may take to be made.
+/// Timeout for connecting, including the TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The largest transaction fits, behind a full batch.
+/// Fits the largest transaction after a full batch.
 const MESSAGE_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + (16 << 20);
-/// Most unused connections that are kept to one node.
+/// Maximum number of idle connections to one node.
 const IDLE_MAX: usize = 16;
-/// How long an exchange goes on after it was given up.
+/// How long an exchange continues after its caller has cancelled it.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// 32 bytes that follow from `secret`, others for each `purpose`.
+/// Derives 32 bytes from `secret`, different for each `purpose`.
 #[must_use]
 pub fn derive(secret: &str, purpose: &str) -> [u8; 32] {
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), purpose.as_bytes());
@@ -90,16 +90,16 @@ fn make_configs(
     Ok((client, server))
 }
 
-/// Answers the requests of a connection until it ends.
+/// Serves the requests of a connection until it ends.
 ///
 /// # Errors
-/// How it ended.
+/// The error that ended the connection.
 pub async fn serve<F: Future<Output = Vec<u8>>>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    answer: impl Fn(Vec<u8>) -> F,
+    handler: impl Fn(Vec<u8>) -> F,
 ) -> io::Result<()> {
     loop {
-        let reply = answer(read(&mut stream).await?).await;
+        let reply = handler(read(&mut stream).await?).await;
         write(&mut stream, &reply).await?;
     }
 }
@@ -158,7 +158,7 @@ impl Client {
     fn reuse(&self, address: &str) -> Option<Connection> {
         loop {
             let mut connection = self.idle().get_mut(address)?.pop()?;
-            // Nothing is to be read from an unused connection but its end.
+            // An idle connection is readable only if it was closed.
             if connection.read_u8().now_or_never().is_none() {
                 return Some(connection);
             }
@@ -170,12 +170,13 @@ impl Client {
             Some(connection) => connection,
             None => {
                 let until = Deadline::after(&*self.world, HANDSHAKE_TIMEOUT);
-                let made = within(&*self.world, until, Box::pin(self.handshake(&address))).await;
-                let made = made.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-                made.map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))?
+                let connected =
+                    within(&*self.world, until, Box::pin(self.handshake(&address))).await;
+                let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+                connected.map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))?
             }
         };
-        // Whatever the system calls these errors, the request may have arrived.
+        // The request may have arrived, so these errors must not keep the kind `NotConnected`.
         write(&mut connection, &request).await.map_err(io::Error::other)?;
         let reply = read(&mut connection).await.map_err(io::Error::other)?;
         self.keep(&address, connection);
@@ -215,8 +216,8 @@ impl Transport for Client {
     }
 }
 
-/// An exchange that is given up goes on for a while, so that its connection is used again. Otherwise every late heartbeat would
-/// cost a node that is overloaded already a handshake.
+/// Keeps a cancelled exchange running for a while, so that its connection can be reused. Otherwise every late heartbeat
+/// would cost an already overloaded node a handshake.
 struct Call<'a> {
     world: &'a Arc<dyn World>,
     exchange: Option<BoxFuture<'static, io::Result<Vec<u8>>>>,

@@ -54,8 +54,8 @@ async fn start(
     (node, folder)
 }
 
-/// Three voters; the first leads. Formed by hand, since their own ticks are half a minute apart.
-async fn three(clock: Arc<dyn World>, world: Arc<dyn World>) -> Vec<Started> {
+/// Three voters; the first leads. Formed explicitly, since their own ticks are half a minute apart.
+async fn three_voters(clock: Arc<dyn World>, world: Arc<dyn World>) -> Vec<Started> {
     let mut nodes = vec![start(None, &clock, &world).await];
     let leader = nodes[0].0.clone();
     leader.raft.trigger().elect(false).await.unwrap();
@@ -83,13 +83,13 @@ fn suite(at: usize) -> Suite {
             let mut running = running.lock().await;
             running.iter().for_each(|(node, _)| node.stop.cancel());
             join_all(running.iter().map(|(node, _)| node.close())).await;
-            *running = three(clock, world).await;
+            *running = three_voters(clock, world).await;
             running[at].0.clone() as Arc<dyn KeySpace>
         })
     })
 }
 
-async fn examine(at: usize) {
+async fn run_suite(at: usize) {
     let suite = suite(at);
     suite.run_all().await;
     suite.property(8).await;
@@ -97,26 +97,26 @@ async fn examine(at: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_the_leader() {
-    examine(0).await;
+async fn the_leader_conforms() {
+    run_suite(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_a_follower() {
-    examine(1).await;
+async fn a_follower_conforms() {
+    run_suite(1).await;
 }
 
 #[tokio::test]
 async fn both_sides_must_know_the_secret() {
     let world: Arc<dyn World> = SimWorld::new(1);
     let (node, _folder) = start(None, &world, &world).await;
-    let ask = async |config| {
+    let call = async |config| {
         status(&tls::Client::new(config, world.clone()), &node.options.address).await
     };
     let (mut right, wrong) = (tls::configs("secret").unwrap().0, tls::configs("other").unwrap().0);
-    assert!(ask(wrong.clone()).await.unwrap_err().to_string().contains("another cluster secret"));
-    // A client that trusts the node, and cannot prove itself.
+    assert!(call(wrong.clone()).await.unwrap_err().to_string().contains("another cluster secret"));
+    // A client that trusts the node, but cannot authenticate itself.
     right.client_auth_cert_resolver = wrong.client_auth_cert_resolver;
-    assert!(ask(right).await.is_err());
-    assert_eq!(ask(tls::configs("secret").unwrap().0).await.unwrap().unwrap().node, node.id);
+    assert!(call(right).await.is_err());
+    assert_eq!(call(tls::configs("secret").unwrap().0).await.unwrap().unwrap().node, node.id);
 }

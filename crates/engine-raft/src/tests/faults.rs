@@ -39,9 +39,9 @@ struct Run {
     history: Arc<Mutex<History>>,
     /// The rows that were seen at each revision, on any node.
     states: BTreeMap<u64, Vec<Entry>>,
-    /// By host: the term of the last vote that it took for synced, and whether its disk was made to fail.
+    /// For each host: the term of the last vote that it considers synced, and whether a disk fault was injected.
     voted: Vec<u64>,
-    is_troubled: Vec<bool>,
+    has_disk_fault: Vec<bool>,
 }
 
 impl Run {
@@ -62,7 +62,7 @@ impl Run {
 
     fn crash(&mut self, at: usize) {
         let Some(node) = self.hosts.host(at).node else { return };
-        (self.voted[at], self.is_troubled[at]) = (node.metrics().vote.leader_id.term, false);
+        (self.voted[at], self.has_disk_fault[at]) = (node.metrics().vote.leader_id.term, false);
         let seed = self.random.draw();
         self.hosts.crash(
             at,
@@ -79,8 +79,8 @@ impl Run {
         (self.hosts.all()[at].disk, self.voted[at]) = (SimDisk::new(0), 0);
     }
 
-    /// Lets time pass, and checks what must always hold.
-    fn pass(&mut self, millis: u64) {
+    /// Advances time, and checks the invariants.
+    fn advance(&mut self, millis: u64) {
         for _ in 0..=millis / 50 {
             self.hosts.simulation.run_for(Duration::from_millis(50));
             let nodes = self.hosts.nodes();
@@ -96,7 +96,7 @@ impl Run {
             let Some(node) = self.hosts.host(at).node else { continue };
             if node.stop.is_cancelled() {
                 assert!(
-                    self.is_troubled[at],
+                    self.has_disk_fault[at],
                     "a node with a sound disk failed: {:?}",
                     node.status().failed
                 );
@@ -116,7 +116,7 @@ impl Run {
         for at in 0..self.count {
             self.hosts.host(at).machine.resume();
             self.hosts.all()[at].disk_time = FAST_DISK;
-            if self.is_troubled[at] {
+            if self.has_disk_fault[at] {
                 self.crash(at);
             }
             self.start(at);
@@ -139,25 +139,26 @@ impl Run {
         });
     }
 
-    fn command(&self, at: usize, what: Command) {
+    fn command(&self, at: usize, request: Command) {
         let Some(node) = self.hosts.host(at).node else { return };
         let transport = node.network.transport.clone();
-        let asking = async move { drop(command(&*transport, &at.to_string(), what).await) };
+        let asking = async move { drop(command(&*transport, &at.to_string(), request).await) };
         drop(node.world.spawn("operator", Box::pin(asking)));
     }
 
-    /// A follower acknowledges what it then loses. Raft survives that only while the others are sound.
-    fn lie(&mut self) {
+    /// Makes a follower lose entries that it has acknowledged. Raft survives that only while the other nodes are
+    /// healthy.
+    fn lose_synced_writes(&mut self) {
         self.settle();
-        self.pass(2_500);
-        let liar = (self.hosts.leader().unwrap() + 1) % self.count;
-        self.hosts.host(liar).disk.let_syncs_lie("log-");
-        self.pass(300);
-        self.crash(liar);
-        self.voted[liar] = 0;
-        let host = self.hosts.host(liar);
+        self.advance(2_500);
+        let follower = (self.hosts.leader().unwrap() + 1) % self.count;
+        self.hosts.host(follower).disk.let_syncs_lie("log-");
+        self.advance(300);
+        self.crash(follower);
+        self.voted[follower] = 0;
+        let host = self.hosts.host(follower);
         if storage(&host.disk.kill(), &*host.machine.process()).is_err() {
-            self.replace_disk(liar);
+            self.replace_disk(follower);
         }
         self.settle();
     }
@@ -195,7 +196,7 @@ impl Run {
                     Duration::from_millis(self.random.pick(&[30, 200, 1_000]))
             }
             23..25 if host.node.is_some() => {
-                self.is_troubled[at] = true;
+                self.has_disk_fault[at] = true;
                 let kind =
                     self.random.pick(&[Kind::Sync, Kind::SyncFolder, Kind::Write, Kind::Name]);
                 let fault =
@@ -220,7 +221,7 @@ impl Run {
                 self.hosts.all()[at].disk_time = Duration::from_millis(100);
                 self.start(at);
             }
-            30 => self.lie(),
+            30 => self.lose_synced_writes(),
             31 => self.crash_voter(at),
             _ => self.heal(),
         }
@@ -234,14 +235,14 @@ impl Drop for Run {
     }
 }
 
-/// One run; answers a number that follows from everything that happened in it.
+/// Runs one seed, and returns a hash of everything that happened.
 fn run(seed: u64) -> u64 {
     let count = if seed % 4 == 3 { 5 } else { 3 };
     let hosts = Hosts::new(seed, count);
     if env::var_os("OUTRIGGER_SHOW").is_some() {
         hosts.simulation.keep_trace();
     }
-    let (random, voted, is_troubled) =
+    let (random, voted, has_disk_fault) =
         (hosts.simulation.stream("faults"), vec![0; count], vec![false; count]);
     let mut run = Run {
         hosts,
@@ -250,17 +251,17 @@ fn run(seed: u64) -> u64 {
         history: Arc::default(),
         states: BTreeMap::new(),
         voted,
-        is_troubled,
+        has_disk_fault,
     };
     run.heal();
     run.hosts.wait("five voters", || {
         run.command(0, Command::Promote);
-        // Three are formed under faults.
+        // A cluster of three is formed under faults.
         count == 3 || run.hosts.is_formed(count)
     });
     for _ in 0..FAULTS {
         let millis = run.random.pick(&[0, 100, 300, 700, 1_000, 2_000]);
-        run.pass(millis);
+        run.advance(millis);
         for at in 0..count {
             if run.random.chance(600) {
                 run.start(at);
@@ -269,21 +270,22 @@ fn run(seed: u64) -> u64 {
         run.fault();
     }
     run.settle();
-    run.pass(1_000);
+    run.advance(1_000);
     run.history.lock().unwrap().is_over = true;
     run.hosts.wait("the clients end", || Arc::strong_count(&run.history) == 1);
-    // What is late arrives, and then every lease is over.
-    run.pass(3_000);
+    // Let delayed messages arrive, then let every lease expire.
+    run.advance(3_000);
     (0..count).for_each(|at| run.hosts.host(at).machine.jump_wall(3_600_000));
     run.settle();
-    run.pass(0);
-    run.history.lock().unwrap().judge(&rows(&run.hosts.node(0)));
+    run.advance(0);
+    run.history.lock().unwrap().verify(&rows(&run.hosts.node(0)));
     run.hosts.simulation.hash()
 }
 
 #[test]
 fn nothing_is_lost_doubled_or_stale() {
-    let number = |name, usual| env::var(name).map_or(usual, |text| text.parse::<u64>().unwrap());
+    let number =
+        |name, default| env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
     let first = number("OUTRIGGER_SEED", 0);
     let seeds = first..first + number("OUTRIGGER_SEEDS", 12);
     let failed: Vec<u64> =

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 pub(super) struct Host {
     pub(super) machine: Node,
     pub(super) disk: SimDisk,
-    /// How long its disk may take for a job.
+    /// The longest time that a disk job takes.
     pub(super) disk_time: Duration,
     pub(super) node: Option<Arc<Cluster>>,
 }
@@ -110,7 +110,7 @@ impl Hosts {
         (host.disk, host.node) = (image, None);
     }
 
-    /// Does `work` on a host, while everything else goes on.
+    /// Runs `work` on a host while the simulation advances.
     #[track_caller]
     pub(super) fn run<T: Send + 'static>(
         &self,
@@ -128,9 +128,9 @@ impl Hosts {
     }
 
     #[track_caller]
-    pub(super) fn wait(&self, what: &str, is_so: impl Fn() -> bool) {
+    pub(super) fn wait(&self, what: &str, condition: impl Fn() -> bool) {
         for _ in 0..1_200 {
-            if is_so() {
+            if condition() {
                 return;
             }
             self.simulation.run_for(Duration::from_millis(50));
@@ -141,7 +141,7 @@ impl Hosts {
         );
     }
 
-    /// Whether all running nodes have applied that they, and no others, are the members, with so many voters.
+    /// Whether all running nodes have applied a membership of exactly these nodes, with `voters` voters.
     pub(super) fn is_formed(&self, voters: usize) -> bool {
         let nodes = self.nodes();
         nodes.iter().all(|node| {
@@ -171,7 +171,7 @@ impl Transport for Wire {
         let (at, hosts) = (address.parse::<usize>().unwrap(), self.hosts.clone());
         let host = move || hosts.upgrade().unwrap().lock().unwrap()[at].clone();
         let (from, (sender, mut receiver)) = (self.from.node(), mpsc::channel(1));
-        // A lost message is silence, not an error.
+        // A lost message causes no error: the reply just never arrives.
         let open = sender.clone();
         self.from.send(&host().machine, "request", move || {
             let Host { machine, node: Some(node), .. } = host() else { return };

@@ -1,4 +1,4 @@
-//! Clients of a simulated cluster, and the judgement of what they saw.
+//! Clients of a simulated cluster, and the check of their history.
 
 use crate::Cluster;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ const LISTS: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct History {
-    /// A transaction's place in this list is what it appends, and the suffix of its stamped key.
+    /// A transaction's index in this list is the element that it appends, and the suffix of its stamped key.
     transactions: Vec<(append::Transaction, bool)>,
     events: u64,
     pub(super) is_over: bool,
@@ -28,7 +28,7 @@ impl History {
     }
 
     /// Checks that the history is strictly serializable, and that `rows`, the final state, has each commit exactly once.
-    pub(super) fn judge(&mut self, rows: &[Entry]) {
+    pub(super) fn verify(&mut self, rows: &[Entry]) {
         let mut counts = vec![0; self.transactions.len()];
         for row in rows.iter().filter(|row| row.key.starts_with(b"stamped")) {
             counts[numbers(&row.value.bytes)[0] as usize] += 1;
@@ -69,7 +69,7 @@ fn numbers(bytes: &[u8]) -> Vec<u64> {
     bytes.as_chunks().0.iter().map(|number| u64::from_le_bytes(*number)).collect()
 }
 
-/// Reads, appends to what it read, or writes without reading, until the history is over.
+/// Issues reads, read-and-append transactions and blind writes until the history is closed.
 pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
     let below = |bound: u64| node.world.random() % bound;
     while !history.lock().unwrap().is_over {
@@ -112,7 +112,7 @@ pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
                 expires_at: None,
             },
         ]);
-        // So it stays if this process is killed.
+        // The outcome stays unknown if this process is killed.
         let open = append::Transaction { invoked, answered: u64::MAX, ops, outcome: Fate::Unknown };
         history.lock().unwrap().transactions.push((open, writes));
         let outcome = match if writes { node.commit(transaction).await.map(drop) } else { Ok(()) } {

@@ -11,7 +11,7 @@ use outrigger_keyspace::replica::Replica;
 use outrigger_sim::disk::SimDisk;
 use std::sync::Arc;
 
-/// The storage on `disk`, with sizes at which segments turn and runs are merged within a short test.
+/// The storage on `disk`, with sizes at which log segments rotate and runs are merged within a short test.
 fn storage(
     disk: &SimDisk,
     world: &dyn World,

@@ -16,7 +16,7 @@ use outrigger_sim::disk::Survivors;
 use std::{io, panic::catch_unwind, sync::Arc, time::Duration};
 
 /// Three voters, of which the first leads, and two more hosts.
-fn three() -> Hosts {
+fn three_voters() -> Hosts {
     let mut hosts = Hosts::new(1, 5);
     (0..3).for_each(|at| drop(hosts.start(at)));
     hosts.wait("three voters", || hosts.is_formed(3));
@@ -52,8 +52,8 @@ fn put(key: &str, bytes: usize, expires_at: Option<Wall>) -> Write {
 }
 
 #[test]
-fn a_commit_waits_for_an_election_and_hardly_for_a_hand_over() {
-    let hosts = three();
+fn a_hand_over_delays_commits_less_than_an_election() {
+    let hosts = three_voters();
     let (put, millis) =
         hosts.timed(|| hosts.command(1, Command::HandOver).map(|()| hosts.put(0, "a")));
     assert!(put.unwrap().is_ok() && millis < 100, "{millis} ms");
@@ -64,8 +64,8 @@ fn a_commit_waits_for_an_election_and_hardly_for_a_hand_over() {
 }
 
 #[test]
-fn without_a_majority_local_reads_go_on_and_the_rest_is_refused() {
-    let mut hosts = three();
+fn without_a_majority_only_local_reads_succeed() {
+    let mut hosts = three_voters();
     hosts.put(0, "a").unwrap();
     hosts.simulation.run_for(Duration::from_secs(1));
     (0..3).for_each(|at| hosts.crash(at, Survivors::Everything));
@@ -101,7 +101,7 @@ fn a_second_node_stays_a_learner_and_a_spare_replaces_a_dead_voter() {
 
 #[test]
 fn a_node_may_move_to_another_address() {
-    let mut hosts = three();
+    let mut hosts = three_voters();
     hosts.crash(2, Survivors::Nothing);
     let disk = hosts.host(2).disk;
     hosts.all()[3].disk = disk;
@@ -112,11 +112,11 @@ fn a_node_may_move_to_another_address() {
 }
 
 #[test]
-fn a_recovered_cluster_has_what_was_acknowledged_and_shuts_old_members_out() {
-    let mut hosts = three();
+fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
+    let mut hosts = three_voters();
     hosts.crash(2, Survivors::Nothing);
     let last = hosts.put(0, "a").unwrap();
-    // The survivor has not heard yet that it is committed.
+    // The survivor does not know yet that the entry is committed.
     (0..2).for_each(|at| hosts.crash(at, Survivors::Nothing));
     let (disk, world) = (hosts.host(1).disk, hosts.host(1).machine.process());
     assert_eq!(recover(storage(&disk, &*world).unwrap(), "1", &*world).unwrap(), last);
@@ -136,13 +136,13 @@ fn a_recovered_cluster_has_what_was_acknowledged_and_shuts_old_members_out() {
 
 #[test]
 fn a_snapshot_replaces_everything_and_wakes_watches() {
-    let hosts = three();
+    let hosts = three_voters();
     hosts.put(2, "old").unwrap();
     let (behind, network) = (hosts.node(2), hosts.simulation.network());
     let mut watch = behind.watch(KeyRange::prefix("old"));
     network.cut(&hosts.host(0).machine, &hosts.host(2).machine);
     let never = Some(Wall(u64::MAX / 2));
-    // Some values are large enough to stand in files of their own.
+    // Some values are large enough to be stored in separate files.
     let writes = (0..200).map(|n| {
         put(&n.to_string(), if n % 4 == 0 { 40_000 } else { 9 }, never.filter(|_| n % 3 == 0))
     });
@@ -158,7 +158,7 @@ fn a_snapshot_replaces_everything_and_wakes_watches() {
 
 /// A node that was cut off while it led, and has caught up by the log or by a snapshot, leads again.
 fn lead_again(by_snapshot: bool) {
-    let hosts = three();
+    let hosts = three_voters();
     hosts.put(0, "a").unwrap();
     let named = |at: usize, name: u8| {
         let writes = vec![Write::Add { key: vec![name].into(), delta: 1 }];
@@ -211,7 +211,7 @@ fn more_keys_expire_than_are_kept_in_memory() {
 
 #[test]
 fn a_follower_forgets_the_expiry_of_a_cleared_key() {
-    let hosts = three();
+    let hosts = three_voters();
     let soon = hosts.node(0).now().plus(Duration::from_millis(100));
     hosts.write(1, vec![put("a", 1, Some(soon))]).unwrap();
     hosts.write(1, vec![Write::DeleteRange { range: KeyRange::all() }]).unwrap();
@@ -222,7 +222,7 @@ fn a_follower_forgets_the_expiry_of_a_cleared_key() {
 
 #[test]
 fn commits_are_refused_before_a_majority_runs_out_of_room() {
-    let hosts = three();
+    let hosts = three_voters();
     for (at, capacity, is_full) in [(1, 10 << 20, false), (2, 10 << 20, true), (1, 1 << 30, false)]
     {
         hosts.host(at).disk.set_capacity(capacity);
@@ -234,7 +234,7 @@ fn commits_are_refused_before_a_majority_runs_out_of_room() {
 
 #[test]
 fn any_node_continues_a_backup() {
-    let (hosts, folder) = (three(), tempfile::tempdir().unwrap());
+    let (hosts, folder) = (three_voters(), tempfile::tempdir().unwrap());
     let backup = folder.path().join("backup");
     for at in 0..3 {
         let last = hosts.put(0, &at.to_string()).unwrap();
