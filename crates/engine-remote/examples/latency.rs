@@ -29,18 +29,18 @@ fn open(kind: &str, folder: &Path, world: &Arc<dyn World>) -> Arc<dyn KeySpace> 
     }
 }
 
-/// The other process: serves an engine until its input ends.
+/// The child process: serves an engine until its standard input is closed.
 async fn serve(kind: &str, folder: &Path, world: Arc<dyn World>) {
     let engine = open(kind, &folder.join("there"), &world);
     let listener = SocketPath::new(&folder.join("socket")).listen().unwrap();
     let server = Server::new(engine, world);
     println!("listening");
-    let told_to_end = tokio::task::spawn_blocking(|| {
+    let stdin_closed = tokio::task::spawn_blocking(|| {
         let _end = std::io::stdin().read_to_end(&mut Vec::new());
     });
     tokio::select! {
         () = server.accept(&listener) => {}
-        _ = told_to_end => {}
+        _ = stdin_closed => {}
     }
     std::process::exit(0);
 }
@@ -56,7 +56,7 @@ async fn write(engine: &dyn KeySpace, key: &Bytes) {
     engine.commit(Transaction { writes, ..Transaction::default() }).await.unwrap();
 }
 
-/// How long each of some operations took, in nanoseconds.
+/// The duration of each of `EACH` operations, in nanoseconds.
 async fn time<F: Future<Output = ()>>(world: &dyn World, mut work: impl FnMut() -> F) -> Vec<u64> {
     let mut took = Vec::with_capacity(EACH);
     for _ in 0..EACH {
@@ -125,7 +125,7 @@ async fn measure(kind: &str, world: Arc<dyn World>) {
 fn main() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     let arguments: Vec<String> = std::env::args().collect();
-    // On a task, as everything in the binary is; not on the thread that waits for the runtime.
+    // Run on a task, as the binary does, not on the thread that blocks on the runtime.
     let work = async move {
         let world: Arc<dyn World> = SimWorld::new(u64::from(std::process::id()));
         if let [_, serving, kind, folder] = &arguments[..]

@@ -4,42 +4,42 @@
 use outrigger_keyspace::limits;
 use std::time::Duration;
 
-/// Longest frame: the largest page (which ends with the entry that takes it past its bound) and the largest transaction
-/// fit, each with what the codec adds to it.
+/// Maximum frame size: fits the largest page (which ends with the entry that exceeds its limit) and the largest
+/// transaction, each with the codec's overhead.
 pub(crate) const FRAME_BYTES_MAX: usize =
     limits::PAGE_BYTES_MAX + limits::VALUE_BYTES_MAX + 1024 * 1024;
-/// Most keys that one request asks for; a client splits what is more.
+/// Maximum number of keys in one request; a client splits larger reads.
 pub(crate) const MANY_KEYS_MAX: usize = limits::PAGE_ENTRIES_MAX;
-/// Bytes of the keys of one such request.
+/// Maximum total size of the keys in one request.
 pub(crate) const MANY_BYTES_MAX: usize = 1024 * 1024;
 
-/// Most connections of a server.
+/// Maximum number of connections of a server.
 pub(crate) const CONNECTIONS_MAX: usize = 256;
-/// Most requests of a connection that are not answered yet; a server reads no further than that.
+/// Maximum number of unanswered requests of a connection; at the limit the server stops reading.
 pub(crate) const REQUESTS_MAX: usize = 1_024;
-/// Bytes of requests that are not answered yet; a server reads no further than that.
+/// Maximum total size of unanswered requests; at the limit the server stops reading.
 pub(crate) const REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Answers that wait for a slow client; a server does nothing more for it than that.
+/// Maximum size of the responses buffered for a slow client; at the limit the server pauses its work for that client.
 pub(crate) const UNSENT_BYTES_MAX: usize = 1024 * 1024;
-/// Most snapshots of a connection.
+/// Maximum number of snapshots of a connection.
 pub(crate) const SNAPSHOTS_MAX: usize = 4_096;
-/// Most watches of a connection; a client looks after the rest by itself.
+/// Maximum number of watches of a connection; a client wakes further watches by itself.
 pub(crate) const WATCHES_MAX: usize = 4_096;
 
-/// How often a client that is in use sends a heartbeat.
+/// Heartbeat interval of an active client.
 pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
-/// How often one does that is not: a call that times out then is told so by that much later.
+/// Heartbeat interval of an idle client. The timeout of a call that starts meanwhile is reported up to this much later.
 pub(crate) const IDLE_HEARTBEAT_EVERY: Duration = Duration::from_secs(5);
-/// A snapshot that was not read from for that long is gone.
+/// Idle timeout of a snapshot.
 pub(crate) const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
-/// How long a request may take before it is given up, all attempts together. Half of the time for which engines
-/// remember a commit's id: what is sent again within it cannot be taken for something new.
+/// Timeout of a request, over all attempts. Half of the time for which engines remember a commit's id, so a commit
+/// resent within it is always recognised.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many commits later a commit's id is surely still remembered.
+/// For how many further commits a commit's id is guaranteed to be remembered.
 pub(crate) const REMEMBERED_COMMITS: u64 = 56_000;
-/// How long opening waits for a holder that holds the folder and does not answer.
+/// How long opening waits for a holder that does not respond.
 pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the greetings of a connection may take.
+/// Timeout of a connection's handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const _: () = assert!(REMEMBERED_COMMITS < limits::COMMIT_IDS_MAX as u64);

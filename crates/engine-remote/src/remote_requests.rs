@@ -7,29 +7,29 @@ use crate::{
 use bytes::{Bytes, BytesMut};
 use std::io;
 
-/// Looks through what a client on another host sends to the holder of a folder. It may read and write; a copy of the data on the
-/// disk of the holder is for that host to make.
+/// Filters the byte stream from a client on another host to the holder of a folder. The client may read and write, but
+/// not request a checkpoint on the holder's disk.
 #[derive(Debug, Default)]
 pub struct RemoteRequests {
-    peer_version: bool,
+    has_greeted: bool,
     inbox: BytesMut,
 }
 
 impl RemoteRequests {
-    /// What goes on to the holder, now that `piece` has come: whole frames, as they are.
+    /// Adds `piece` to the stream, and returns the complete frames to forward to the holder, unchanged.
     ///
     /// # Errors
-    /// When the client asks for something that it may not have, or does not speak the protocol.
+    /// If the client requests a checkpoint, or does not speak the protocol.
     pub fn admit(&mut self, piece: &[u8]) -> io::Result<Bytes> {
         self.inbox.extend_from_slice(piece);
-        let mut end = if self.peer_version { 0 } else { GREETING_BYTES };
+        let mut end = if self.has_greeted { 0 } else { GREETING_BYTES };
         while let Some(length) = self.inbox.get(end..).and_then(|rest| rest.first_chunk::<4>()) {
             let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
             if length > FRAME_BYTES_MAX {
                 return Err(io::Error::other("a frame is longer than any can be"));
             }
             let Some(frame) = self.inbox.get(end + 4..end + 4 + length) else { break };
-            if wire::is_for_a_copy(frame) {
+            if wire::is_checkpoint(frame) {
                 return Err(io::Error::other("another host asks for a copy on this disk"));
             }
             end += 4 + length;
@@ -37,7 +37,7 @@ impl RemoteRequests {
         if self.inbox.len() < end {
             return Ok(Bytes::new());
         }
-        self.peer_version = true;
+        self.has_greeted = true;
         Ok(self.inbox.split_to(end).freeze())
     }
 }
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_pass_as_they_are_but_for_copies() {
+    fn requests_pass_unchanged_except_checkpoints() {
         let bytes = sent(&[
             Request::Heartbeat { status: true },
             Request::Release { snapshot: 7 },

@@ -1,7 +1,7 @@
 //! Framed reading and writing on a Unix socket connection.
 //!
-//! Each is registered with the runtime by itself, the outgoing one only while the socket is full. A socket that is registered for
-//! both is also woken when the other side has *read*: twice per exchange, for nothing, in the middle of it.
+//! Each direction is registered with the runtime separately, the outgoing one only while the socket is full. A socket
+//! registered for both is also woken when the peer has *read*: two needless wake-ups in the middle of each exchange.
 
 use crate::wire;
 use bytes::{Bytes, BytesMut};
@@ -17,19 +17,19 @@ use tokio::{
     sync::Notify,
 };
 
-/// Read at once, where there is as much.
+/// Size of one read.
 const READ_BYTES: usize = 64 * 1024;
-/// What is kept of an output buffer that has been larger.
+/// The capacity to which a larger output buffer shrinks.
 const KEPT_BYTES: usize = 256 * 1024;
 
-/// What comes in.
+/// The receiving half of a connection.
 pub(crate) struct FrameReceiver {
-    /// Read like a pipe, which is only ever read from.
+    /// Wrapped as a pipe, which is registered for reading only.
     socket: pipe::Receiver,
     inbox: BytesMut,
 }
 
-/// What goes out. Callers write for themselves; what the socket does not take is left to the task of the connection.
+/// The sending half. Callers write directly; the connection's task writes the bytes that do not fit into the socket.
 pub(crate) struct FrameSender {
     socket: net::UnixStream,
     output: Mutex<Output>,
@@ -40,14 +40,14 @@ pub(crate) struct FrameSender {
 #[derive(Default)]
 struct Output {
     bytes: Vec<u8>,
-    /// How much of them is written.
+    /// How many of `bytes` have been written.
     written: usize,
     is_full: bool,
 }
 
-/// Takes a connection apart.
+/// Splits a connection into its two halves.
 pub(crate) fn split(stream: UnixStream) -> io::Result<(FrameReceiver, FrameSender)> {
-    // Stays one that never blocks.
+    // The socket stays non-blocking.
     let socket = stream.into_std()?;
     let incoming = pipe::Receiver::from_owned_fd_unchecked(OwnedFd::from(socket.try_clone()?))?;
     let receiver = FrameReceiver { socket: incoming, inbox: BytesMut::new() };
@@ -55,12 +55,12 @@ pub(crate) fn split(stream: UnixStream) -> io::Result<(FrameReceiver, FrameSende
 }
 
 impl FrameReceiver {
-    /// The next frame that has arrived whole.
+    /// The next complete frame, if any.
     pub(crate) fn take(&mut self) -> io::Result<Option<Bytes>> {
         wire::take_frame(&mut self.inbox).map_err(io::Error::other)
     }
 
-    /// Waits for more bytes; `false` when there will be none. Cancel-safe.
+    /// Waits for more bytes; `false` at the end of the stream. Cancel-safe.
     pub(crate) async fn read(&mut self) -> io::Result<bool> {
         self.inbox.reserve(READ_BYTES);
         Ok(self.socket.read_buf(&mut self.inbox).await? > 0)
@@ -77,10 +77,10 @@ impl FrameSender {
         wire::frame(&mut self.output().bytes, fill);
     }
 
-    /// Writes what the socket takes.
+    /// Writes as much as the socket accepts without blocking.
     pub(crate) fn flush(&self) {
         let mut output = self.output();
-        // After an error there is no more room either: the connection's task meets the error again, and ends.
+        // An error is treated like a full socket: the connection's task gets the error again, and ends.
         if !output.is_full && !output.write(&self.socket).unwrap_or(false) {
             output.is_full = true;
             self.full.notify_one();
@@ -96,7 +96,7 @@ impl FrameSender {
         Ok(())
     }
 
-    /// Whether the socket takes nothing at the moment.
+    /// Whether the socket's buffer is full.
     pub(crate) fn is_full(&self) -> bool {
         self.output().is_full
     }
@@ -119,15 +119,15 @@ impl FrameSender {
         Ok(())
     }
 
-    /// Ends the connection for both sides, even while others still hold this.
-    pub(crate) fn hang_up(&self) {
-        // One that has ended already needs no end.
+    /// Shuts the connection down in both directions, even while other references to it exist.
+    pub(crate) fn shut_down(&self) {
+        // Fails if the connection has already ended.
         let _ended: io::Result<()> = self.socket.shutdown(Shutdown::Both);
     }
 }
 
 impl Output {
-    /// Whether everything is written; otherwise the socket is full.
+    /// Writes without blocking; `true` if everything is written, `false` if the socket is full.
     fn write(&mut self, mut socket: &net::UnixStream) -> io::Result<bool> {
         while self.written < self.bytes.len() {
             match socket.write(&self.bytes[self.written..]) {

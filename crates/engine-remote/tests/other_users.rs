@@ -1,6 +1,6 @@
-//! Another user of the machine does not get in, however open the folder is.
+//! Another user of the machine cannot connect, however open the folder's permissions are.
 //!
-//! Only root can play another user, so elsewhere this says so and passes.
+//! Only root can run a process as another user; for other users the test prints a note and passes.
 #![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a test")]
 
 use nix::unistd::geteuid;
@@ -34,7 +34,7 @@ fn other_user() {
             "told {}",
             refused.is_err_and(|e| matches!(e, ShareError::ForeignUser { uid: 0 }))
         );
-        // A client that does not look at the other side.
+        // A client that does not check the peer's user.
         let stream = SocketPath::new(&Path::new(&dir).join("socket")).connect().await.unwrap();
         stream.readable().await.unwrap();
         println!("hung up on {}", matches!(stream.try_read(&mut [0; 100]), Ok(0)));
@@ -42,7 +42,7 @@ fn other_user() {
 }
 
 #[test]
-fn another_user_is_hung_up_on() {
+fn another_user_is_disconnected() {
     if !geteuid().is_root() {
         return println!("only root can be another user: nothing was tested");
     }
@@ -55,7 +55,7 @@ fn another_user_is_hung_up_on() {
     let listener = SocketPath::new(&folder.path().join("socket")).listen().unwrap();
     let server = Server::new(Memory::new(world.clone()), world.clone());
     drop(world.spawn("server", Box::pin(async move { server.accept(&listener).await })));
-    // As open as can be.
+    // The widest permissions.
     for (path, mode) in [("", 0o777), ("socket", 0o777), ("child", 0o755)] {
         fs::set_permissions(folder.path().join(path), Permissions::from_mode(mode)).unwrap();
     }

@@ -1,8 +1,8 @@
 //! Processes that share a folder, and are killed.
 //!
-//! The test starts its own executable as children. Each of them works on the folder all the time, and reports on a pipe what
-//! it began, what it was told, and when it holds the folder. The parent kills the holder, again and again, starts
-//! another, and judges in the end what all of them saw.
+//! The test starts its own executable as children. Each works on the folder continuously, and reports on a pipe its
+//! requests, their results, and when it holds the folder. The parent repeatedly kills the holder and starts another
+//! child, and finally checks the whole history.
 #![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a test, which also measures")]
 
 use bytes::Bytes;
@@ -32,12 +32,12 @@ const NUMBER: &str = "OUTRIGGER_SHARED_NUMBER";
 const WRITERS: u64 = 3;
 const LISTS: u64 = 4;
 const KILLS: usize = 24;
-/// Set to a number, there are so many of them instead.
+/// Overrides the number of kills.
 const KILLS_VARIABLE: &str = "OUTRIGGER_KILLS";
 /// Now and then a commit is large, so that holders die with half of one in the socket.
 const LARGE_BYTES: usize = 300_000;
 
-/// Nanoseconds on the one clock that all processes of the machine have.
+/// Nanoseconds on the wall clock, which all processes of the machine share.
 #[expect(clippy::disallowed_methods, reason = "the clock that processes have in common")]
 fn now() -> u64 {
     u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos()).unwrap()
@@ -105,7 +105,7 @@ async fn append_once(space: &Space, world: &dyn World, element: u64) {
     }
 }
 
-/// A commit that reads nothing, so that nothing but its name keeps it from being applied twice.
+/// A commit that reads nothing, so that only its id keeps it from being applied twice.
 async fn log_once(space: &Space, element: u64) {
     let value = Bytes::copy_from_slice(&element.to_be_bytes());
     let prefix = Bytes::from_static(b"log/");
@@ -133,7 +133,7 @@ fn working_child() {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        // Commits have random names: no two processes may draw the same.
+        // Commit ids are random: no two processes may have the same seed.
         let world: Arc<dyn World> = SimWorld::new(now() ^ u64::from(std::process::id()) << 32);
         let open = opener(Path::new(&dir), world.clone());
         let shared = Shared::open(Path::new(&dir), world.clone(), open).await.unwrap();
@@ -159,32 +159,32 @@ fn working_child() {
             report(&format!("holds {}\n", now()));
             std::future::pending::<()>().await;
         };
-        let told_to_leave = tokio::task::spawn_blocking(|| {
+        let stdin_closed = tokio::task::spawn_blocking(|| {
             let _end = std::io::stdin().read_to_end(&mut Vec::new());
         });
         tokio::select! {
             _ = futures_util::future::join_all(tasks) => {}
             () = watching => {}
-            _ = told_to_leave => {}
+            _ = stdin_closed => {}
         }
         shared.close(Duration::from_secs(5)).await;
         report("left\n");
     });
 }
 
-/// What the children said, line by line.
+/// The children's output, line by line.
 #[derive(Default)]
-struct Said {
+struct ChildOutput {
     lines: Mutex<Vec<(u64, String)>>,
     more: Condvar,
 }
 
-impl Said {
+impl ChildOutput {
     fn lines(&self) -> MutexGuard<'_, Vec<(u64, String)>> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `found` finds something in what was said; panics after a minute of nothing.
+    /// Waits until `found` matches the output; panics after a minute.
     fn wait<T>(&self, what: &str, mut found: impl FnMut(&[(u64, String)]) -> Option<T>) -> T {
         let mut lines = self.lines();
         let timeout = Duration::from_secs(60);
@@ -207,7 +207,7 @@ struct Worker {
 
 struct Processes {
     dir: tempfile::TempDir,
-    said: Arc<Said>,
+    output: Arc<ChildOutput>,
     workers: Vec<Worker>,
     next: u64,
 }
@@ -224,7 +224,7 @@ impl Drop for Processes {
 impl Processes {
     fn new(size: usize) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let mut processes = Self { dir, said: Arc::default(), workers: Vec::new(), next: 1 };
+        let mut processes = Self { dir, output: Arc::default(), workers: Vec::new(), next: 1 };
         (0..size).for_each(|_| processes.start());
         processes
     }
@@ -241,15 +241,15 @@ impl Processes {
             .spawn()
             .unwrap();
         let (stdout, stdin) = (child.stdout.take().unwrap(), child.stdin.take());
-        let said = self.said.clone();
+        let output = self.output.clone();
         std::thread::Builder::new()
             .spawn(move || {
                 let mut reader = BufReader::new(stdout);
                 let mut line = String::new();
-                // A line cut off by a kill was not said.
+                // A line cut off by a kill is ignored.
                 while reader.read_line(&mut line).is_ok_and(|_| line.ends_with('\n')) {
-                    said.lines().push((number, line.trim_end().to_owned()));
-                    said.more.notify_all();
+                    output.lines().push((number, line.trim_end().to_owned()));
+                    output.more.notify_all();
                     line.clear();
                 }
             })
@@ -257,24 +257,25 @@ impl Processes {
         self.workers.push(Worker { number, child, stdin });
     }
 
-    /// The worker that holds the folder, once there is one that lives.
+    /// The index of the live worker that holds the folder, once there is one.
     fn holder(&mut self) -> usize {
         let living: Vec<u64> = self.workers.iter().map(|worker| worker.number).collect();
-        let holder = self.said.wait("a process holds the folder", |lines| {
+        let holder = self.output.wait("a process holds the folder", |lines| {
             let mut holders = lines.iter().rev().filter(|(_, line)| line.starts_with("holds "));
             holders.find(|(number, _)| living.contains(number)).map(|(number, _)| *number)
         });
         self.workers.iter().position(|worker| worker.number == holder).unwrap()
     }
 
-    /// Waits until each living worker has had an answer to what it began from now on; answers when the first one had.
-    fn all_work(&self, what: &str, since: u64) -> u64 {
+    /// Waits until each live worker has completed a request begun after `since`; returns the time of the first
+    /// completion.
+    fn wait_for_progress(&self, what: &str, since: u64) -> u64 {
         let living: Vec<u64> = self.workers.iter().map(|worker| worker.number).collect();
-        let from = self.said.lines().len();
+        let from = self.output.lines().len();
         let mut first: HashMap<u64, u64> = HashMap::new();
         let mut begun: HashMap<String, u64> = HashMap::new();
         let mut read = from.saturating_sub(2_000);
-        self.said.wait(what, |lines| {
+        self.output.wait(what, |lines| {
             for (number, line) in &lines[read..] {
                 let words: Vec<&str> = line.split(' ').collect();
                 match words[..] {
@@ -303,7 +304,7 @@ impl Processes {
         at
     }
 
-    /// Lets a worker leave in its own time.
+    /// Shuts a worker down gracefully.
     fn leave(&mut self, index: usize) -> u64 {
         let mut worker = self.workers.remove(index);
         drop(worker.stdin.take());
@@ -316,17 +317,17 @@ impl Processes {
         kill(Pid::from_raw(pid), signal).unwrap();
     }
 
-    /// Ends all and judges what they saw.
-    fn judge(mut self) {
+    /// Stops all workers and checks their history.
+    fn verify(mut self) {
         while !self.workers.is_empty() {
             self.leave(0);
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let log = runtime.block_on(read_log(self.dir.path()));
-        // Readers may still be at it.
-        let lines = self.said.lines().clone();
-        judge_log(&lines, &log);
-        judge_lists(&lines);
+        // The reader threads may still be running.
+        let lines = self.output.lines().clone();
+        verify_log(&lines, &log);
+        verify_lists(&lines);
     }
 }
 
@@ -358,8 +359,9 @@ async fn read_log(dir: &Path) -> Vec<(u64, u64)> {
     log
 }
 
-/// Every acknowledged element is there, where its answer said; none is there twice, or refused.
-fn judge_log(lines: &[(u64, String)], log: &[(u64, u64)]) {
+/// Every acknowledged element is present at the acknowledged revision; none is duplicated, and no refused one is
+/// present.
+fn verify_log(lines: &[(u64, String)], log: &[(u64, u64)]) {
     let mut present: BTreeMap<u64, u64> = BTreeMap::new();
     for (element, revision) in log {
         let twice = present.insert(*element, *revision);
@@ -389,7 +391,7 @@ fn judge_log(lines: &[(u64, String)], log: &[(u64, u64)]) {
     println!("{acknowledged} blind commits acknowledged, {} in the log", log.len());
 }
 
-fn judge_lists(lines: &[(u64, String)]) {
+fn verify_lists(lines: &[(u64, String)]) {
     let mut begun: BTreeMap<u64, append::Transaction> = BTreeMap::new();
     for (_, line) in lines {
         let words: Vec<&str> = line.split(' ').collect();
@@ -430,8 +432,8 @@ fn judge_lists(lines: &[(u64, String)]) {
     assert!(anomalies.is_empty(), "{:#?}", &anomalies[..anomalies.len().min(5)]);
 }
 
-fn read(said: &str) -> Op {
-    let (key, list) = said.split_once(':').unwrap();
+fn read(output: &str) -> Op {
+    let (key, list) = output.split_once(':').unwrap();
     let list = list.split(',').filter(|e| !e.is_empty()).map(|e| e.parse().unwrap()).collect();
     Op::Read { key: key.parse().unwrap(), list }
 }
@@ -439,18 +441,18 @@ fn read(said: &str) -> Op {
 #[test]
 fn holders_are_killed_and_nothing_is_lost_or_done_twice() {
     let mut processes = Processes::new(4);
-    processes.all_work("the first start", 0);
+    processes.wait_for_progress("the first start", 0);
     let random = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let random = random.block_on(async { SimWorld::new(20_260_101) });
     let mut takeovers = Vec::new();
     let kills = std::env::var(KILLS_VARIABLE).map_or(KILLS, |kills| kills.parse().unwrap());
     for round in 0..kills {
         let holder = processes.holder();
-        // Somewhere in the middle of what it does.
+        // Kill the holder at a random point of its work.
         std::thread::sleep(Duration::from_millis(random.random() % 120));
         let clean = round % 6 == 5;
         let ended = if clean { processes.leave(holder) } else { processes.end(holder) };
-        let served = processes.all_work(&format!("round {round}"), ended);
+        let served = processes.wait_for_progress(&format!("round {round}"), ended);
         takeovers.push((served - ended) / 1_000_000);
         processes.start();
     }
@@ -460,31 +462,32 @@ fn holders_are_killed_and_nothing_is_lost_or_done_twice() {
         "{kills} takeovers, from the end of a holder to the first answer: median {median} ms, worst {worst} ms"
     );
     assert!(worst < 10_000, "{takeovers:?}");
-    processes.judge();
+    processes.verify();
 }
 
-/// A holder that is stopped keeps the folder, and no process else takes it: when it goes on, so do the others.
+/// A stopped holder keeps the folder, and no other process takes it: when the holder resumes, so do the others.
 #[test]
 fn a_holder_that_is_paused_keeps_the_folder() {
     let mut processes = Processes::new(3);
-    processes.all_work("the first start", 0);
+    processes.wait_for_progress("the first start", 0);
     let holder = processes.holder();
     processes.signal(holder, Signal::SIGSTOP);
-    let holders =
-        |said: &Said| said.lines().iter().filter(|(_, line)| line.starts_with("holds ")).count();
-    let before = holders(&processes.said);
-    // Long enough for an impatient one to try.
+    let holders = |output: &ChildOutput| {
+        output.lines().iter().filter(|(_, line)| line.starts_with("holds ")).count()
+    };
+    let before = holders(&processes.output);
+    // Long enough for a premature takeover to show.
     std::thread::sleep(Duration::from_millis(1_500));
     processes.start();
     std::thread::sleep(Duration::from_millis(500));
-    assert_eq!(holders(&processes.said), before, "the lock decides, not the time");
+    assert_eq!(holders(&processes.output), before, "the lock decides, not the time");
     processes.signal(holder, Signal::SIGCONT);
-    processes.all_work("after the pause", now());
-    assert_eq!(holders(&processes.said), before);
+    processes.wait_for_progress("after the pause", now());
+    assert_eq!(holders(&processes.output), before);
     for _ in 0..20 {
-        processes.all_work("afterwards", now());
+        processes.wait_for_progress("afterwards", now());
     }
-    processes.judge();
+    processes.verify();
 }
 
 /// Two processes that start at once on an empty folder, many times.
@@ -492,9 +495,9 @@ fn a_holder_that_is_paused_keeps_the_folder() {
 fn processes_start_at_once() {
     for round in 0..10 {
         let processes = Processes::new(3);
-        processes.all_work(&format!("round {round}"), 0);
+        processes.wait_for_progress(&format!("round {round}"), 0);
         let holders =
-            processes.said.lines().iter().filter(|(_, l)| l.starts_with("holds ")).count();
+            processes.output.lines().iter().filter(|(_, l)| l.starts_with("holds ")).count();
         assert_eq!(holders, 1, "round {round}");
     }
 }

@@ -1,16 +1,16 @@
 //! Idempotent commits over a connection that may break. Each has an id, so that it can be resent: the process that holds
 //! the folder by then knows whether it was committed.
 
-use super::{Follower, NoAnswer, Route};
+use super::{Follower, NoResponse, Route};
 use crate::{
     server,
-    wire::{Answer, Commit, Request},
+    wire::{Commit, Request, Response},
 };
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{CommitError, CommitId, Committed, StoreFault, Transaction, sequencer};
 use std::{sync::Arc, time::Duration};
 
-/// How long a holder that says it cannot go on may take to leave.
+/// How long to wait for a holder whose engine has stopped to be replaced.
 const LEAVING_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Follower {
@@ -18,7 +18,7 @@ impl Follower {
         &self,
         mut transaction: Transaction,
     ) -> Result<Committed, CommitError> {
-        // What is over a bound need not travel.
+        // Reject an oversized transaction before sending it.
         let bytes = sequencer::size(&transaction)?;
         transaction.id.get_or_insert_with(|| CommitId::random(&*self.world));
         let transaction = Arc::new(transaction);
@@ -34,31 +34,31 @@ impl Follower {
             };
             let request = |id| Request::Commit { id, commit };
             let error = match connection.call(bytes, Some(until), request).await {
-                Ok(frame) => match Answer::take(&frame) {
-                    Ok(Answer::Committed { committed, .. }) => {
-                        self.state.saw(committed, self.world.mono());
+                Ok(frame) => match Response::take(&frame) {
+                    Ok(Response::Committed { committed, .. }) => {
+                        self.state.observe_commit(committed, self.world.mono());
                         return Ok(committed);
                     }
-                    Ok(Answer::CommitFailed { error, .. }) => error,
-                    _ => CommitError::Unknown(super::UNEXPECTED.to_owned()),
+                    Ok(Response::CommitFailed { error, .. }) => error,
+                    _ => CommitError::Unknown(super::UNEXPECTED_RESPONSE.to_owned()),
                 },
-                Err(NoAnswer::Unsent) => continue,
-                Err(NoAnswer::Sent) => {
+                Err(NoResponse::Unsent) => continue,
+                Err(NoResponse::Sent) => {
                     sent = true;
                     continue;
                 }
-                Err(NoAnswer::TimedOut) => {
-                    return Err(CommitError::Unknown(super::SILENT.to_owned()));
+                Err(NoResponse::TimedOut) => {
+                    return Err(CommitError::Unknown(super::NO_RESPONSE.to_owned()));
                 }
             };
-            // Both are said by an engine that has stopped; the next one may take the commit, or have it.
+            // A stopped engine returns either error; the next holder may accept the commit, or already have it.
             let is_leaving = matches!(error, CommitError::Unknown(_) | CommitError::Unavailable(_))
                 && !StoreFault::from(error.clone()).lacks_majority();
             sent |= matches!(error, CommitError::Unknown(_));
-            let may_repeat = is_leaving && !until.expired(self.world.mono());
-            if !may_repeat || !self.is_replaced(&connection).await {
+            let may_retry = is_leaving && !until.expired(self.world.mono());
+            if !may_retry || !self.is_replaced(&connection).await {
                 return Err(match error {
-                    // That says nothing about an earlier attempt.
+                    // An earlier attempt may still have been committed.
                     CommitError::Unavailable(why) if sent => CommitError::Unknown(why),
                     error => error,
                 });
@@ -66,14 +66,14 @@ impl Follower {
         }
     }
 
-    /// Whether the holder at the other end is gone soon.
+    /// Whether the holder behind `connection` is replaced within `LEAVING_TIMEOUT`.
     async fn is_replaced(&self, connection: &Arc<super::Connection>) -> bool {
         let until = Deadline::after(&*self.world, LEAVING_TIMEOUT);
         let mut engine = self.engine();
-        let elsewhere = engine.wait_for(|engine| match engine {
+        let replaced = engine.wait_for(|engine| match engine {
             super::Engine::At(Route::Remote(now)) => !Arc::ptr_eq(now, connection),
             _ => true,
         });
-        matches!(within(&*self.world, until, elsewhere).await, Ok(Ok(_)))
+        matches!(within(&*self.world, until, replaced).await, Ok(Ok(_)))
     }
 }

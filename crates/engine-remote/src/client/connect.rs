@@ -5,7 +5,7 @@ use crate::{
     ShareError,
     socket::FrameReceiver,
     socket_path::{self, SocketPath},
-    wire::{self, Answer, Heartbeat},
+    wire::{self, Heartbeat, Response},
 };
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::wire::TEXT_BYTES_MAX;
@@ -15,10 +15,10 @@ use tokio::{
     net::UnixStream,
 };
 
-/// Longest first frame: some numbers and a text.
+/// Maximum size of the first frame: a few numbers and a text.
 const FIRST_BYTES_MAX: usize = TEXT_BYTES_MAX + 128;
 
-/// A connection, its incoming direction, and the first thing the holder said.
+/// A connection, its receiving half, and the holder's first heartbeat.
 pub(crate) type Connected = (Arc<Connection>, FrameReceiver, Heartbeat);
 
 /// Connects to the process that serves `socket`.
@@ -54,14 +54,14 @@ pub(crate) async fn connect(
     connected.map_err(ShareError::NotServed).flatten()
 }
 
-/// The first thing the holder says, or why it refuses.
+/// The holder's first heartbeat, or its reason for refusing the connection.
 async fn first_frame(stream: &mut UnixStream) -> io::Result<Result<Heartbeat, String>> {
     let length = usize::try_from(stream.read_u32_le().await?).unwrap_or(usize::MAX);
     let mut frame = vec![0; length.min(FIRST_BYTES_MAX)];
     stream.read_exact(&mut frame).await?;
-    match Answer::take(&frame).map_err(io::Error::other)? {
-        Answer::Heartbeat { heartbeat } => Ok(Ok(heartbeat)),
-        Answer::Refused { why } => Ok(Err(why)),
+    match Response::take(&frame).map_err(io::Error::other)? {
+        Response::Heartbeat { heartbeat } => Ok(Ok(heartbeat)),
+        Response::Refused { why } => Ok(Err(why)),
         _ => Err(io::Error::other("the connection begins with an answer to nothing")),
     }
 }

@@ -7,7 +7,7 @@ use super::FollowerState;
 use crate::{
     limits::{HEARTBEAT_EVERY, IDLE_HEARTBEAT_EVERY, REQUEST_BYTES_MAX, REQUESTS_MAX},
     socket::{self, FrameReceiver, FrameSender},
-    wire::{Answer, Request},
+    wire::{Request, Response},
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, World};
@@ -25,48 +25,48 @@ use tokio::{
     sync::{Semaphore, oneshot},
 };
 
-/// Room for requests is counted in units of this many bytes.
-const ROOM_UNIT_BYTES: usize = 1_024;
-const ROOM_UNITS: usize = REQUEST_BYTES_MAX / 2 / ROOM_UNIT_BYTES;
-/// What the smallest request takes, so that there are never more than a server reads.
-const ROOM_UNITS_MIN: usize = ROOM_UNITS / REQUESTS_MAX;
-/// Requests without an answer are written when so many have gathered, if nothing else is written before.
-const GATHERED_MAX: u64 = 64;
-/// With every so many-th heartbeat the status is asked for, which may cost the other side a look at its disk.
+/// The request budget is counted in units of this many bytes.
+const BUDGET_UNIT_BYTES: usize = 1_024;
+const BUDGET_UNITS: usize = REQUEST_BYTES_MAX / 2 / BUDGET_UNIT_BYTES;
+/// The minimum cost of a request, so that no more requests are in flight than a server reads.
+const BUDGET_UNITS_MIN: usize = BUDGET_UNITS / REQUESTS_MAX;
+/// Deferred requests are flushed when this many have accumulated, unless another write flushes them first.
+const DEFERRED_MAX: u64 = 64;
+/// Every n-th heartbeat requests the status, which may cost the holder a disk query.
 const STATUS_EVERY: u64 = 5;
 
 pub(crate) struct Connection {
     sender: FrameSender,
-    /// The process at the other end, as far as the system knows.
+    /// The id of the peer process, if the system reports it.
     holder: Option<u32>,
-    /// By the ids of their requests; `None` once there will be no more answers.
+    /// The waiting callers by request id; `None` once no more responses can arrive.
     callers: Mutex<Option<HashMap<u64, Caller>>>,
-    /// Closed when no more requests are taken.
-    room: Semaphore,
+    /// Limits the requests in flight. Closed when no more requests are accepted.
+    budget: Semaphore,
     ids: AtomicU64,
-    gathered: AtomicU64,
+    deferred: AtomicU64,
     /// Whether there was a call since the last heartbeat.
     used: AtomicBool,
 }
 
 struct Caller {
-    answer: oneshot::Sender<Result<Bytes, NoAnswer>>,
+    response: oneshot::Sender<Result<Bytes, NoResponse>>,
     until: Option<Deadline>,
 }
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoAnswer {
+pub(crate) enum NoResponse {
     /// The connection ended before the request was read.
     Unsent,
-    /// The connection ended after it; perhaps it was read.
+    /// The connection ended after the request was sent; the holder may have read it.
     Sent,
-    /// The holder took longer than the caller would wait.
+    /// The caller's deadline passed.
     TimedOut,
 }
 
 impl Connection {
-    /// A connection on which both sides have greeted each other.
+    /// Wraps a stream on which the handshake is complete.
     pub(super) fn new(stream: UnixStream) -> io::Result<(Arc<Self>, FrameReceiver)> {
         let holder = stream.peer_cred().ok().and_then(|peer| u32::try_from(peer.pid()?).ok());
         let (receiver, sender) = socket::split(stream)?;
@@ -74,9 +74,9 @@ impl Connection {
             sender,
             holder,
             callers: Mutex::new(Some(HashMap::new())),
-            room: Semaphore::new(ROOM_UNITS),
+            budget: Semaphore::new(BUDGET_UNITS),
             ids: AtomicU64::new(1),
-            gathered: AtomicU64::new(0),
+            deferred: AtomicU64::new(0),
             used: AtomicBool::new(true),
         };
         Ok((Arc::new(connection), receiver))
@@ -86,34 +86,35 @@ impl Connection {
         self.holder
     }
 
-    /// Whether requests are taken.
+    /// Whether requests are accepted.
     pub(crate) fn is_open(&self) -> bool {
-        !self.room.is_closed()
+        !self.budget.is_closed()
     }
 
     fn callers(&self) -> MutexGuard<'_, Option<HashMap<u64, Caller>>> {
         self.callers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a request of about `bytes`, to which it gives the id, and waits for its answer. A caller that gives up a read says so.
+    /// Assigns an id to a request of about `bytes`, sends it, and waits for the response. Dropping the future cancels a
+    /// read on the holder.
     pub(crate) async fn call(
         &self,
         bytes: usize,
         until: Option<Deadline>,
         request: impl FnOnce(u64) -> Request,
-    ) -> Result<Bytes, NoAnswer> {
-        let units = (bytes / ROOM_UNIT_BYTES).clamp(ROOM_UNITS_MIN, ROOM_UNITS);
+    ) -> Result<Bytes, NoResponse> {
+        let units = (bytes / BUDGET_UNIT_BYTES).clamp(BUDGET_UNITS_MIN, BUDGET_UNITS);
         let units = u32::try_from(units).unwrap_or(u32::MAX);
-        let _room = self.room.acquire_many(units).await.map_err(|_| NoAnswer::Unsent)?;
+        let _permit = self.budget.acquire_many(units).await.map_err(|_| NoResponse::Unsent)?;
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         self.used.store(true, Ordering::Relaxed);
-        let (answer, answered) = oneshot::channel();
-        self.callers().as_mut().ok_or(NoAnswer::Unsent)?.insert(id, Caller { answer, until });
+        let (response, receiver) = oneshot::channel();
+        self.callers().as_mut().ok_or(NoResponse::Unsent)?.insert(id, Caller { response, until });
         let request = request(id);
         let is_read = matches!(request, Request::Read { .. });
         let _waiting = Waiting { connection: self, id, is_read };
         self.send(&request);
-        answered.await.unwrap_or(Err(NoAnswer::Sent))
+        receiver.await.unwrap_or(Err(NoResponse::Sent))
     }
 
     pub(super) fn send(&self, request: &Request) {
@@ -121,19 +122,19 @@ impl Connection {
         self.sender.flush();
     }
 
-    /// Sends a request that is in no hurry: with the next one, or the next heartbeat.
+    /// Queues a request that is not urgent; it is sent with the next request or heartbeat.
     pub(super) fn send_later(&self, request: &Request) {
         self.sender.push(|out| request.put(out));
-        if self.gathered.fetch_add(1, Ordering::Relaxed) % GATHERED_MAX == GATHERED_MAX - 1 {
+        if self.deferred.fetch_add(1, Ordering::Relaxed) % DEFERRED_MAX == DEFERRED_MAX - 1 {
             self.sender.flush();
         }
     }
 
-    /// Takes no more requests, and tells all callers that there will be no answer.
-    fn close(&self, why: NoAnswer) {
-        self.room.close();
+    /// Stops accepting requests, and fails all waiting callers with `why`.
+    fn close(&self, why: NoResponse) {
+        self.budget.close();
         for (_, caller) in self.callers().take().into_iter().flatten() {
-            let _gone: Result<(), _> = caller.answer.send(Err(why));
+            let _gone: Result<(), _> = caller.response.send(Err(why));
         }
     }
 
@@ -144,7 +145,7 @@ impl Connection {
         state: &FollowerState,
         world: &dyn World,
     ) -> io::Result<()> {
-        // Callers are notified even if this is dropped half-way.
+        // Callers are notified even if this future is dropped.
         let _closing = Closing(self);
         let mut heartbeat = world.sleep(HEARTBEAT_EVERY);
         let mut heartbeats = 0;
@@ -168,23 +169,23 @@ impl Connection {
     }
 
     fn receive(&self, frame: Bytes, state: &FollowerState, world: &dyn World) -> io::Result<()> {
-        if let Some(id) = Answer::id_of(&frame).map_err(io::Error::other)? {
+        if let Some(id) = Response::id_of(&frame).map_err(io::Error::other)? {
             if let Some(caller) = self.callers().as_mut().and_then(|callers| callers.remove(&id)) {
-                let _gone: Result<(), _> = caller.answer.send(Ok(frame));
+                let _gone: Result<(), _> = caller.response.send(Ok(frame));
             }
             return Ok(());
         }
-        match Answer::take(&frame).map_err(io::Error::other)? {
-            Answer::Changed { watch, revision } => state.saw_change(watch, revision),
-            Answer::Heartbeat { heartbeat } => state.saw_heartbeat(heartbeat, world.mono()),
-            Answer::Leaving {} => self.close(NoAnswer::Unsent),
+        match Response::take(&frame).map_err(io::Error::other)? {
+            Response::Changed { watch, revision } => state.observe_change(watch, revision),
+            Response::Heartbeat { heartbeat } => state.observe_heartbeat(heartbeat, world.mono()),
+            Response::Leaving {} => self.close(NoResponse::Unsent),
             _ => {}
         }
         Ok(())
     }
 
-    /// Asks for the engine's status, which also takes along what was in no hurry, and gives up what took too long. Answers
-    /// when to do so again.
+    /// Sends a heartbeat, which also flushes deferred requests, and fails the calls that have timed out. Returns the
+    /// delay until the next heartbeat.
     fn heartbeat(&self, number: u64, state: &FollowerState, world: &dyn World) -> Duration {
         let now = world.mono();
         let is_late = |caller: &Caller| caller.until.is_some_and(|until| until.expired(now));
@@ -196,15 +197,16 @@ impl Connection {
         let waits = callers.as_ref().is_some_and(|callers| !callers.is_empty());
         drop(callers);
         for (_, caller) in late {
-            let _gone: Result<(), _> = caller.answer.send(Err(NoAnswer::TimedOut));
+            let _gone: Result<(), _> = caller.response.send(Err(NoResponse::TimedOut));
         }
-        let in_use = self.used.swap(false, Ordering::Relaxed) || waits || state.is_guessing();
+        let in_use =
+            self.used.swap(false, Ordering::Relaxed) || waits || state.has_unregistered_watches();
         self.send(&Request::Heartbeat { status: !in_use || number.is_multiple_of(STATUS_EVERY) });
         if in_use { HEARTBEAT_EVERY } else { IDLE_HEARTBEAT_EVERY }
     }
 }
 
-/// A caller that waits, or has given up.
+/// Removes a waiting caller on drop, and cancels its read.
 struct Waiting<'a> {
     connection: &'a Connection,
     id: u64,
@@ -225,8 +227,8 @@ struct Closing<'a>(&'a Connection);
 
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
-        // Snapshots and watches may hold the connection for a while yet; the other side is to know that it has ended.
-        self.0.sender.hang_up();
-        self.0.close(NoAnswer::Sent);
+        // Snapshots and watches may keep the connection alive for a while, so shut it down to notify the peer.
+        self.0.sender.shut_down();
+        self.0.close(NoResponse::Sent);
     }
 }

@@ -12,11 +12,11 @@ mod state;
 mod watch;
 
 pub(crate) use connect::{Connected, connect};
-pub(crate) use connection::{Connection, NoAnswer};
+pub(crate) use connection::{Connection, NoResponse};
 pub(crate) use snapshot::RemoteSnapshot;
 pub(crate) use state::FollowerState;
 
-use crate::wire::{Answer, Request};
+use crate::wire::{Request, Response};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_keyspace::{KeySpace, ReadError};
 use std::{
@@ -29,28 +29,28 @@ use std::{
 };
 use tokio::sync::watch::{Receiver, Sender, channel};
 
-const SILENT: &str = "the process that holds the data folder does not answer";
-const UNEXPECTED: &str = "the answer is one to another question";
+const NO_RESPONSE: &str = "the process that holds the data folder does not answer";
+const UNEXPECTED_RESPONSE: &str = "the answer is one to another question";
 
-/// What all calls of a follower share.
+/// The state that all calls of a follower share.
 pub(crate) struct Follower {
     pub(crate) world: Arc<dyn World>,
     pub(crate) state: FollowerState,
     engine: Sender<Engine>,
     /// The engine, once it is in this process. It stays here until the process ends.
     own: OnceLock<Arc<dyn KeySpace>>,
-    /// Numbers snapshots and watches.
+    /// The counter for snapshot and watch numbers.
     numbers: AtomicU64,
-    /// How many connections have ended that were served here.
+    /// Counts the connections served by this process that have ended.
     pub(crate) departures: Arc<Sender<u64>>,
-    /// Why the engine of this process has stopped for good, or could not be opened.
+    /// Why the engine of this process has failed permanently, or could not be opened.
     failure: Sender<Option<String>>,
 }
 
 /// Where the engine is.
 #[derive(Clone)]
 pub(crate) enum Engine {
-    /// No process has it, and perhaps why.
+    /// No process has the engine; with the reason, if known.
     Missing(Option<Arc<str>>),
     At(Route),
     /// This process has closed the folder, or given it up.
@@ -81,7 +81,7 @@ impl Follower {
         self.own.get()
     }
 
-    /// The process that has the engine, as far as is known.
+    /// The id of the process that has the engine, if known.
     pub(crate) fn holder(&self) -> Option<u32> {
         match &*self.engine.borrow() {
             Engine::At(Route::Own(_)) => Some(std::process::id()),
@@ -90,7 +90,7 @@ impl Follower {
         }
     }
 
-    /// Tells where the engine is.
+    /// Subscribes to changes of the engine's location.
     pub(crate) fn engine(&self) -> Receiver<Engine> {
         self.engine.subscribe()
     }
@@ -102,26 +102,27 @@ impl Follower {
         self.engine.send_replace(Engine::At(Route::Own(engine)));
     }
 
-    /// Calls go over `connection` from now on. Standing watches go first: nothing that is committed over it may come before them.
+    /// Calls go over `connection` from now on. Existing watches are registered first, so that no commit on the
+    /// connection precedes them.
     pub(crate) fn follow(&self, connection: Arc<Connection>) {
         self.state.attach(&connection);
         self.engine.send_replace(Engine::At(Route::Remote(connection)));
     }
 
-    pub(crate) fn miss(&self, why: Option<&str>) {
+    pub(crate) fn set_missing(&self, why: Option<&str>) {
         self.engine.send_replace(Engine::Missing(why.map(Arc::from)));
     }
 
-    /// Calls are refused from now on. An engine in this process says for itself what has become of it.
+    /// Calls are refused from now on. An engine in this process reports its own errors.
     pub(crate) fn close(&self, why: &str) {
         if self.own().is_none() {
-            // With the last reference to the connection it ends, which tells the holder that this process has gone.
+            // Dropping the last reference closes the connection, which tells the holder that this process has left.
             self.state.detach();
             self.engine.send_replace(Engine::Closed(Arc::from(why)));
         }
     }
 
-    /// Takes note of why this process can no longer hold the folder. The first reason counts.
+    /// Records why this process can no longer hold the folder. Only the first reason is kept.
     pub(crate) fn fail(&self, why: String) {
         self.failure.send_if_modified(|failure| {
             let is_first = failure.is_none();
@@ -143,7 +144,7 @@ impl Follower {
         Deadline::after(&*self.world, crate::limits::REQUEST_TIMEOUT)
     }
 
-    /// The way to the engine, once there is one; the reason why there is none when the time is over.
+    /// Waits for a route to the engine; if there is none by `until`, returns the reason.
     async fn route(&self, until: Deadline) -> Result<Route, String> {
         let mut engine = self.engine();
         let found = engine.wait_for(|engine| engine.route().is_some());
@@ -155,14 +156,14 @@ impl Follower {
         }
         Err(match &*self.engine.borrow() {
             Engine::Missing(Some(why)) => format!("no process serves the data folder: {why}"),
-            _ => SILENT.to_owned(),
+            _ => NO_RESPONSE.to_owned(),
         })
     }
 
-    /// Has the holder write a copy into `target`.
+    /// Has the holder write a checkpoint into `target`.
     pub(crate) async fn copy(&self, target: &Path) -> Result<u64, ReadError> {
         let unavailable = |why: &str| ReadError::Unavailable(why.to_owned());
-        // The other process stands elsewhere.
+        // The holder has another working directory.
         let target =
             std::path::absolute(target).map_err(|error| unavailable(&error.to_string()))?;
         let connection = match self.route(self.timeout()).await.map_err(ReadError::Unavailable)? {
@@ -170,13 +171,13 @@ impl Follower {
             Route::Own(engine) => return engine.checkpoint(&target).await,
         };
         let path = target.as_os_str().as_bytes().to_vec();
-        // However long it takes: as long as the connection stands, it goes on.
-        let answer = connection.call(0, None, |id| Request::Checkpoint { id, path }).await;
+        // No timeout: the checkpoint continues as long as the connection is open.
+        let response = connection.call(0, None, |id| Request::Checkpoint { id, path }).await;
         let left = "the process that holds the data folder has left before the copy was complete";
-        match Answer::take(&answer.map_err(|_| unavailable(left))?) {
-            Ok(Answer::Copied { revision, .. }) => Ok(revision),
-            Ok(Answer::ReadFailed { error, .. }) => Err(error),
-            _ => Err(unavailable(UNEXPECTED)),
+        match Response::take(&response.map_err(|_| unavailable(left))?) {
+            Ok(Response::Copied { revision, .. }) => Ok(revision),
+            Ok(Response::ReadFailed { error, .. }) => Err(error),
+            _ => Err(unavailable(UNEXPECTED_RESPONSE)),
         }
     }
 }
@@ -184,7 +185,7 @@ impl Follower {
 impl Engine {
     fn route(&self) -> Option<Result<Route, String>> {
         match self {
-            // Its end is about to be noticed.
+            // The failover task is about to notice that the connection has ended.
             Self::At(Route::Remote(connection)) if !connection.is_open() => None,
             Self::At(route) => Some(Ok(route.clone())),
             Self::Missing(_) => None,

@@ -4,10 +4,10 @@
 //! round trip. It is taken later than it was asked for, which every level allows. A pinned snapshot dies with its holder: reads
 //! answer that the store is unavailable, and the caller takes a new one.
 
-use super::{Connection, Follower, NoAnswer, Route, SILENT};
+use super::{Connection, Follower, NO_RESPONSE, NoResponse, Route};
 use crate::{
     limits::{MANY_BYTES_MAX, MANY_KEYS_MAX},
-    wire::{Answer, Read, ReadAt, Request},
+    wire::{Read, ReadAt, Request, Response},
 };
 use bytes::Bytes;
 use outrigger_kernel::BoxFuture;
@@ -21,10 +21,10 @@ pub(crate) struct RemoteSnapshot {
     follower: Arc<Follower>,
     level: Level,
     number: u64,
-    /// The revision this process knew of when the snapshot was taken; it will be pinned there or later.
+    /// The newest revision known when the snapshot was taken; it is pinned at this revision or later.
     floor: u64,
     pinned: OnceLock<Pinned>,
-    /// Where reads were sent to, pinned or not: it keeps something for us.
+    /// The connection that reads were sent to, pinned or not. The holder keeps the snapshot until it is released.
     sent_to: Mutex<Option<Arc<Connection>>>,
 }
 
@@ -37,14 +37,14 @@ fn unavailable(why: &str) -> ReadError {
     ReadError::Unavailable(why.to_owned())
 }
 
-fn gone() -> ReadError {
+fn holder_changed() -> ReadError {
     unavailable(
         "the process that holds the data folder has changed since the first read; read again",
     )
 }
 
-/// Keys that cannot be stored have no value.
-fn is_possible(key: &[u8]) -> bool {
+/// Whether `key` has a valid length. Other keys have no value.
+fn is_valid_key(key: &[u8]) -> bool {
     (1..=KEY_BYTES_MAX).contains(&key.len())
 }
 
@@ -57,13 +57,13 @@ impl RemoteSnapshot {
         let (pinned, sent_to) = (OnceLock::new(), Mutex::default());
         let snapshot = Self { follower: follower.clone(), level, number, floor, pinned, sent_to };
         if let Level::AtLeast(_) = level {
-            // Waiting is what this one is about.
+            // This level must wait for the revision, so pin the snapshot now.
             snapshot.read(Read::Pin).await?;
         }
         Ok(Arc::new(snapshot))
     }
 
-    async fn read(&self, read: Read) -> Result<Answer, ReadError> {
+    async fn read(&self, read: Read) -> Result<Response, ReadError> {
         let until = self.follower.timeout();
         loop {
             let (connection, at) = match self.pinned.get() {
@@ -91,58 +91,59 @@ impl RemoteSnapshot {
             let request = |id| Request::Read { id, snapshot, at, read };
             match connection.call(bytes, Some(until), request).await {
                 Ok(frame) => return self.check(connection, &frame),
-                Err(NoAnswer::TimedOut) => return Err(unavailable(SILENT)),
-                Err(_) if at == ReadAt::Pinned => return Err(gone()),
-                // Nothing was read yet, so another holder's answer is as good.
+                Err(NoResponse::TimedOut) => return Err(unavailable(NO_RESPONSE)),
+                Err(_) if at == ReadAt::Pinned => return Err(holder_changed()),
+                // Nothing was read yet, so the read can be retried on another holder.
                 Err(_) => {}
             }
         }
     }
 
-    /// What `frame` says, if it was read where everything else was.
-    fn check(&self, connection: Arc<Connection>, frame: &Bytes) -> Result<Answer, ReadError> {
-        let answer = Answer::take(frame).map_err(|error| unavailable(&error.to_string()))?;
-        let revision = match &answer {
-            Answer::Pinned { revision, .. }
-            | Answer::Value { revision, .. }
-            | Answer::Values { revision, .. }
-            | Answer::Page { revision, .. } => *revision,
-            Answer::ReadFailed { error, .. } => return Err(error.clone()),
-            _ => return Err(gone()),
+    /// Decodes `frame`, and checks that it comes from the same holder and revision as all earlier reads.
+    fn check(&self, connection: Arc<Connection>, frame: &Bytes) -> Result<Response, ReadError> {
+        let response = Response::take(frame).map_err(|error| unavailable(&error.to_string()))?;
+        let revision = match &response {
+            Response::Pinned { revision, .. }
+            | Response::Value { revision, .. }
+            | Response::Values { revision, .. }
+            | Response::Page { revision, .. } => *revision,
+            Response::ReadFailed { error, .. } => return Err(error.clone()),
+            _ => return Err(holder_changed()),
         };
-        self.follower.state.saw_revision(revision);
+        self.follower.state.observe_revision(revision);
         let here = connection.clone();
         match self.pinned.get_or_init(|| Pinned::Remote { connection, revision }) {
             Pinned::Remote { connection, revision: pinned }
                 if Arc::ptr_eq(connection, &here) && *pinned == revision =>
             {
-                Ok(answer)
+                Ok(response)
             }
-            // Two first reads, one of them before the holder changed and one after.
-            _ => Err(gone()),
+            // Two concurrent first reads: one before the holder changed and one after.
+            _ => Err(holder_changed()),
         }
     }
 
     async fn get_all(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>, ReadError> {
         let mut values = vec![None; keys.len()];
-        let mut left: Vec<usize> = (0..keys.len()).filter(|at| is_possible(&keys[*at])).collect();
-        // Large requests go in several pieces, and so do large answers.
-        while !left.is_empty() {
+        let mut remaining: Vec<usize> =
+            (0..keys.len()).filter(|at| is_valid_key(&keys[*at])).collect();
+        // Large requests and large responses are split into several round trips.
+        while !remaining.is_empty() {
             let mut bytes = 0;
             let fits = |at: &&usize| {
                 bytes += keys[**at].len();
                 bytes < MANY_BYTES_MAX
             };
-            let asked = left.iter().take(MANY_KEYS_MAX).take_while(fits);
-            let asked: Vec<Bytes> = asked.map(|at| keys[*at].clone()).collect();
-            let count = asked.len();
-            let Answer::Values { values: found, .. } = self.read(Read::Many(asked)).await? else {
-                return Err(gone());
+            let chunk = remaining.iter().take(MANY_KEYS_MAX).take_while(fits);
+            let chunk: Vec<Bytes> = chunk.map(|at| keys[*at].clone()).collect();
+            let count = chunk.len();
+            let Response::Values { values: found, .. } = self.read(Read::Many(chunk)).await? else {
+                return Err(holder_changed());
             };
             if found.is_empty() || found.len() > count {
-                return Err(gone());
+                return Err(holder_changed());
             }
-            for (at, value) in left.drain(..found.len()).zip(found) {
+            for (at, value) in remaining.drain(..found.len()).zip(found) {
                 values[at] = value;
             }
         }
@@ -150,17 +151,17 @@ impl RemoteSnapshot {
     }
 }
 
-/// The same from an engine in this process. The numbers of the answer are not looked at.
-async fn read_own(snapshot: &dyn Snapshot, read: Read) -> Result<Answer, ReadError> {
+/// Performs `read` on an engine in this process. The response's id and revision are unused.
+async fn read_own(snapshot: &dyn Snapshot, read: Read) -> Result<Response, ReadError> {
     let (id, revision) = (0, 0);
     Ok(match read {
-        Read::Pin => Answer::Pinned { id, revision },
-        Read::Get(key) => Answer::Value { id, revision, value: snapshot.get(&key).await? },
+        Read::Pin => Response::Pinned { id, revision },
+        Read::Get(key) => Response::Value { id, revision, value: snapshot.get(&key).await? },
         Read::Many(keys) => {
-            Answer::Values { id, revision, values: snapshot.get_many(&keys).await? }
+            Response::Values { id, revision, values: snapshot.get_many(&keys).await? }
         }
         Read::Scan { range, limit, direction } => {
-            Answer::Page { id, revision, page: snapshot.scan(&range, limit, direction).await? }
+            Response::Page { id, revision, page: snapshot.scan(&range, limit, direction).await? }
         }
     })
 }
@@ -176,12 +177,12 @@ impl Snapshot for RemoteSnapshot {
 
     fn get<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, ReadError>> {
         Box::pin(async move {
-            if !is_possible(key) {
+            if !is_valid_key(key) {
                 return Ok(None);
             }
             match self.read(Read::Get(Bytes::copy_from_slice(key))).await? {
-                Answer::Value { value, .. } => Ok(value),
-                _ => Err(gone()),
+                Response::Value { value, .. } => Ok(value),
+                _ => Err(holder_changed()),
             }
         })
     }
@@ -202,8 +203,8 @@ impl Snapshot for RemoteSnapshot {
         Box::pin(async move {
             let limit = limit.min(PAGE_ENTRIES_MAX);
             match self.read(Read::Scan { range: range.cut(), limit, direction }).await? {
-                Answer::Page { page, .. } => Ok(page),
-                _ => Err(gone()),
+                Response::Page { page, .. } => Ok(page),
+                _ => Err(holder_changed()),
             }
         })
     }

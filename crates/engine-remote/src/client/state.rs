@@ -28,16 +28,16 @@ pub(crate) struct FollowerState {
 
 #[derive(Default)]
 struct Watches {
-    by_number: HashMap<u64, StandingWatch>,
-    /// Where they are registered.
+    by_number: HashMap<u64, ActiveWatch>,
+    /// The connection on which the watches are registered.
     connection: Option<Arc<Connection>>,
 }
 
-struct StandingWatch {
+struct ActiveWatch {
     range: KeyRange,
     /// The last revision that touched the range.
     latest: watch::Sender<u64>,
-    /// Whether the holder knows of it. Those that are too many for a connection are woken whenever anything changes.
+    /// Whether the holder knows the watch. Watches beyond a connection's limit are woken whenever anything changes.
     is_registered: bool,
 }
 
@@ -50,7 +50,7 @@ impl FollowerState {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// What time it is there `now`, at least.
+    /// A lower bound of the holder's time at `now`.
     pub(crate) fn time(&self, now: Mono) -> Wall {
         lock(&self.time).now(now)
     }
@@ -59,44 +59,44 @@ impl FollowerState {
         lock(&self.status).clone()
     }
 
-    pub(crate) fn saw_revision(&self, revision: u64) {
+    pub(crate) fn observe_revision(&self, revision: u64) {
         self.revision.fetch_max(revision, Ordering::AcqRel);
     }
 
-    pub(crate) fn saw(&self, committed: Committed, now: Mono) {
-        self.saw_revision(committed.revision);
+    pub(crate) fn observe_commit(&self, committed: Committed, now: Mono) {
+        self.observe_revision(committed.revision);
         let mut time = lock(&self.time);
         if committed.time > time.now(now) {
             *time = Reckoned::new(committed.time, now);
         }
     }
 
-    pub(crate) fn saw_heartbeat(&self, heartbeat: Heartbeat, at: Mono) {
+    pub(crate) fn observe_heartbeat(&self, heartbeat: Heartbeat, at: Mono) {
         let Heartbeat { now: time, revision, status } = heartbeat;
-        self.saw(Committed { revision, time }, at);
+        self.observe_commit(Committed { revision, time }, at);
         if let Some(status) = status {
             *lock(&self.status) = status;
         }
         let watches = lock(&self.watches);
         watches.by_number.values().filter(|watch| !watch.is_registered).for_each(|watch| {
-            watch.saw(revision);
+            watch.notify(revision);
         });
     }
 
-    pub(super) fn saw_change(&self, watch: u64, revision: u64) {
-        self.saw_revision(revision);
-        lock(&self.watches).by_number.get(&watch).iter().for_each(|watch| watch.saw(revision));
+    pub(super) fn observe_change(&self, watch: u64, revision: u64) {
+        self.observe_revision(revision);
+        lock(&self.watches).by_number.get(&watch).iter().for_each(|watch| watch.notify(revision));
     }
 
-    /// A standing watch with this number.
+    /// Registers a watch with this number.
     pub(super) fn watch(&self, watch: u64, range: KeyRange) -> watch::Receiver<u64> {
         let (latest, receiver) = watch::channel(0);
         let mut watches = lock(&self.watches);
         let is_registered = watches.by_number.len() < WATCHES_MAX;
         if let Some(connection) = watches.connection.as_ref().filter(|_| is_registered) {
-            connection.send(&Request::Watch { watch, tell: false, range: range.clone() });
+            connection.send(&Request::Watch { watch, catch_up: false, range: range.clone() });
         }
-        watches.by_number.insert(watch, StandingWatch { range, latest, is_registered });
+        watches.by_number.insert(watch, ActiveWatch { range, latest, is_registered });
         receiver
     }
 
@@ -109,32 +109,32 @@ impl FollowerState {
         }
     }
 
-    /// Registers all watches with `connection`. They are notified at once of what they missed meanwhile.
+    /// Registers all watches with `connection`. They are notified immediately of changes that they missed meanwhile.
     pub(super) fn attach(&self, connection: &Arc<Connection>) {
         let mut watches = lock(&self.watches);
         for (at, (number, watch)) in watches.by_number.iter_mut().enumerate() {
             watch.is_registered = at < WATCHES_MAX;
             if watch.is_registered {
                 let range = watch.range.clone();
-                connection.send(&Request::Watch { watch: *number, tell: true, range });
+                connection.send(&Request::Watch { watch: *number, catch_up: true, range });
             }
         }
         watches.connection = Some(connection.clone());
     }
 
-    /// Whether there are watches that the holder does not know of, which go by its heartbeats.
-    pub(super) fn is_guessing(&self) -> bool {
+    /// Whether some watches are not registered with the holder, and rely on its heartbeats.
+    pub(super) fn has_unregistered_watches(&self) -> bool {
         lock(&self.watches).by_number.values().any(|watch| !watch.is_registered)
     }
 
-    /// There will be no connection any more. Where the engine is in this process, each watch turns to that.
+    /// Drops the connection for good. If the engine is in this process, each watch switches to it.
     pub(super) fn detach(&self) {
         lock(&self.watches).connection = None;
     }
 }
 
-impl StandingWatch {
-    fn saw(&self, revision: u64) {
+impl ActiveWatch {
+    fn notify(&self, revision: u64) {
         self.latest.send_if_modified(|latest| {
             let is_newer = *latest < revision;
             *latest = revision.max(*latest);

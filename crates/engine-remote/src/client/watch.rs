@@ -14,9 +14,9 @@ struct Source {
     latest: watch::Receiver<u64>,
     /// The watch of an engine in this process.
     own: Option<Watch>,
-    /// An engine that is here since a moment ago: what happened between the end of the last connection and the beginning of its
-    /// watch is still to be told.
-    owed: Option<Arc<dyn KeySpace>>,
+    /// An engine that has just moved into this process. Changes between the end of the last connection and the start of
+    /// the engine's watch are still to be reported.
+    catch_up: Option<Arc<dyn KeySpace>>,
 }
 
 impl Follower {
@@ -24,7 +24,10 @@ impl Follower {
         let number = self.number();
         let latest = self.state.watch(number, range.clone());
         let follower = self.clone();
-        Watch::new(0, Box::new(Source { follower, number, range, latest, own: None, owed: None }))
+        Watch::new(
+            0,
+            Box::new(Source { follower, number, range, latest, own: None, catch_up: None }),
+        )
     }
 }
 
@@ -32,11 +35,11 @@ impl WatchSource for Source {
     fn newer_than(&mut self, seen: u64) -> BoxFuture<'_, u64> {
         Box::pin(async move {
             loop {
-                let revision = match (&self.owed, &mut self.own) {
+                let revision = match (&self.catch_up, &mut self.own) {
                     (Some(engine), _) => {
-                        // An engine that cannot say is worth a wake-up too.
+                        // If the revision cannot be read, wake the watcher anyway.
                         let revision = revision_of(&**engine).await.unwrap_or(seen + 1);
-                        self.owed = None;
+                        self.catch_up = None;
                         revision
                     }
                     (None, Some(watch)) => watch.changed().await,
@@ -51,13 +54,13 @@ impl WatchSource for Source {
 }
 
 impl Source {
-    /// Waits for news from the holder, or for the engine to come here. Answers 0 then.
+    /// Waits for a change from the holder. Returns 0 if this process takes over the engine instead.
     async fn notified_or_taken_over(&mut self, seen: u64) -> u64 {
         let mut engine = self.follower.engine();
         let is_own = |engine: &Engine| matches!(engine, Engine::At(Route::Own(_)));
         let own = tokio::select! {
             biased;
-            // The sender is with the follower, which is held here.
+            // The sender belongs to the follower, which `self` keeps alive.
             changed = self.latest.wait_for(|latest| *latest > seen) => {
                 return changed.map_or(seen + 1, |latest| *latest);
             }
@@ -65,7 +68,7 @@ impl Source {
         };
         if let Engine::At(Route::Own(engine)) = own {
             self.own = Some(engine.watch(self.range.clone()));
-            self.owed = Some(engine);
+            self.catch_up = Some(engine);
         }
         0
     }

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     limits::{REMEMBERED_COMMITS, REQUEST_BYTES_MAX, REQUESTS_MAX, UNSENT_BYTES_MAX},
     socket::{self, FrameReceiver, FrameSender},
-    wire::{Answer, Commit, EngineStatus, Heartbeat, Request},
+    wire::{Commit, EngineStatus, Heartbeat, Request, Response},
 };
 use futures_util::{
     FutureExt,
@@ -19,20 +19,20 @@ use outrigger_keyspace::{CommitError, Committed, KeySpace, Level, ReadError, Sta
 use std::{collections::HashMap, ffi::OsStr, io, os::unix::ffi::OsStrExt, path::Path, sync::Arc};
 use tokio::net::UnixStream;
 
-/// Changes are old by the time they are read if more than this waits before them.
+/// Changes are held back while more than this many bytes are unsent: they would be stale when read.
 const UNSENT_BEFORE_CHANGES_MAX: usize = 4 * 1024;
 
-/// A request's id, its size and its answer.
-type Done = (u64, usize, Answer);
+/// A request's id, its size and its response.
+type Done = (u64, usize, Response);
 
 pub(super) struct ServedConnection {
     receiver: FrameReceiver,
     sender: FrameSender,
     engine: Arc<dyn KeySpace>,
-    /// What the engine works on, and the bytes of the requests.
+    /// The requests in progress, and their total size.
     requests: FuturesUnordered<Abortable<BoxFuture<'static, Done>>>,
     request_bytes: usize,
-    /// Those that are given up when the client asks. Commits happen anyway.
+    /// The reads in progress, which the client can cancel. Commits cannot be cancelled.
     reads: HashMap<u64, AbortHandle>,
     snapshots: Snapshots,
     watches: ServedWatches,
@@ -55,7 +55,7 @@ impl ServedConnection {
         Ok(connection)
     }
 
-    /// Serves the client until it hangs up.
+    /// Serves the client until it disconnects.
     pub(super) async fn run(&mut self, world: &dyn World) -> io::Result<()> {
         loop {
             let unsent = self.sender.unsent();
@@ -72,10 +72,10 @@ impl ServedConnection {
                     self.finish(done.ok());
                 }
                 (watch, revision) = self.watches.changed(), if unsent < UNSENT_BEFORE_CHANGES_MAX => {
-                    self.say(&Answer::Changed { watch, revision });
+                    self.queue_response(&Response::Changed { watch, revision });
                 }
                 resumed = self.sender.resume() => resumed?,
-                // Only now, so that what was answered together goes out together.
+                // Flush only when nothing else is ready, so that responses are batched.
                 () = async { self.sender.flush() }, if unsent > 0 && !self.sender.is_full() => {}
                 more = self.receiver.read(), if may_begin => {
                     if !more? {
@@ -86,7 +86,7 @@ impl ServedConnection {
         }
     }
 
-    /// Answers what is under way. Reads are not: they are asked for again, elsewhere.
+    /// Completes the requests in progress. Reads are aborted: the client retries them on the next holder.
     pub(super) async fn drain(&mut self) -> io::Result<()> {
         self.reads.values().for_each(AbortHandle::abort);
         (self.snapshots, self.watches) = (Snapshots::default(), ServedWatches::default());
@@ -95,7 +95,7 @@ impl ServedConnection {
             let Some(done) = self.requests.next().await else { break };
             self.finish(done.ok());
         }
-        self.say(&Answer::Leaving {});
+        self.queue_response(&Response::Leaving {});
         self.sender.flush_all().await
     }
 
@@ -105,33 +105,33 @@ impl ServedConnection {
             Request::Read { id, snapshot, at, read } => {
                 match self.snapshots.find(id, snapshot, at, world.mono()) {
                     Ok(pinned) => {
-                        let reading = self.wait(id, 0, async move {
-                            let answer = snapshots::read(&*engine, &pinned, id, at, read).await;
-                            answer.unwrap_or_else(|error| Answer::ReadFailed { id, error })
+                        let reading = self.start(id, 0, async move {
+                            let response = snapshots::read(&*engine, &pinned, id, at, read).await;
+                            response.unwrap_or_else(|error| Response::ReadFailed { id, error })
                         });
                         self.reads.insert(id, reading);
                     }
-                    Err(answer) => self.say(&answer),
+                    Err(response) => self.queue_response(&response),
                 }
             }
             Request::Commit { id, commit: request } => {
-                self.wait(id, frame.len(), async move {
+                self.start(id, frame.len(), async move {
                     match commit(&*engine, request).await {
-                        Ok(committed) => Answer::Committed { id, committed },
-                        Err(error) => Answer::CommitFailed { id, error },
+                        Ok(committed) => Response::Committed { id, committed },
+                        Err(error) => Response::CommitFailed { id, error },
                     }
                 });
             }
             Request::Checkpoint { id, path } => {
-                self.wait(id, frame.len(), async move {
+                self.start(id, frame.len(), async move {
                     match engine.checkpoint(Path::new(OsStr::from_bytes(&path))).await {
-                        Ok(revision) => Answer::Copied { id, revision },
-                        Err(error) => Answer::ReadFailed { id, error },
+                        Ok(revision) => Response::Copied { id, revision },
+                        Err(error) => Response::ReadFailed { id, error },
                     }
                 });
             }
-            Request::Watch { watch, tell, range } => {
-                self.watches.begin(engine, watch, tell, range).map_err(io::Error::other)?;
+            Request::Watch { watch, catch_up, range } => {
+                self.watches.begin(engine, watch, catch_up, range).map_err(io::Error::other)?;
             }
             Request::Unwatch { watch } => self.watches.end(watch),
             Request::Release { snapshot } => self.snapshots.release(snapshot),
@@ -146,46 +146,46 @@ impl ServedConnection {
         Ok(())
     }
 
-    fn wait(
+    fn start(
         &mut self,
         id: u64,
         bytes: usize,
-        answer: impl Future<Output = Answer> + Send + 'static,
+        response: impl Future<Output = Response> + Send + 'static,
     ) -> AbortHandle {
-        let done: BoxFuture<'static, Done> = Box::pin(async move { (id, bytes, answer.await) });
+        let done: BoxFuture<'static, Done> = Box::pin(async move { (id, bytes, response.await) });
         let (done, handle) = abortable(done);
         self.request_bytes += bytes;
         self.requests.push(done);
         handle
     }
 
-    /// Says what came of a request; nothing of one that was cancelled.
+    /// Queues the response of a finished request; a cancelled request has none.
     fn finish(&mut self, done: Option<Done>) {
-        if let Some((id, bytes, answer)) = done {
+        if let Some((id, bytes, response)) = done {
             self.request_bytes -= bytes;
             self.reads.remove(&id);
-            self.say(&answer);
+            self.queue_response(&response);
         }
     }
 
-    fn say(&self, answer: &Answer) {
-        self.sender.push(|out| answer.put(out));
+    fn queue_response(&self, response: &Response) {
+        self.sender.push(|out| response.put(out));
     }
 
-    /// Sends a heartbeat. The engine's status may take a look at a disk, so not every time.
+    /// Sends a heartbeat. The engine's status is optional, since it may cost a disk query.
     fn heartbeat(&self, status: bool) {
         let status = status.then(|| {
             let Status { durable, disk_bytes, failed, .. } = self.engine.status();
             EngineStatus { durable, disk_bytes, failed }
         });
-        // Engines know their latest view at once.
+        // Engines return their latest local snapshot without waiting.
         let revision = revision_of(&*self.engine).now_or_never().and_then(Result::ok).unwrap_or(0);
         let heartbeat = Heartbeat { now: self.engine.now(), revision, status };
-        self.say(&Answer::Heartbeat { heartbeat });
+        self.queue_response(&Response::Heartbeat { heartbeat });
     }
 }
 
-/// Commits; what was perhaps sent before only if its id is surely still remembered in case it was.
+/// Commits. A commit that may have been sent before is accepted only if the engine is certain to still remember its id.
 pub(crate) async fn commit(
     engine: &dyn KeySpace,
     Commit { resent, transaction }: Commit,

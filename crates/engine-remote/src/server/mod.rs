@@ -10,7 +10,7 @@ mod watches;
 use crate::{
     limits::{CONNECTIONS_MAX, HANDSHAKE_TIMEOUT},
     socket_path,
-    wire::{self, Answer},
+    wire::{self, Response},
 };
 use connection::ServedConnection;
 pub(crate) use connection::{commit, revision_of};
@@ -30,13 +30,13 @@ use tokio::{
     sync::watch,
 };
 
-/// Offers an engine on a listener. Dropped, it ends its connections.
+/// Serves an engine on a listener. Dropping it ends its connections.
 pub struct Server {
     engine: Arc<dyn KeySpace>,
     world: Arc<dyn World>,
-    /// Whether connections only answer what is under way.
+    /// Whether connections only complete the requests in progress.
     draining: watch::Sender<bool>,
-    /// Connections with something under way.
+    /// The number of connections that have not been drained.
     busy: Arc<watch::Sender<usize>>,
     connections: Arc<AtomicUsize>,
     /// Counts the connections that have ended.
@@ -53,14 +53,14 @@ impl<F: FnMut()> Drop for OnDrop<F> {
 }
 
 impl Server {
-    /// Offers `engine`; connections are accepted by [`Server::accept`].
+    /// Creates a server for `engine`; connections are accepted by [`Server::accept`].
     #[must_use]
     pub fn new(engine: Arc<dyn KeySpace>, world: Arc<dyn World>) -> Self {
-        Self::counting(engine, world, Arc::new(watch::channel(0).0))
+        Self::with_departures(engine, world, Arc::new(watch::channel(0).0))
     }
 
-    /// The same, counting in `departures` the connections that have ended.
-    pub(crate) fn counting(
+    /// Like [`Server::new`], and counts the connections that have ended in `departures`.
+    pub(crate) fn with_departures(
         engine: Arc<dyn KeySpace>,
         world: Arc<dyn World>,
         departures: Arc<watch::Sender<u64>>,
@@ -69,13 +69,13 @@ impl Server {
         Self { engine, world, draining, busy, connections: Arc::default(), departures }
     }
 
-    /// Accepts connections until this future is dropped. Those accepted go on.
+    /// Accepts connections until this future is dropped. Accepted connections stay open.
     pub async fn accept(&self, listener: &UnixListener) {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => self.serve(stream),
                 Err(error) => {
-                    // Out of file handles, as a rule. Those in the queue are accepted when there are some again.
+                    // Usually out of file descriptors. Queued connections are accepted once some are free again.
                     tracing::warn!(%error, "a connection to the data folder was not accepted");
                     self.world.sleep(Duration::from_millis(100)).await;
                 }
@@ -109,7 +109,7 @@ impl Server {
         drop(self.world.spawn("data folder connection", Box::pin(connection)));
     }
 
-    /// Reads no further requests and waits until those under way are answered, for at most `timeout`. Whether they are.
+    /// Stops reading requests, and waits up to `timeout` for those in progress. Returns whether all were completed.
     pub async fn drain(&self, timeout: Duration) -> bool {
         self.draining.send_replace(true);
         let mut busy = self.busy.subscribe();
@@ -138,26 +138,27 @@ async fn serve_client(
         let why =
             format!("the data folder has {CONNECTIONS_MAX} connections, and more are refused");
         let mut refusal = Vec::new();
-        wire::frame(&mut refusal, |out| Answer::Refused { why }.put(out));
+        wire::frame(&mut refusal, |out| Response::Refused { why }.put(out));
         return stream.write_all(&refusal).await;
     }
-    // Counted before it looks whether the server drains: either the server sees this one, or this one sees that.
+    // Counted before checking for a drain: either the server sees this connection, or the connection sees the drain.
     busy.send_modify(|busy| *busy += 1);
     let busy = OnDrop(move || busy.send_modify(|busy| *busy -= 1));
     let mut connection = ServedConnection::new(stream, engine)?;
     tokio::select! {
         biased;
-        // An error is a server that is gone, and with it the engine.
+        // An error means that the server was dropped, and the engine with it.
         drains = draining.wait_for(|draining| *draining) => drop(drains.map_err(io::Error::other)?),
         ended = connection.run(world) => return ended,
     }
     connection.drain().await?;
     drop(busy);
-    // It stays connected until the server is gone: the end of the connection tells the client to look for another holder.
+    // Stay connected until the server is dropped: the end of the connection tells the client to look for another
+    // holder.
     draining.changed().await.map_err(io::Error::other)
 }
 
-/// Says which version is spoken here, whatever the other side says; goes on if it is the same.
+/// Always sends this side's protocol version, and fails unless the client's is the same.
 async fn greet(stream: &mut UnixStream) -> io::Result<()> {
     let mut theirs = [0; wire::GREETING_BYTES];
     stream.read_exact(&mut theirs).await?;

@@ -5,7 +5,7 @@
 
 use crate::{
     limits::{MANY_BYTES_MAX, SNAPSHOT_IDLE, SNAPSHOTS_MAX},
-    wire::{Answer, Read, ReadAt},
+    wire::{Read, ReadAt, Response},
 };
 use outrigger_kernel::Mono;
 use outrigger_keyspace::{KeySpace, Level, ReadError, Snapshot, limits};
@@ -14,19 +14,19 @@ use tokio::sync::OnceCell;
 
 pub(super) type SnapshotCell = Arc<OnceCell<Arc<dyn Snapshot>>>;
 
-/// By the client's number, with the time of the last read.
+/// The snapshots by the client's number, with the time of the last read.
 #[derive(Default)]
 pub(super) struct Snapshots(HashMap<u64, (SnapshotCell, Mono)>);
 
 impl Snapshots {
-    /// The snapshot for the read `id`; or the answer that there is none.
+    /// The snapshot for the read `id`, or the error response if there is none.
     pub(super) fn find(
         &mut self,
         id: u64,
         snapshot: u64,
         at: ReadAt,
         now: Mono,
-    ) -> Result<SnapshotCell, Answer> {
+    ) -> Result<SnapshotCell, Response> {
         if let Some((pinned, used)) = self.0.get_mut(&snapshot)
             && now.since(*used) < SNAPSHOT_IDLE
         {
@@ -34,14 +34,14 @@ impl Snapshots {
             return Ok(pinned.clone());
         }
         if at == ReadAt::Pinned {
-            return Err(Answer::Gone { id });
+            return Err(Response::Gone { id });
         }
         if self.0.len() >= SNAPSHOTS_MAX {
             self.forget_idle(now);
         }
         if self.0.len() >= SNAPSHOTS_MAX {
             let why = format!("{SNAPSHOTS_MAX} snapshots of this process are in use");
-            return Err(Answer::ReadFailed { id, error: ReadError::Unavailable(why) });
+            return Err(Response::ReadFailed { id, error: ReadError::Unavailable(why) });
         }
         let pinned = SnapshotCell::default();
         self.0.insert(snapshot, (pinned.clone(), now));
@@ -57,31 +57,31 @@ impl Snapshots {
     }
 }
 
-/// Answers the read `id` from the snapshot, which it pins if none has before.
+/// Serves the read `id` from the snapshot, and pins the snapshot if this is its first read.
 pub(super) async fn read(
     engine: &dyn KeySpace,
     pinned: &OnceCell<Arc<dyn Snapshot>>,
     id: u64,
     at: ReadAt,
     read: Read,
-) -> Result<Answer, ReadError> {
+) -> Result<Response, ReadError> {
     let level = match at {
         ReadAt::Fresh(level) => level,
-        // Pinned by an answer that the client has seen, so this is not asked.
+        // Already pinned by an earlier read, so this level is not used.
         ReadAt::Pinned => Level::Linearizable,
     };
     let snapshot = pinned.get_or_try_init(|| engine.snapshot(level)).await?;
     // The revision comes last: an engine may know it only after reading.
     Ok(match read {
-        Read::Pin => Answer::Pinned { id, revision: snapshot.revision() },
+        Read::Pin => Response::Pinned { id, revision: snapshot.revision() },
         Read::Get(key) => {
             let value = snapshot.get(&key).await?;
-            Answer::Value { id, revision: snapshot.revision(), value }
+            Response::Value { id, revision: snapshot.revision(), value }
         }
         Read::Many(keys) => {
             let mut values = Vec::with_capacity(keys.len());
             let mut bytes = 0;
-            // In pieces that fit a frame together, however large the values are.
+            // Stop when the frame is full; the client requests the remaining keys again.
             for key in keys {
                 let value = snapshot.get(&key).await?;
                 bytes += value.as_ref().map_or(0, |value| value.bytes.len());
@@ -90,11 +90,11 @@ pub(super) async fn read(
                     break;
                 }
             }
-            Answer::Values { id, revision: snapshot.revision(), values }
+            Response::Values { id, revision: snapshot.revision(), values }
         }
         Read::Scan { range, limit, direction } => {
             let page = snapshot.scan(&range, limit, direction).await?;
-            Answer::Page { id, revision: snapshot.revision(), page }
+            Response::Page { id, revision: snapshot.revision(), page }
         }
     })
 }

@@ -16,28 +16,28 @@ type WatchChange = (u64, u64, Watch);
 
 #[derive(Default)]
 pub(super) struct ServedWatches {
-    standing: HashMap<u64, AbortHandle>,
+    active: HashMap<u64, AbortHandle>,
     waiting: FuturesUnordered<Abortable<BoxFuture<'static, WatchChange>>>,
 }
 
 impl ServedWatches {
-    /// Watches from this moment on. With `tell`, says at once what has been reached: the client has watched elsewhere and
-    /// cannot know what it missed in between.
+    /// Starts a watch. With `catch_up`, reports the current revision immediately: the client has watched on another
+    /// connection and may have missed changes.
     pub(super) fn begin(
         &mut self,
         engine: std::sync::Arc<dyn KeySpace>,
         watch: u64,
-        tell: bool,
+        catch_up: bool,
         range: KeyRange,
     ) -> Result<(), Malformed> {
-        if self.standing.len() >= WATCHES_MAX {
+        if self.active.len() >= WATCHES_MAX {
             return Err(Malformed("more watches than a connection may have"));
         }
-        let standing = engine.watch(range);
+        let active = engine.watch(range);
         self.wait(watch, async move {
             match revision_of(&*engine).await {
-                Ok(revision) if tell => (watch, revision, standing),
-                _ => next(watch, standing).await,
+                Ok(revision) if catch_up => (watch, revision, active),
+                _ => next(watch, active).await,
             }
         });
         Ok(())
@@ -45,27 +45,27 @@ impl ServedWatches {
 
     fn wait(&mut self, watch: u64, change: impl Future<Output = WatchChange> + Send + 'static) {
         let (change, handle) = futures_util::future::abortable(Box::pin(change) as BoxFuture<_>);
-        if let Some(replaced) = self.standing.insert(watch, handle) {
+        if let Some(replaced) = self.active.insert(watch, handle) {
             replaced.abort();
         }
         self.waiting.push(change);
     }
 
     pub(super) fn end(&mut self, watch: u64) {
-        if let Some(handle) = self.standing.remove(&watch) {
+        if let Some(handle) = self.active.remove(&watch) {
             handle.abort();
         }
     }
 
-    /// The next that has changed, and up to which revision. Cancel-safe.
+    /// The number of the next watch that has changed, and its revision. Cancel-safe.
     pub(super) async fn changed(&mut self) -> (u64, u64) {
         loop {
             match self.waiting.next().await {
-                Some(Ok((watch, revision, standing))) => {
-                    self.wait(watch, next(watch, standing));
+                Some(Ok((watch, revision, active))) => {
+                    self.wait(watch, next(watch, active));
                     return (watch, revision);
                 }
-                // One that was ended.
+                // The watch was cancelled.
                 Some(Err(_)) => {}
                 None => std::future::pending().await,
             }

@@ -5,23 +5,23 @@ use crate::client::Engine;
 use std::fmt;
 use tokio::sync::watch::Receiver;
 
-/// News of the processes of a folder. What happened more than once since the last call is reported once.
+/// A subscription to changes among the processes of a folder. Repeated changes since the last call are reported once.
 pub struct Changes {
     engine: Receiver<Engine>,
     departures: Receiver<u64>,
 }
 
-/// What has changed.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Which process holds the folder. Between two holders there may be none.
+    /// The holder of the folder has changed. Between two holders there may be none.
     Holder,
-    /// A process has gone that this one, as the holder, had served. Which, its connection does not say.
+    /// A process that this holder served has disconnected. The connection does not identify the process.
     Departure,
 }
 
 impl Shared {
-    /// What changes from now on.
+    /// Subscribes to changes from now on.
     #[must_use]
     pub fn changes(&self) -> Changes {
         let departures = self.follower.departures.subscribe();
@@ -30,9 +30,9 @@ impl Shared {
 }
 
 impl Changes {
-    /// The next change. Nothing is lost when this is dropped and called again.
+    /// The next change. Cancel-safe.
     pub async fn next(&mut self) -> Change {
-        // Senders that are gone, with the `Shared`, change nothing any more.
+        // Once the senders are dropped with the `Shared`, there are no more changes.
         tokio::select! {
             biased;
             Ok(()) = self.engine.changed() => Change::Holder,

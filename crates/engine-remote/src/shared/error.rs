@@ -8,24 +8,24 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Why an opener did not open the engine.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// Another process has it open.
+    /// Another process has the engine open.
     #[error(transparent)]
     InUse(BoxError),
-    /// Anything else; trying again does not help soon.
+    /// Any other error; an immediate retry does not help.
     #[error(transparent)]
     Failed(BoxError),
 }
 
-/// Why a process could not join those that share a folder.
+/// Why a process could not join the processes that share a folder.
 #[derive(Debug, thiserror::Error)]
 pub enum ShareError {
-    /// A process holds the folder and does not answer: it is paused, or does not share.
+    /// A process holds the folder and does not respond: it is paused, or does not share the folder.
     #[error("{0}; it does not answer")]
     InUse(BoxError),
     /// The engine could not be opened.
     #[error(transparent)]
     Failed(BoxError),
-    /// No process serves the folder, and this one was not to hold it.
+    /// No process serves the folder, and this process may not hold it.
     #[error("no process serves the data folder: {0}")]
     NotServed(std::io::Error),
     /// The holder has too many connections.
@@ -38,7 +38,7 @@ pub enum ShareError {
         wire::VERSION
     )]
     Version {
-        /// What it speaks.
+        /// The holder's protocol version.
         theirs: u32,
     },
     /// The socket in the folder is another user's.

@@ -19,16 +19,16 @@ use std::{
 };
 use tokio::{net::UnixListener, sync::watch};
 
-/// How long an engine that does not open is tried before that is given up.
-const FAILING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection that ends sooner than this may end for a reason that is still there.
+/// How long opening the engine is retried before the takeover fails.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// After a connection shorter than this, reconnecting is delayed: the cause may persist.
 const SHORT_CONNECTION: Duration = Duration::from_millis(100);
-/// So many attempts in quick succession: a holder that leaves is replaced within the first few.
-const HURRIED_ATTEMPTS: u32 = 100;
+/// The number of attempts with a short delay: a holder that leaves is replaced within the first few.
+const FAST_ATTEMPTS: u32 = 100;
 
-/// The task, as the rest of the process sees it. Dropped, it ends.
+/// The handle of the failover task. Dropping it ends the task.
 pub(super) struct Failover {
-    /// How long what is under way may take once the folder is to be closed.
+    /// Set to close the folder: the grace period for requests in progress.
     closing: watch::Sender<Option<Duration>>,
     /// Its sender lives as long as the task.
     running: watch::Receiver<()>,
@@ -41,17 +41,17 @@ pub(super) struct Task {
     opener: Option<Arc<Opener>>,
     pub(super) closing: watch::Receiver<Option<Duration>>,
     /// Whether it was logged that others cannot share the folder.
-    pub(super) has_complained: AtomicBool,
+    pub(super) has_warned: AtomicBool,
     _running: watch::Sender<()>,
 }
 
-/// What an attempt has found.
+/// The result of a successful attempt.
 enum Found {
     Holder(Connected),
     Engine(Opened),
 }
 
-/// What the task goes on with.
+/// The task's current role.
 enum Role {
     Follows(Arc<Connection>, FrameReceiver),
     Holds(Opened, Option<UnixListener>),
@@ -59,7 +59,7 @@ enum Role {
 }
 
 impl Failover {
-    /// Finds the engine, or opens it with `opener`; the task goes on in the background.
+    /// Finds the engine, or opens it with `opener`; the task continues in the background.
     pub(super) async fn start(
         folder: &Path,
         world: Arc<dyn World>,
@@ -74,11 +74,11 @@ impl Failover {
             socket: SocketPath::of_folder(folder),
             opener,
             closing: closes,
-            has_complained: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
             _running: runs,
         };
-        // Before the first call: it finds a way at once.
-        let role = task.take(task.find().await?);
+        // Set the route before returning, so that the first call does not wait.
+        let role = task.assume_role(task.find().await?);
         drop(world.spawn("data folder failover", Box::pin(task.run(role))));
         Ok((follower, Self { closing, running }))
     }
@@ -101,7 +101,7 @@ impl Drop for Failover {
 }
 
 impl Task {
-    /// Tries until there is a way, or surely none.
+    /// Retries until the engine is found, the error is permanent, or the time is up.
     async fn find(&self) -> Result<Found, ShareError> {
         let until = Deadline::after(&*self.world, OPEN_TIMEOUT);
         let mut attempt = 0;
@@ -130,11 +130,11 @@ impl Task {
         }
     }
 
-    /// Sends the calls where the engine was found.
-    fn take(&self, found: Found) -> Role {
+    /// Routes calls to the engine that was found.
+    fn assume_role(&self, found: Found) -> Role {
         match found {
             Found::Holder((connection, receiver, heartbeat)) => {
-                self.follower.state.saw_heartbeat(heartbeat, self.world.mono());
+                self.follower.state.observe_heartbeat(heartbeat, self.world.mono());
                 self.follower.follow(connection.clone());
                 Role::Follows(connection, receiver)
             }
@@ -157,25 +157,25 @@ impl Task {
                     if self.receive(&connection, receiver).await {
                         return self.follower.close("the data folder was closed");
                     }
-                    self.follower.miss(None);
+                    self.follower.set_missing(None);
                     attempt = u32::from(self.world.mono().since(begun) < SHORT_CONNECTION);
                 }
                 Role::Searches => attempt += 1,
             }
-            // At once when a holder is gone, but not when holders are gone one after the other.
+            // Retry immediately after losing a holder, but not after a short connection or a failed attempt.
             if attempt > 0 && self.pause_or_close(attempt).await {
                 return self.follower.close("the data folder was closed");
             }
             let error = match self.search(Deadline::after(&*self.world, HANDSHAKE_TIMEOUT)).await {
                 Ok(found) => {
-                    role = self.take(found);
+                    role = self.assume_role(found);
                     continue;
                 }
                 Err(error) => error,
             };
             role = Role::Searches;
             if matches!(error, ShareError::Failed(_)) {
-                let timeout = || Deadline::after(&*self.world, FAILING_TIMEOUT);
+                let timeout = || Deadline::after(&*self.world, TAKEOVER_TIMEOUT);
                 if failing.get_or_insert_with(timeout).expired(self.world.mono()) {
                     let why = error.to_string();
                     tracing::error!(reason = why, "the data folder cannot be taken over");
@@ -185,11 +185,11 @@ impl Task {
             } else {
                 failing = None;
             }
-            self.follower.miss(Some(&error.to_string()));
+            self.follower.set_missing(Some(&error.to_string()));
         }
     }
 
-    /// Receives until the connection ends; whether that is because this process leaves.
+    /// Receives until the connection ends. Returns `true` if this process is closing the folder.
     async fn receive(&mut self, connection: &Connection, receiver: FrameReceiver) -> bool {
         tokio::select! {
             biased;
@@ -211,9 +211,9 @@ impl Task {
         }
     }
 
-    /// Between attempts: of different length, so that waiting processes do not retry all at once.
+    /// The delay between attempts, with jitter so that waiting processes do not retry all at once.
     fn pause(&self, attempt: u32) -> impl Future<Output = ()> + use<> {
-        let shortest_ms = if attempt < HURRIED_ATTEMPTS { 10 } else { 50 };
+        let shortest_ms = if attempt < FAST_ATTEMPTS { 10 } else { 50 };
         let pause_ms = shortest_ms + self.world.random() % shortest_ms;
         self.world.sleep(Duration::from_millis(pause_ms))
     }

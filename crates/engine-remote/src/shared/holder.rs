@@ -16,9 +16,9 @@ use tokio::net::UnixListener;
 pub struct Opened {
     /// The engine.
     pub engine: Arc<dyn KeySpace>,
-    /// Ends when the engine has stopped for good, with the reason; never otherwise.
+    /// Resolves with the reason when the engine has failed permanently; never otherwise.
     pub failure: BoxFuture<'static, String>,
-    /// Closes it and lets the folder go.
+    /// Closes the engine and releases the folder.
     pub close: Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>,
 }
 
@@ -28,15 +28,15 @@ impl fmt::Debug for Opened {
     }
 }
 
-/// What is left to answer for an engine that has failed takes no longer.
+/// Grace period for the requests in progress after the engine has failed.
 const FAILED_GRACE: Duration = Duration::from_secs(1);
 
 impl Task {
-    /// Serves until this process leaves or its engine fails; then lets the folder go.
+    /// Serves until this process leaves or its engine fails; then releases the folder.
     pub(super) async fn hold(self, opened: Opened, listener: Option<UnixListener>) {
         let Opened { engine, failure, close } = opened;
         let departures = self.follower.departures.clone();
-        let server = Server::counting(engine, self.world.clone(), departures);
+        let server = Server::with_departures(engine, self.world.clone(), departures);
         let mut closing = self.closing.clone();
         let grace = tokio::select! {
             biased;
@@ -80,13 +80,13 @@ impl Task {
         }
     }
 
-    /// A listener, if the folder allows one. Without, this process works alone.
+    /// A listener, if the folder allows one. Without one, this process does not share the folder.
     pub(super) fn listen(&self) -> Option<UnixListener> {
-        let complain = |error: &std::io::Error| {
-            if !self.has_complained.swap(true, Ordering::Relaxed) {
+        let warn_once = |error: &std::io::Error| {
+            if !self.has_warned.swap(true, Ordering::Relaxed) {
                 tracing::warn!(%error, "other processes cannot share the data folder");
             }
         };
-        self.socket.listen().inspect_err(complain).ok()
+        self.socket.listen().inspect_err(warn_once).ok()
     }
 }

@@ -21,12 +21,12 @@ use std::{fmt, path::Path, sync::Arc, time::Duration};
 /// Opens the engine of the folder, unless another process has it open. Blocking; called again whenever the holder is gone.
 type Opener = dyn Fn() -> Result<Opened, Refused> + Send + Sync;
 
-/// A key space that all processes with the same folder share. Either this process holds the folder: then it has the engine
-/// and serves the others. Or it follows: then it asks the holder, and takes over when that one is gone.
+/// A key space that all processes with the same folder share. Either this process holds the folder, runs the engine and
+/// serves the others; or it follows, sends its requests to the holder, and takes over when the holder is gone.
 pub struct Shared {
     follower: Arc<Follower>,
     failover: Failover,
-    /// Whether the folder is that of another host, whose clock counts.
+    /// Whether the folder is on another host, whose clock is then authoritative.
     is_elsewhere: bool,
 }
 
@@ -35,7 +35,7 @@ impl Shared {
     /// the folder is what decides which process holds it.
     ///
     /// # Errors
-    /// When the engine cannot be opened, or the process that holds it cannot be talked to.
+    /// If the engine cannot be opened, or the holder cannot be reached.
     pub async fn open(
         folder: &Path,
         world: Arc<dyn World>,
@@ -44,22 +44,22 @@ impl Shared {
         Self::start(folder, world, Some(Arc::new(opener)), false).await
     }
 
-    /// The same for a process that never holds the folder.
+    /// Like [`Shared::open`], for a process that never holds the folder.
     ///
     /// # Errors
-    /// When no process serves it, or none that this one can talk to.
+    /// If no process serves the folder, or the holder is incompatible or refuses the connection.
     pub async fn follow(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Self>, ShareError> {
         Self::start(folder, world, None, false).await
     }
 
-    /// The same for the folder of another host, to whose holder something else leads from the socket in `folder`. While it does
-    /// not answer, calls wait as they do between two holders.
+    /// Like [`Shared::follow`], for the folder of another host: a proxy connects the socket in `folder` to its holder.
+    /// While that holder does not respond, calls wait as they do between two holders.
     ///
     /// # Errors
-    /// When no process serves it, or none that this one can talk to.
+    /// If no process serves the folder, or the holder is incompatible or refuses the connection.
     pub async fn elsewhere(folder: &Path, world: Arc<dyn World>) -> Result<Arc<Self>, ShareError> {
-        let silent = || Err(Refused::InUse("the host of the store does not answer".into()));
-        Self::start(folder, world, Some(Arc::new(silent)), true).await
+        let unreachable = || Err(Refused::InUse("the host of the store does not answer".into()));
+        Self::start(folder, world, Some(Arc::new(unreachable)), true).await
     }
 
     async fn start(
@@ -78,26 +78,27 @@ impl Shared {
         self.follower.own().is_some()
     }
 
-    /// The process that holds the folder; nothing while there is none, or the system does not say.
+    /// The id of the process that holds the folder; `None` while there is none, or if the system does not report it.
     #[must_use]
     pub fn holder(&self) -> Option<u32> {
         self.follower.holder()
     }
 
-    /// Why this process's engine has stopped for good, or could not be opened when the holder was gone. Costs nothing.
+    /// Why this process's engine has failed permanently, or could not be opened on takeover. Cheap to call.
     #[must_use]
     pub fn failed(&self) -> Option<String> {
         self.follower.failure().borrow().clone()
     }
 
-    /// Waits for [`Shared::failed`] to be something.
+    /// Waits until [`Shared::failed`] returns a reason.
     pub async fn failure(&self) -> String {
         let mut failure = self.follower.failure();
         let failed = failure.wait_for(Option::is_some).await;
         failed.ok().and_then(|why| why.clone()).unwrap_or_default()
     }
 
-    /// Leaves: a holder answers what is under way, for at most `grace`, closes the engine and lets the others take over.
+    /// Leaves: a holder completes the requests in progress for at most `grace`, closes the engine and lets the others
+    /// take over.
     /// Closing twice is harmless.
     pub async fn close(&self, grace: Duration) {
         self.failover.close(grace).await;
@@ -126,8 +127,8 @@ impl KeySpace for Shared {
         }
     }
 
-    /// The machine's clock is the same for all its processes; where the engine is ahead of it, its answers and heartbeats say
-    /// how far it is. On another host only these count.
+    /// All processes of a machine share its clock; if the engine is ahead of it, its responses and heartbeats carry its
+    /// time. For another host, only that time is used.
     fn now(&self) -> Wall {
         let world = &self.follower.world;
         match self.follower.own() {

@@ -28,20 +28,20 @@ pub struct SocketPath {
     name: OsString,
 }
 
-/// A path short enough for a socket; good for as long as the handle is held.
+/// A path short enough for a socket address; valid as long as the folder handle is open.
 struct ShortPath {
     path: PathBuf,
     _folder: Option<File>,
 }
 
 impl SocketPath {
-    /// Where the processes that share the data folder `folder` meet.
+    /// The socket of the data folder `folder`.
     #[must_use]
     pub fn of_folder(folder: &Path) -> Self {
         Self::new(&folder.join(NAME))
     }
 
-    /// The socket `path`, however long that is. It may be relative to where the process is now.
+    /// The socket at `path`, of any length. A relative path is resolved against the current directory.
     #[must_use]
     pub fn new(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -49,31 +49,31 @@ impl SocketPath {
         Self { folder, name: path.file_name().unwrap_or_default().to_owned() }
     }
 
-    /// Listens, in socket of what is there from a process that is gone; only this user may connect. The caller must be the only
-    /// one to listen there: the holder of the folder's lock, or the owner of the name.
+    /// Listens, replacing any socket left by a dead process; only this user may connect. The caller must be the only
+    /// listener: the holder of the folder's lock, or the owner of the name.
     ///
     /// # Errors
-    /// When the folder is not there or cannot be written.
+    /// If the folder is missing or not writable.
     pub fn listen(&self) -> io::Result<UnixListener> {
         self.bind(|path| UnixListener::bind(path))
     }
 
-    /// The same for single messages instead of connections.
+    /// Like [`SocketPath::listen`], for datagrams.
     ///
     /// # Errors
-    /// The same.
+    /// If the folder is missing or not writable.
     pub fn receive(&self) -> io::Result<UnixDatagram> {
         self.bind(|path| UnixDatagram::bind(path))
     }
 
     fn bind<T>(&self, bind: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-        let unfinished = self.unfinished();
-        remove_if_there(&self.folder.join(&unfinished))?;
-        let short = self.reach(&unfinished)?;
+        let temporary_name = self.temporary_name();
+        remove_if_exists(&self.folder.join(&temporary_name))?;
+        let short = self.short_path(&temporary_name)?;
         let listener = bind(&short.path)?;
         fs::set_permissions(&short.path, Permissions::from_mode(0o600))?;
-        // Under its own name only now: until here it does not listen yet, or others could reach it.
-        fs::rename(self.folder.join(unfinished), self.path())?;
+        // Renamed last, so that the socket never has its final name before it listens and has its permissions.
+        fs::rename(self.folder.join(temporary_name), self.path())?;
         Ok(listener)
     }
 
@@ -81,9 +81,9 @@ impl SocketPath {
         fs::symlink_metadata(self.path()).is_ok()
     }
 
-    /// Removes the socket; the same holds as for [`SocketPath::listen`].
+    /// Removes the socket. As for [`SocketPath::listen`], the caller must own it.
     pub fn remove(&self) {
-        if let Err(error) = remove_if_there(&self.path()) {
+        if let Err(error) = remove_if_exists(&self.path()) {
             tracing::debug!(%error, "a socket was not removed");
         }
     }
@@ -91,9 +91,9 @@ impl SocketPath {
     /// Connects to the process that listens.
     ///
     /// # Errors
-    /// When none does.
+    /// If no process listens.
     pub async fn connect(&self) -> io::Result<UnixStream> {
-        let socket = self.reach(&self.name)?;
+        let socket = self.short_path(&self.name)?;
         UnixStream::connect(&socket.path).await
     }
 
@@ -101,13 +101,13 @@ impl SocketPath {
         self.folder.join(&self.name)
     }
 
-    fn unfinished(&self) -> OsString {
+    fn temporary_name(&self) -> OsString {
         let mut name = self.name.clone();
         name.push(".new");
         name
     }
 
-    fn reach(&self, name: &OsStr) -> io::Result<ShortPath> {
+    fn short_path(&self, name: &OsStr) -> io::Result<ShortPath> {
         let path = self.folder.join(name);
         if path.as_os_str().len() <= NAME_BYTES_MAX {
             return Ok(ShortPath { path, _folder: None });
@@ -118,17 +118,17 @@ impl SocketPath {
     }
 }
 
-fn remove_if_there(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-/// The user whose process is at the other end, if it is another one: asked first of every connection.
+/// The peer's user id, if it differs from this process's. Checked first on every connection.
 ///
 /// # Errors
-/// When the system does not say.
+/// If the system does not report the peer's credentials.
 pub(crate) fn foreign_user(stream: &UnixStream) -> io::Result<Option<u32>> {
     let uid = stream.peer_cred()?.uid();
     Ok((uid != geteuid().as_raw()).then_some(uid))
@@ -144,7 +144,7 @@ mod tests {
     };
     use tokio::net::UnixStream;
 
-    async fn meets_in(folder: PathBuf) {
+    async fn check_socket_in(folder: PathBuf) {
         fs::create_dir_all(&folder).unwrap();
         let socket = SocketPath::of_folder(&folder);
         assert!(socket.connect().await.is_err(), "no process is there");
@@ -168,28 +168,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn processes_meet_in_a_folder() {
+    async fn a_socket_works_in_a_folder() {
         let folder = tempfile::tempdir().unwrap();
-        meets_in(folder.path().join("data")).await;
+        check_socket_in(folder.path().join("data")).await;
     }
 
     #[tokio::test]
-    async fn processes_meet_in_a_deep_folder() {
+    async fn a_socket_works_in_a_deep_folder() {
         let folder = tempfile::tempdir().unwrap();
         let mut deep = folder.path().to_owned();
         while deep.as_os_str().as_bytes().len() < 600 {
             deep.push("a-folder-with-a-long-name");
         }
-        meets_in(deep).await;
+        check_socket_in(deep).await;
     }
 
     #[tokio::test]
-    async fn the_length_at_which_names_get_too_long() {
+    async fn a_socket_works_around_the_path_length_limit() {
         let folder = tempfile::tempdir().unwrap();
         let base = folder.path().as_os_str().as_bytes().len();
         for length in 90..=112 {
             let padding = length - base - 1 - "/socket.new".len();
-            meets_in(folder.path().join("x".repeat(padding))).await;
+            check_socket_in(folder.path().join("x".repeat(padding))).await;
         }
     }
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
 impl SocketPath {
-    /// Waits until one of `sockets` was removed or moved away. Answers at once where one is not there.
+    /// Waits until one of `sockets` is removed or renamed. Returns immediately if one is already missing.
     pub async fn removed(sockets: &[&Self], world: &dyn World) {
         let mut events = FolderEvents::of(sockets);
-        // Only now: what happens after this look is an event.
+        // Checked after the watch is set up, so that any later removal raises an event.
         while sockets.iter().all(|socket| socket.exists()) {
             events = match events {
-                // Anew, because the folder may be another one by now.
+                // Watch again, because the folder may have been replaced.
                 Some(events) if events.next().await => FolderEvents::of(sockets),
                 _ => {
                     Self::pause(world).await;
@@ -25,7 +25,7 @@ impl SocketPath {
         }
     }
 
-    /// A pause before the next attempt at what the folder does not allow.
+    /// The delay before retrying an operation that failed in the folder.
     pub(crate) async fn pause(world: &dyn World) {
         world.sleep(POLL_EVERY).await;
     }
@@ -55,14 +55,14 @@ mod inotify {
             Some(Self(Receiver::from_owned_fd_unchecked(OwnedFd::from(events)).ok()?))
         }
 
-        /// Waits for an event; which, is for the caller to look at. Whether this works.
+        /// Waits for any event; the caller checks what changed. Returns `false` if waiting failed.
         pub(super) async fn next(&self) -> bool {
             self.0.readable().await.is_ok()
         }
     }
 }
 
-/// Other systems tell nothing.
+/// Other systems have no events, and poll.
 #[cfg(not(target_os = "linux"))]
 struct FolderEvents;
 

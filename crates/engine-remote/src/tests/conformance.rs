@@ -1,4 +1,4 @@
-//! The conformance tests over a socket, and what they do not cover.
+//! The conformance tests of the key space, over a socket.
 
 use super::{connect, serve, share};
 use outrigger_kernel::World;
@@ -10,7 +10,7 @@ use std::sync::{
 };
 use tempfile::TempDir;
 
-/// Examines a client of the memory engine. The sockets are in the folder.
+/// The suite for a client of the memory engine. The sockets are in the returned folder.
 fn over_memory(seed: u64) -> (TempDir, Suite) {
     let folder = tempfile::tempdir().unwrap();
     let (parent, opened) = (folder.path().to_owned(), AtomicU64::new(0));
@@ -25,7 +25,7 @@ fn over_memory(seed: u64) -> (TempDir, Suite) {
     (folder, suite)
 }
 
-/// Examines a process that follows one with the local engine.
+/// The suite for a follower of a holder with the local engine.
 fn over_local(seed: u64) -> (TempDir, Suite) {
     let folder = tempfile::tempdir().unwrap();
     let (parent, opened) = (folder.path().to_owned(), AtomicU64::new(0));

@@ -1,4 +1,4 @@
-//! Which connections are accepted, and what happens to one that speaks nonsense.
+//! Which connections are accepted, and what happens to one that sends malformed data.
 
 use super::{connect, put, serve, text, write};
 use crate::{
@@ -25,21 +25,21 @@ fn served() -> (TempDir, Arc<dyn World>, SocketPath) {
     (folder, world, socket)
 }
 
-/// What the server says to `bytes` until it hangs up.
-async fn said(socket: &SocketPath, bytes: &[u8]) -> Vec<u8> {
+/// Sends `bytes`, and returns everything that the server sends until it disconnects.
+async fn exchange(socket: &SocketPath, bytes: &[u8]) -> Vec<u8> {
     let mut stream = socket.connect().await.unwrap();
-    // A server that hangs up before all is written has made up its mind.
+    // The server may disconnect before everything is written.
     let _hung_up = stream.write_all(bytes).await;
-    let mut said = Vec::new();
-    let _reset = stream.read_to_end(&mut said).await;
-    said
+    let mut received = Vec::new();
+    let _reset = stream.read_to_end(&mut received).await;
+    received
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_version_is_refused_by_both_sides() {
     let (_folder, world, socket) = served();
-    let answer = said(&socket, &greeting(VERSION + 1)).await;
-    assert_eq!(answer, greeting(VERSION), "the version, and nothing else");
+    let response = exchange(&socket, &greeting(VERSION + 1)).await;
+    assert_eq!(response, greeting(VERSION), "the version, and nothing else");
 
     let folder = tempfile::tempdir().unwrap();
     let listener = SocketPath::of_folder(folder.path()).listen().unwrap();
@@ -55,16 +55,16 @@ async fn another_version_is_refused_by_both_sides() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nonsense_ends_its_connection_and_no_other() {
+async fn malformed_data_ends_only_its_own_connection() {
     let (folder, world, socket) = served();
     let remote = connect(folder.path(), &world).await;
-    assert_eq!(said(&socket, b"GET / HTTP/1.1\r\n\r\n").await, greeting(VERSION));
+    assert_eq!(exchange(&socket, b"GET / HTTP/1.1\r\n\r\n").await, greeting(VERSION));
     let too_long = u32::try_from(FRAME_BYTES_MAX + 1).unwrap().to_le_bytes();
-    for nonsense in [&too_long[..], &[1, 0, 0, 0, 99], &[2, 0, 0, 0, 4, 0x80], &[0; 4]] {
+    for malformed in [&too_long[..], &[1, 0, 0, 0, 99], &[2, 0, 0, 0, 4, 0x80], &[0; 4]] {
         let mut bytes = greeting(VERSION).to_vec();
-        bytes.extend_from_slice(nonsense);
-        let answer = said(&socket, &bytes).await;
-        assert!(answer.starts_with(&greeting(VERSION)), "{nonsense:?}");
+        bytes.extend_from_slice(malformed);
+        let response = exchange(&socket, &bytes).await;
+        assert!(response.starts_with(&greeting(VERSION)), "{malformed:?}");
     }
     write(&*remote, vec![put("a", "1")]).await.unwrap();
     assert_eq!(text(&*remote, "a").await.as_deref(), Some(&b"1"[..]));
@@ -82,7 +82,7 @@ async fn connections_are_bounded() {
     }
     let refused = Shared::follow(folder.path(), world.clone()).await.unwrap_err();
     assert!(refused.to_string().contains("256 connections"), "{refused}");
-    // One that could hold the folder itself is told the same, and not that the holder does not answer.
+    // A process that could hold the folder gets the same error, not the one for an unresponsive holder.
     let opener = || Err(Refused::InUse("locked".into()));
     let refused = Shared::open(folder.path(), world.clone(), opener).await.unwrap_err();
     assert!(matches!(refused, ShareError::Refused(_)), "{refused}");

@@ -1,11 +1,11 @@
-//! What a client may cost: slow ones, greedy ones, forgetful ones.
+//! Limits on the resources that slow, greedy or forgetful clients can use.
 
 use super::{connect, put, serve, text, write};
 use crate::{
     Shared,
     limits::{SNAPSHOTS_MAX, WATCHES_MAX},
     socket_path::SocketPath,
-    wire::{self, Answer, Read, ReadAt, Request},
+    wire::{self, Read, ReadAt, Request, Response},
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, future::join_all};
@@ -21,13 +21,13 @@ use tokio::{
     net::UnixStream,
 };
 
-/// How many seconds a second has.
-const HASTE: u32 = 250;
+/// The speed-up factor of simulated time.
+const SPEED_UP: u32 = 250;
 
-/// A world in which time goes so many times faster.
-struct Hasty(Arc<SimWorld>, u32);
+/// A world whose time runs faster by the given factor.
+struct FastWorld(Arc<SimWorld>, u32);
 
-impl World for Hasty {
+impl World for FastWorld {
     fn wall(&self) -> Wall {
         self.0.wall()
     }
@@ -63,19 +63,19 @@ fn normal_world() -> Arc<dyn World> {
     SimWorld::new(3)
 }
 
-/// A client that says what it is told to and reads when it is told to.
-struct Raw {
+/// A client that sends and receives frames only when the test calls it.
+struct RawClient {
     stream: UnixStream,
     inbox: BytesMut,
 }
 
-impl Raw {
+impl RawClient {
     async fn connect(served: &Served) -> Self {
         let mut stream = SocketPath::of_folder(served.folder.path()).connect().await.unwrap();
         stream.write_all(&wire::greeting(wire::VERSION)).await.unwrap();
         stream.read_exact(&mut [0; wire::GREETING_BYTES]).await.unwrap();
         let mut raw = Self { stream, inbox: BytesMut::new() };
-        assert!(matches!(raw.hear().await, Answer::Heartbeat { .. }));
+        assert!(matches!(raw.receive().await, Response::Heartbeat { .. }));
         raw
     }
 
@@ -87,14 +87,14 @@ impl Raw {
         bytes
     }
 
-    async fn say(&mut self, request: Request) {
+    async fn send(&mut self, request: Request) {
         self.stream.write_all(&Self::bytes(&[request])).await.unwrap();
     }
 
-    async fn hear(&mut self) -> Answer {
+    async fn receive(&mut self) -> Response {
         loop {
             if let Some(frame) = wire::take_frame(&mut self.inbox).unwrap() {
-                return Answer::take(&frame).unwrap();
+                return Response::take(&frame).unwrap();
             }
             assert_ne!(self.stream.read_buf(&mut self.inbox).await.unwrap(), 0, "hung up on");
         }
@@ -136,20 +136,20 @@ async fn snapshots_are_bounded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_that_is_not_read_from_ends() {
-    let served = served(Arc::new(Hasty(SimWorld::new(4), HASTE))).await;
-    let mut raw = Raw::connect(&served).await;
-    raw.say(read(1, 7, FRESH, "a")).await;
-    assert!(matches!(raw.hear().await, Answer::Value { id: 1, revision: 0, value: None }));
+async fn an_idle_snapshot_expires() {
+    let served = served(Arc::new(FastWorld(SimWorld::new(4), SPEED_UP))).await;
+    let mut raw = RawClient::connect(&served).await;
+    raw.send(read(1, 7, FRESH, "a")).await;
+    assert!(matches!(raw.receive().await, Response::Value { id: 1, revision: 0, value: None }));
     write(&*served.engine, vec![put("a", "1")]).await.unwrap();
-    raw.say(read(2, 7, ReadAt::Pinned, "a")).await;
-    assert!(matches!(raw.hear().await, Answer::Value { id: 2, revision: 0, value: None }));
-    // Every question keeps it, so they come further and further apart.
-    let unhurried = SimWorld::new(0);
+    raw.send(read(2, 7, ReadAt::Pinned, "a")).await;
+    assert!(matches!(raw.receive().await, Response::Value { id: 2, revision: 0, value: None }));
+    // Every read renews the snapshot, so the reads come further and further apart.
+    let real_time = SimWorld::new(0);
     for pause_ms in (200..).step_by(100).take(40) {
-        unhurried.sleep(Duration::from_millis(pause_ms)).await;
-        raw.say(read(3, 7, ReadAt::Pinned, "a")).await;
-        if let Answer::Gone { id: 3 } = raw.hear().await {
+        real_time.sleep(Duration::from_millis(pause_ms)).await;
+        raw.send(read(3, 7, ReadAt::Pinned, "a")).await;
+        if let Response::Gone { id: 3 } = raw.receive().await {
             return;
         }
     }
@@ -157,16 +157,16 @@ async fn a_snapshot_that_is_not_read_from_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_beyond_the_bound_are_woken_all_the_same() {
-    // A commit of so many writes needs a while in which its holder says nothing.
-    let served = served(Arc::new(Hasty(SimWorld::new(5), HASTE / 10))).await;
+async fn watches_beyond_the_limit_are_still_woken() {
+    // A commit with this many writes keeps the holder busy for a while, so time runs less fast here.
+    let served = served(Arc::new(FastWorld(SimWorld::new(5), SPEED_UP / 10))).await;
     let mut watches: Vec<_> = (0..WATCHES_MAX + 10)
         .map(|number| served.remote.watch(KeyRange::prefix(format!("{number:05}/"))))
         .collect();
     let writes = (0..WATCHES_MAX + 10).map(|number| put(&format!("{number:05}/x"), "1"));
     let committed = write(&*served.remote, writes.collect()).await.unwrap();
-    let told = join_all(watches.iter_mut().map(outrigger_keyspace::Watch::changed)).await;
-    assert!(told.iter().all(|revision| *revision == committed.revision));
+    let revisions = join_all(watches.iter_mut().map(outrigger_keyspace::Watch::changed)).await;
+    assert!(revisions.iter().all(|revision| *revision == committed.revision));
     drop(watches);
     let mut after = served.remote.watch(KeyRange::prefix("00000/"));
     let again = write(&*served.remote, vec![put("00000/x", "2")]).await.unwrap();
@@ -174,31 +174,33 @@ async fn watches_beyond_the_bound_are_woken_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_does_not_read_its_news_gets_the_last_of_them() {
+async fn changes_are_coalesced_for_a_slow_client() {
     let served = served(normal_world()).await;
-    let mut slow = Raw::connect(&served).await;
-    slow.say(Request::Watch { watch: 1, tell: true, range: KeyRange::all() }).await;
-    assert!(matches!(slow.hear().await, Answer::Changed { watch: 1, revision: 0 }));
+    let mut slow = RawClient::connect(&served).await;
+    slow.send(Request::Watch { watch: 1, catch_up: true, range: KeyRange::all() }).await;
+    assert!(matches!(slow.receive().await, Response::Changed { watch: 1, revision: 0 }));
     let mut last = 0;
     for number in 0..60_000 {
         last = write(&*served.engine, vec![put("a", &number.to_string())]).await.unwrap().revision;
         tokio::task::yield_now().await;
     }
-    let mut heard = 0;
+    let mut wake_ups = 0;
     loop {
-        let Answer::Changed { watch: 1, revision } = slow.hear().await else { panic!("no news") };
-        heard += 1;
+        let Response::Changed { watch: 1, revision } = slow.receive().await else {
+            panic!("no news")
+        };
+        wake_ups += 1;
         if revision == last {
             break;
         }
     }
     // The system keeps what was sent until it is read, about 200 KB of it.
-    assert!(heard < 30_000, "{heard} wake-ups for 60,000 changes");
-    assert!(slow.hear().now_or_never().is_none(), "and no more after the last");
+    assert!(wake_ups < 30_000, "{wake_ups} wake-ups for 60,000 changes");
+    assert!(slow.receive().now_or_never().is_none(), "and no more after the last");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_does_not_read_its_answers_is_not_read_from() {
+async fn a_client_that_does_not_read_responses_gets_backpressure() {
     let served = served(normal_world()).await;
     let big = Write::Put {
         key: Bytes::from_static(b"big"),
@@ -206,24 +208,27 @@ async fn a_client_that_does_not_read_its_answers_is_not_read_from() {
         expires_at: None,
     };
     write(&*served.engine, vec![big]).await.unwrap();
-    let mut greedy = Raw::connect(&served).await;
+    let mut greedy = RawClient::connect(&served).await;
     let count = 400;
     let requests: Vec<Request> = (0..count).map(|id| read(id, id, FRESH, "big")).collect();
-    // All fit the buffers of the socket and the server, their 400 MB of answers do not.
-    greedy.stream.write_all(&Raw::bytes(&requests)).await.unwrap();
+    // The requests fit into the buffers of the socket and the server; their 400 MB of responses do not.
+    greedy.stream.write_all(&RawClient::bytes(&requests)).await.unwrap();
     for _ in 0..100 {
         // Others are served meanwhile.
         assert!(super::get(&*served.remote, "big").await.unwrap().is_some());
     }
     for id in 0..count {
-        let answer = greedy.hear().await;
-        assert!(matches!(answer, Answer::Value { id: found, .. } if found == id), "in their order");
+        let response = greedy.receive().await;
+        assert!(
+            matches!(response, Response::Value { id: found, .. } if found == id),
+            "in their order"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wait_that_is_given_up_is_given_up_there_too() {
-    let served = served(Arc::new(Hasty(SimWorld::new(6), HASTE))).await;
+async fn a_cancelled_read_is_cancelled_on_the_holder() {
+    let served = served(Arc::new(FastWorld(SimWorld::new(6), SPEED_UP))).await;
     for _ in 0..5_000 {
         let far = served.remote.snapshot(Level::AtLeast(u64::MAX));
         assert!(far.now_or_never().is_none());
@@ -233,7 +238,7 @@ async fn a_wait_that_is_given_up_is_given_up_there_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_over_a_bound_does_not_travel() {
+async fn invalid_commits_are_rejected_and_large_reads_are_split() {
     let served = served(normal_world()).await;
     let writes = vec![put("", "1")];
     let refused = served.remote.commit(Transaction { writes, ..Transaction::default() }).await;
@@ -245,16 +250,16 @@ async fn what_is_over_a_bound_does_not_travel() {
 
 /// A holder that is stopped after it has accepted a connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_does_not_answer_is_not_waited_for_forever() {
+async fn requests_to_an_unresponsive_holder_time_out() {
     let folder = tempfile::tempdir().unwrap();
-    let world: Arc<dyn World> = Arc::new(Hasty(SimWorld::new(8), HASTE));
+    let world: Arc<dyn World> = Arc::new(FastWorld(SimWorld::new(8), SPEED_UP));
     let listener = SocketPath::of_folder(folder.path()).listen().unwrap();
     let stopped = async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.read_exact(&mut [0; wire::GREETING_BYTES]).await.unwrap();
         let mut hello = wire::greeting(wire::VERSION).to_vec();
         let heartbeat = wire::Heartbeat { now: Wall(0), revision: 0, status: None };
-        wire::frame(&mut hello, |out| Answer::Heartbeat { heartbeat }.put(out));
+        wire::frame(&mut hello, |out| Response::Heartbeat { heartbeat }.put(out));
         stream.write_all(&hello).await.unwrap();
         std::future::pending::<()>().await;
         drop((listener, stream));

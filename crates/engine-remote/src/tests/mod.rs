@@ -1,4 +1,4 @@
-//! Engines over sockets, in one process: conformance tests, the bounds, what happens when a holder goes.
+//! Engines over sockets, in one process: conformance tests, limits, and failover.
 
 mod conformance;
 mod greeting;

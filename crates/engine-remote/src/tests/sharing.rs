@@ -1,4 +1,4 @@
-//! Who holds, who follows, and what happens in between.
+//! Election of the holder, followers, and failover.
 
 use super::{get, opener, put, share, text, write};
 use crate::{Change, Opened, Refused, ShareError, Shared, socket_path::SocketPath, wire};
@@ -81,7 +81,7 @@ async fn many_start_at_once_and_one_holds() {
     }
 }
 
-/// Of three that work all the time, one after the other leaves and comes again.
+/// Three processes work continuously while one after the other leaves and rejoins.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_that_leaves_hands_over() {
     let folder = tempfile::tempdir().unwrap();
@@ -131,12 +131,12 @@ async fn watches_outlive_their_holder_and_snapshots_do_not() {
     assert_eq!(pinned.get(b"a").await.unwrap().unwrap().revision, revision);
     let fresh = second.snapshot(Level::Linearizable).await.unwrap();
 
-    // The holder writes once more and leaves before the follower can have heard of it.
+    // The holder writes once more, and leaves before the follower can have been notified.
     let last = write(&*first, vec![put("a", "2")]).await.unwrap().revision;
     first.close(GRACE).await;
-    let mut told = 0;
-    while told < last {
-        told = waited.changed().await;
+    let mut notified = 0;
+    while notified < last {
+        notified = waited.changed().await;
     }
     let gone = pinned.get(b"a").await;
     assert!(matches!(&gone, Err(ReadError::Unavailable(why)) if why.contains("read again")));
@@ -181,9 +181,9 @@ async fn a_transaction_survives_its_holder() {
     assert_eq!(text(&*second, "c").await.as_deref(), Some(&b"3"[..]));
 }
 
-/// A holder that takes a commit and dies before it answers: the next one is sent the same commit again.
+/// A holder applies a commit and dies before it responds: the next holder is sent the same commit again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_without_an_answer_is_sent_again_with_its_id() {
+async fn an_unanswered_commit_is_resent_with_its_id() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
     let socket = SocketPath::of_folder(folder.path());
@@ -195,7 +195,7 @@ async fn a_commit_without_an_answer_is_sent_again_with_its_id() {
         stream.read_exact(&mut [0; wire::GREETING_BYTES]).await.unwrap();
         let mut hello = wire::greeting(wire::VERSION).to_vec();
         let heartbeat = wire::Heartbeat { now: Default::default(), revision: 0, status: None };
-        wire::frame(&mut hello, |out| wire::Answer::Heartbeat { heartbeat }.put(out));
+        wire::frame(&mut hello, |out| wire::Response::Heartbeat { heartbeat }.put(out));
         stream.write_all(&hello).await.unwrap();
         let length = stream.read_u32_le().await.unwrap();
         let mut frame = vec![0; length.try_into().unwrap()];
@@ -228,7 +228,7 @@ async fn a_commit_without_an_answer_is_sent_again_with_its_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_that_fails_lets_go_and_the_next_one_finishes_the_work() {
+async fn a_failed_holder_releases_the_folder_to_the_next() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
     let (fail, failure) = oneshot::channel();
@@ -260,7 +260,7 @@ async fn a_holder_that_fails_lets_go_and_the_next_one_finishes_the_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_takeover_that_fails_says_why() {
+async fn a_failed_takeover_reports_its_reason() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
     let first = share(folder.path(), &world).await.unwrap();
@@ -283,12 +283,12 @@ async fn a_folder_that_cannot_be_held_is_refused_at_once() {
     assert!(matches!(refused, ShareError::Failed(_)), "{refused:?}");
 }
 
-/// The socket is gone, or one of a process that is: the holder puts it back, and others find it.
+/// The socket is missing, or stale from a dead process: the holder recreates it, and others find it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_socket_that_was_removed_comes_back() {
+async fn a_removed_socket_is_recreated() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
-    // Deeper than a socket's name is long.
+    // Longer than the path limit of a socket.
     let deep = folder.path().join("deep".repeat(50));
     std::fs::create_dir(&deep).unwrap();
     drop(SocketPath::of_folder(&deep).listen().unwrap());
@@ -300,7 +300,7 @@ async fn a_socket_that_was_removed_comes_back() {
     assert!(first.holds() && !second.holds());
 }
 
-/// Removed again and again: each time the listener notices, and puts it back.
+/// The socket is removed repeatedly; each time the listener notices and recreates it.
 #[tokio::test]
 async fn a_listener_notices_that_its_socket_was_removed() {
     let folder = tempfile::tempdir().unwrap();
@@ -314,7 +314,7 @@ async fn a_listener_notices_that_its_socket_was_removed() {
         let both = [&other, &socket];
         let mut lost = Box::pin(SocketPath::removed(&both, &*world));
         assert_eq!(futures_util::poll!(&mut lost), std::task::Poll::Pending);
-        // What else happens in the folder does not count.
+        // Other changes in the folder are ignored.
         std::fs::write(folder.path().join("file"), "").unwrap();
         std::fs::remove_file(folder.path().join("file")).unwrap();
         assert_eq!(futures_util::poll!(&mut lost), std::task::Poll::Pending);
@@ -324,7 +324,7 @@ async fn a_listener_notices_that_its_socket_was_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_holder_is_told_of_departures_and_all_of_a_new_holder() {
+async fn departures_notify_the_holder_and_takeovers_notify_all() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
     let first = share(folder.path(), &world).await.unwrap();
@@ -346,9 +346,9 @@ async fn the_holder_is_told_of_departures_and_all_of_a_new_holder() {
     third.close(GRACE).await;
 }
 
-/// Everything a scan or a copy answers crosses as well, however large.
+/// Scans, bulk reads and checkpoints of any size work over the socket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_things_cross() {
+async fn large_values_and_checkpoints_work_over_the_socket() {
     let folder = tempfile::tempdir().unwrap();
     let world = world();
     let _holder = share(&folder.path().join("data"), &world).await.unwrap();
@@ -370,7 +370,7 @@ async fn large_things_cross() {
     let values = snapshot.get_many(&names).await.unwrap();
     let found: Vec<bool> = values.iter().map(Option::is_some).collect();
     assert_eq!(found, [true, false, true, false, true, true, true, true]);
-    // Named as this process sees it; the holder writes it.
+    // The path is this process's; the holder writes the checkpoint.
     let copied = second.checkpoint(&folder.path().join("copy")).await.unwrap();
     assert!(copied >= snapshot.revision());
     assert!(std::fs::read_dir(folder.path().join("copy")).unwrap().next().is_some());

@@ -12,7 +12,7 @@ pub(crate) fn frame(out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
     out.extend_from_slice(&[0; LENGTH_BYTES]);
     fill(out);
     let length = out.len() - start - LENGTH_BYTES;
-    // What is written here was bounded before; the other side would refuse what was not.
+    // The contents were checked against their limits before; the peer would reject an oversized frame.
     let length = u32::try_from(length).unwrap_or(u32::MAX);
     out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
 }

@@ -8,20 +8,20 @@
 //! Both programs on a socket are the same binary or a neighbouring release of it, and of the same user. The bytes are not
 //! trusted all the same: whatever comes, decoding ends with a value within its bounds or an error.
 
-mod answer;
 mod frames;
 mod request;
+mod response;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use answer::{Answer, EngineStatus, Heartbeat};
 pub(crate) use frames::{frame, take_frame};
 pub(crate) use outrigger_keyspace::wire::Malformed;
 pub(crate) use request::{Commit, Read, ReadAt, Request};
+pub(crate) use response::{EngineStatus, Heartbeat, Response};
 
 use outrigger_keyspace::wire::{Reader, Wire};
 
-/// The version of all that follows the first 12 bytes.
+/// The version of the protocol after the first 12 bytes.
 pub(crate) const VERSION: u32 = 1;
 /// Bytes of a greeting.
 pub(crate) const GREETING_BYTES: usize = 12;
@@ -45,9 +45,9 @@ pub(crate) fn peer_version(bytes: [u8; GREETING_BYTES]) -> Result<u32, Malformed
     Ok(u32::from_le_bytes([a, b, c, d]))
 }
 
-/// Whether a frame asks for a copy of the data on a disk.
-pub(crate) fn is_for_a_copy(frame: &[u8]) -> bool {
-    frame.first() == Some(&request::COPY)
+/// Whether a frame is a checkpoint request.
+pub(crate) fn is_checkpoint(frame: &[u8]) -> bool {
+    frame.first() == Some(&request::CHECKPOINT_TAG)
 }
 
 fn take_whole<T: Wire>(frame: &[u8]) -> Result<T, Malformed> {
@@ -56,12 +56,12 @@ fn take_whole<T: Wire>(frame: &[u8]) -> Result<T, Malformed> {
     if frame.0.is_empty() { Ok(message) } else { Err(Malformed("a frame goes on after its end")) }
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         Wire::put(self, out);
     }
 
-    /// What a frame says.
+    /// Decodes a frame.
     pub(crate) fn take(frame: &[u8]) -> Result<Self, Malformed> {
         take_whole(frame)
     }
@@ -72,19 +72,19 @@ impl Request {
         Wire::put(self, out);
     }
 
-    /// What a frame asks for.
+    /// Decodes a frame.
     pub(crate) fn take(frame: &[u8]) -> Result<Self, Malformed> {
         take_whole(frame)
     }
 }
 
-/// Reads `bytes` as either side would: what each frame says, until one says nothing. For fuzzing.
+/// Decodes `bytes` as frames of either side until one is incomplete or too long, and checks round trips. For fuzzing.
 #[doc(hidden)]
 pub fn read_anything(bytes: &[u8]) {
     let mut inbox = bytes::BytesMut::from(bytes);
     while let Ok(Some(frame)) = take_frame(&mut inbox) {
         check_round_trip::<Request>(&frame);
-        check_round_trip::<Answer>(&frame);
+        check_round_trip::<Response>(&frame);
     }
 }
 

@@ -6,13 +6,13 @@ use outrigger_keyspace::wire::{Malformed, Reader, Wire, layout};
 use outrigger_keyspace::{CommitId, Direction, Durability, KeyRange, Level, Transaction, limits};
 use std::sync::Arc;
 
-/// A request. `id` is repeated by the answer; snapshots and watches have numbers that the client chooses. A watch with `tell` is
-/// answered at once with the revision reached.
+/// A request. The response repeats `id`; snapshots and watches have numbers that the client chooses. A watch with
+/// `catch_up` is notified immediately of the current revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     Read { id: u64, snapshot: u64, at: ReadAt, read: Read },
     Commit { id: u64, commit: Commit },
-    Watch { watch: u64, tell: bool, range: KeyRange },
+    Watch { watch: u64, catch_up: bool, range: KeyRange },
     Unwatch { watch: u64 },
     Release { snapshot: u64 },
     Cancel { id: u64 },
@@ -21,12 +21,12 @@ pub(crate) enum Request {
 }
 
 /// The tag of [`Request::Checkpoint`].
-pub(super) const COPY: u8 = 8;
+pub(super) const CHECKPOINT_TAG: u8 = 8;
 
 layout! { Request, "there is no such request":
     1 Read { id, snapshot, at, read }
     2 Commit { id, commit }
-    3 Watch { watch, tell, range }
+    3 Watch { watch, catch_up, range }
     4 Unwatch { watch }
     5 Release { snapshot }
     6 Cancel { id }
@@ -39,7 +39,7 @@ layout! { Request, "there is no such request":
 pub(crate) enum ReadAt {
     /// The snapshot as it was pinned by an earlier read.
     Pinned,
-    /// The same; where no earlier read has pinned it, this one does.
+    /// Like `Pinned`, but pins the snapshot at this level if no earlier read has.
     Fresh(Level),
 }
 
@@ -52,7 +52,7 @@ pub(crate) enum Read {
     Scan { range: KeyRange, limit: usize, direction: Direction },
 }
 
-/// A commit. One that may have been sent before says which revision its client knew of then.
+/// A commit. If it may have been sent before, `resent` is the revision that the client knew at the first attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
     pub(crate) resent: Option<u64>,
@@ -111,7 +111,7 @@ impl Wire for Read {
             _ => return Err(Malformed("there is no such read")),
         };
         let (range, limit) = (frame.take()?, frame.take::<usize>()?);
-        // More than a page never comes, whatever is asked for.
+        // A scan returns at most one page, whatever the limit.
         Ok(Self::Scan { range, limit: limit.min(limits::PAGE_ENTRIES_MAX), direction })
     }
 }
@@ -123,7 +123,7 @@ const RESENT: u8 = 8;
 
 impl Wire for Commit {
     fn put(&self, out: &mut Vec<u8>) {
-        // All fields by name: a new one must find its place here.
+        // No `..`, so that a new field fails to compile until it is encoded here.
         let Transaction {
             read_revision,
             read_keys,

@@ -1,7 +1,7 @@
-//! The codec: what is written is read, and whatever else is read ends in an error.
+//! The codec: messages round-trip, and malformed input gives an error.
 
 use super::{
-    Answer, Commit, EngineStatus, Heartbeat, Malformed, Read, ReadAt, Request, VERSION, frame,
+    Commit, EngineStatus, Heartbeat, Malformed, Read, ReadAt, Request, Response, VERSION, frame,
     greeting, peer_version, take_frame,
 };
 use crate::limits::FRAME_BYTES_MAX;
@@ -84,11 +84,8 @@ fn request() -> impl Strategy<Value = Request> {
                 Request::Commit { id, commit: Commit { resent, transaction } }
             }
         ),
-        (any::<u64>(), any::<bool>(), range()).prop_map(|(watch, tell, range)| Request::Watch {
-            watch,
-            tell,
-            range
-        }),
+        (any::<u64>(), any::<bool>(), range())
+            .prop_map(|(watch, catch_up, range)| Request::Watch { watch, catch_up, range }),
         any::<u64>().prop_map(|watch| Request::Unwatch { watch }),
         any::<u64>().prop_map(|snapshot| Request::Release { snapshot }),
         any::<u64>().prop_map(|id| Request::Cancel { id }),
@@ -131,7 +128,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     })
 }
 
-fn answer() -> impl Strategy<Value = Answer> {
+fn response() -> impl Strategy<Value = Response> {
     let (id, revision) = (any::<u64>, any::<u64>);
     let entry = (key(), value()).prop_map(|(key, value)| Entry { key, value });
     let page = (vec(entry, 0..5), any::<bool>()).prop_map(|(entries, more)| Page { entries, more });
@@ -140,31 +137,31 @@ fn answer() -> impl Strategy<Value = Answer> {
         "[a-z ]{0,20}".prop_map(ReadError::Unavailable),
     ];
     prop_oneof![
-        (id(), revision()).prop_map(|(id, revision)| Answer::Pinned { id, revision }),
-        (id(), revision(), option::of(value())).prop_map(|(id, revision, value)| Answer::Value {
+        (id(), revision()).prop_map(|(id, revision)| Response::Pinned { id, revision }),
+        (id(), revision(), option::of(value())).prop_map(|(id, revision, value)| Response::Value {
             id,
             revision,
             value
         }),
         (id(), revision(), vec(option::of(value()), 0..5))
-            .prop_map(|(id, revision, values)| Answer::Values { id, revision, values }),
-        (id(), revision(), page).prop_map(|(id, revision, page)| Answer::Page {
+            .prop_map(|(id, revision, values)| Response::Values { id, revision, values }),
+        (id(), revision(), page).prop_map(|(id, revision, page)| Response::Page {
             id,
             revision,
             page
         }),
-        id().prop_map(|id| Answer::Gone { id }),
-        (id(), read_error).prop_map(|(id, error)| Answer::ReadFailed { id, error }),
-        (id(), revision(), any::<u64>()).prop_map(|(id, revision, time)| Answer::Committed {
+        id().prop_map(|id| Response::Gone { id }),
+        (id(), read_error).prop_map(|(id, error)| Response::ReadFailed { id, error }),
+        (id(), revision(), any::<u64>()).prop_map(|(id, revision, time)| Response::Committed {
             id,
             committed: Committed { revision, time: Wall(time) }
         }),
-        (id(), commit_error()).prop_map(|(id, error)| Answer::CommitFailed { id, error }),
-        (id(), revision()).prop_map(|(id, revision)| Answer::Copied { id, revision }),
-        (id(), revision()).prop_map(|(watch, revision)| Answer::Changed { watch, revision }),
-        heartbeat().prop_map(|heartbeat| Answer::Heartbeat { heartbeat }),
-        "[a-z ]{0,20}".prop_map(|why| Answer::Refused { why }),
-        Just(Answer::Leaving {}),
+        (id(), commit_error()).prop_map(|(id, error)| Response::CommitFailed { id, error }),
+        (id(), revision()).prop_map(|(id, revision)| Response::Copied { id, revision }),
+        (id(), revision()).prop_map(|(watch, revision)| Response::Changed { watch, revision }),
+        heartbeat().prop_map(|heartbeat| Response::Heartbeat { heartbeat }),
+        "[a-z ]{0,20}".prop_map(|why| Response::Refused { why }),
+        Just(Response::Leaving {}),
     ]
 }
 
@@ -178,7 +175,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn a_request_is_read_as_it_was_written(request in request()) {
+    fn requests_round_trip(request in request()) {
         let bytes = bytes_of(|out| request.put(out));
         prop_assert_eq!(Request::take(&bytes), Ok(request));
         for end in 0..bytes.len() {
@@ -187,40 +184,40 @@ proptest! {
     }
 
     #[test]
-    fn an_answer_is_read_as_it_was_written(answer in answer()) {
-        let bytes = bytes_of(|out| answer.put(out));
+    fn responses_round_trip(response in response()) {
+        let bytes = bytes_of(|out| response.put(out));
         for end in 0..bytes.len() {
-            prop_assert!(Answer::take(&bytes[..end]).is_err(), "cut off at {}", end);
+            prop_assert!(Response::take(&bytes[..end]).is_err(), "cut off at {}", end);
         }
-        let named = Answer::id_of(&bytes);
-        let expected = match &answer {
-            Answer::Changed { .. } | Answer::Heartbeat { .. } | Answer::Refused { .. } | Answer::Leaving {} => None,
-            Answer::Pinned { id, .. } | Answer::Value { id, .. } | Answer::Values { id, .. }
-            | Answer::Page { id, .. } | Answer::Gone { id } | Answer::ReadFailed { id, .. }
-            | Answer::Committed { id, .. } | Answer::CommitFailed { id, .. }
-            | Answer::Copied { id, .. } => Some(*id),
+        let named = Response::id_of(&bytes);
+        let expected = match &response {
+            Response::Changed { .. } | Response::Heartbeat { .. } | Response::Refused { .. } | Response::Leaving {} => None,
+            Response::Pinned { id, .. } | Response::Value { id, .. } | Response::Values { id, .. }
+            | Response::Page { id, .. } | Response::Gone { id } | Response::ReadFailed { id, .. }
+            | Response::Committed { id, .. } | Response::CommitFailed { id, .. }
+            | Response::Copied { id, .. } => Some(*id),
         };
         prop_assert_eq!(named, Ok(expected));
-        prop_assert_eq!(Answer::take(&bytes), Ok(answer));
+        prop_assert_eq!(Response::take(&bytes), Ok(response));
     }
 
     #[test]
-    fn any_bytes_are_read_to_an_end(bytes in vec(any::<u8>(), 0..200), tag in 0..15_u8) {
+    fn arbitrary_bytes_fail_or_round_trip(bytes in vec(any::<u8>(), 0..200), tag in 0..15_u8) {
         let mut tagged = vec![tag];
         tagged.extend_from_slice(&bytes);
-        // What can be read at all is read the same when it is written again: there is nothing hidden in it.
+        // Any input that decodes must decode to the same message after re-encoding.
         if let Ok(request) = Request::take(&tagged) {
             let again = bytes_of(|out| request.put(out));
             prop_assert_eq!(Request::take(&again), Ok(request));
         }
-        if let Ok(answer) = Answer::take(&tagged) {
-            let again = bytes_of(|out| answer.put(out));
-            prop_assert_eq!(Answer::take(&again), Ok(answer));
+        if let Ok(response) = Response::take(&tagged) {
+            let again = bytes_of(|out| response.put(out));
+            prop_assert_eq!(Response::take(&again), Ok(response));
         }
     }
 
     #[test]
-    fn a_flipped_bit_is_read_to_an_end(request in request(), at in any::<prop::sample::Index>()) {
+    fn a_flipped_bit_fails_or_round_trips(request in request(), at in any::<prop::sample::Index>()) {
         let mut bytes = bytes_of(|out| request.put(out));
         let bit = at.index(bytes.len() * 8);
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -231,7 +228,7 @@ proptest! {
     }
 
     #[test]
-    fn frames_come_out_whole_however_they_come_in(
+    fn frames_are_reassembled_from_any_split(
         contents in vec(vec(any::<u8>(), 0..50), 0..6),
         cuts in vec(1..20_usize, 1..10),
     ) {
@@ -274,10 +271,10 @@ fn lists_and_frames_are_bounded() {
     assert!(take_frame(&mut BytesMut::from(&length[..])).is_err());
 }
 
-/// The largest of what the contract allows fits a frame.
+/// The largest transaction and page that the contract allows fit into a frame.
 #[test]
 fn the_largest_transaction_and_page_fit() {
-    // Millions of small writes take long to build: a part of them fits the same part of a frame.
+    // Millions of small writes are slow to build, so check that a fraction of them fits the same fraction of a frame.
     let part = 64;
     let count = limits::TRANSACTION_BYTES_MAX / (limits::OVERHEAD_BYTES + 1) / part;
     let key = Bytes::from_static(b"k");
@@ -308,21 +305,21 @@ fn the_largest_transaction_and_page_fit() {
     let mut entries = vec![entry(0); limits::PAGE_BYTES_MAX / limits::KEY_BYTES_MAX];
     entries.push(entry(limits::VALUE_BYTES_MAX));
     let page = Page { entries, more: true };
-    let bytes = bytes_of(|out| Answer::Page { id: 1, revision: 1, page }.put(out));
+    let bytes = bytes_of(|out| Response::Page { id: 1, revision: 1, page }.put(out));
     assert!(bytes.len() <= FRAME_BYTES_MAX, "{}", bytes.len());
-    assert!(Answer::take(&bytes).is_ok());
+    assert!(Response::take(&bytes).is_ok());
 }
 
 #[test]
-fn texts_are_cut_between_letters() {
+fn texts_are_truncated_at_character_boundaries() {
     let why = "\u{e9}".repeat(10_000);
-    let bytes = bytes_of(|out| Answer::Refused { why: why.clone() }.put(out));
-    let Ok(Answer::Refused { why: cut }) = Answer::take(&bytes) else { panic!("unreadable") };
+    let bytes = bytes_of(|out| Response::Refused { why: why.clone() }.put(out));
+    let Ok(Response::Refused { why: cut }) = Response::take(&bytes) else { panic!("unreadable") };
     assert!(why.starts_with(&cut) && cut.len() > 4_000 && cut.len() <= 4_096);
 }
 
 #[test]
-fn greetings() {
+fn greetings_carry_the_version() {
     assert_eq!(peer_version(greeting(VERSION)), Ok(VERSION));
     assert_eq!(peer_version(greeting(77)), Ok(77));
     assert!(peer_version(*b"GET / HTTP/1").is_err());

@@ -4,13 +4,13 @@ use outrigger_kernel::Wall;
 use outrigger_keyspace::wire::{Malformed, Reader, Wire, layout};
 use outrigger_keyspace::{CommitError, Committed, Page, ReadError, Value};
 
-/// What comes from a server. `revision` is the snapshot's.
+/// A message from the server. `revision` is the snapshot's.
 ///
-/// `Values` are those of the first keys asked for; what did not fit is to be asked for again. After `Gone` the snapshot is not
-/// pinned here, or no longer. The first frame of a connection is a `Heartbeat`, or `Refused`. After `Leaving` the server reads
-/// nothing more; what it has read is answered.
+/// `Values` has the values of the first requested keys; the client requests the rest again. `Gone` means that the
+/// snapshot is not pinned here, or has expired. The first frame of a connection is `Heartbeat` or `Refused`. After
+/// `Leaving` the server reads nothing more; the requests that it has read are complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Pinned { id: u64, revision: u64 },
     Value { id: u64, revision: u64, value: Option<Value> },
     Values { id: u64, revision: u64, values: Vec<Option<Value>> },
@@ -26,7 +26,7 @@ pub(crate) enum Answer {
     Leaving {},
 }
 
-layout! { Answer, "there is no such answer":
+layout! { Response, "there is no such answer":
     1 Pinned { id, revision }
     2 Value { id, revision, value }
     3 Values { id, revision, values }
@@ -42,7 +42,7 @@ layout! { Answer, "there is no such answer":
     13 Leaving {}
 }
 
-/// The last tag of those that answer a request; their id comes first.
+/// The highest tag of a response to a request. In these responses the request id comes first.
 const LAST_WITH_ID: u8 = 9;
 
 /// The engine's current state.
@@ -53,7 +53,7 @@ pub(crate) struct Heartbeat {
     pub(crate) status: Option<EngineStatus>,
 }
 
-/// The part of an engine's status that costs something to find out.
+/// The part of an engine's status that is expensive to obtain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EngineStatus {
     pub(crate) durable: bool,
@@ -64,8 +64,8 @@ pub(crate) struct EngineStatus {
 layout! { Heartbeat { now, revision, status } }
 layout! { EngineStatus { durable, disk_bytes, failed } }
 
-impl Answer {
-    /// Which request a frame answers, if any.
+impl Response {
+    /// The id of the request that a frame responds to, if any.
     pub(crate) fn id_of(frame: &[u8]) -> Result<Option<u64>, Malformed> {
         let mut frame = Reader(frame);
         match frame.take::<u8>()? {
