@@ -3,8 +3,9 @@
 //! | what | for |
 //! |---|---|
 //! | [`SimWorld`] | unit tests on tokio: its clocks follow tokio's, so that `#[tokio::test(start_paused = true)]` makes hours pass in milliseconds |
-//! | [`simulation`] | several nodes on one thread, with a network between them, each of which may be paused, killed and wrong about the time |
-//! | [`disk::SimDisk`] | a disk that loses, tears and denies whatever a real one may |
+//! | [`simulation`] | several nodes on one thread, with a network between them; each may be paused, killed or have a
+//! wrong clock |
+//! | [`disk::SimDisk`] | a disk that loses, tears and fails writes as a real one may |
 //!
 //! The invariants that must hold under all faults are in `tests/invariants`, one file for each.
 //!
@@ -49,7 +50,7 @@ impl SimWorld {
         })
     }
 
-    /// Makes the wall clock jump by `by_ms`; the monotonic clock does not notice.
+    /// Makes the wall clock jump by `by_ms`; the monotonic clock is not affected.
     pub fn jump_wall(&self, by_ms: i64) {
         self.wall_shift_ms.fetch_add(by_ms, Ordering::SeqCst);
     }

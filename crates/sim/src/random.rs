@@ -1,7 +1,7 @@
 //! Named random streams, each derived from the seed and its name alone.
 //!
-//! A number more drawn from one of them moves none of the others. So a fault more in a run leaves the network, the
-//! schedule and the work as they were, and what a seed shows stays comparable while the code changes.
+//! An extra draw from one stream does not affect the others. So an extra fault in a run leaves the network, the
+//! schedule and the workload unchanged, and runs of a seed stay comparable while the code changes.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl Stream {
         mix(self.0)
     }
 
-    /// A number below `bound`; 0 where that is 0.
+    /// A number below `bound`; 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.draw().checked_rem(bound).unwrap_or(0)
     }
@@ -48,7 +48,7 @@ impl Stream {
     }
 }
 
-/// How SplitMix64 makes a random number of its state.
+/// SplitMix64's output function.
 pub(crate) fn mix(state: u64) -> u64 {
     let z = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

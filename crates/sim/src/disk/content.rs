@@ -17,7 +17,7 @@ impl Content {
         Self { pages: Vec::new(), length: 0 }
     }
 
-    /// Copies what is at `at` into `buffer`; beyond the last page there are zeros.
+    /// Reads into `buffer` from offset `at`; holes and the range beyond the last page read as zeros.
     pub(super) fn read(&self, buffer: &mut [u8], at: u64) {
         for (piece, page, start) in pieces(buffer.len(), at) {
             let target = &mut buffer[piece];
@@ -28,7 +28,7 @@ impl Content {
         }
     }
 
-    /// Puts `bytes` at `at` and leaves the length alone.
+    /// Writes `bytes` at `at` without changing the length.
     pub(super) fn put(&mut self, bytes: &[u8], at: u64) {
         for (piece, page, start) in pieces(bytes.len(), at) {
             if self.pages.len() <= page {
@@ -40,7 +40,7 @@ impl Content {
         }
     }
 
-    /// Cuts or grows to `length`; what comes after a cut is zero when the file grows again.
+    /// Truncates or extends to `length`; a truncated range reads as zeros when the file grows again.
     pub(super) fn set_length(&mut self, length: u64) {
         self.length = self.length.max(length);
         self.cut(length);
@@ -57,13 +57,13 @@ impl Content {
         }
     }
 
-    /// How many bytes of the disk it takes.
+    /// The disk space that the file occupies, in bytes.
     pub(super) fn allocated_bytes(&self) -> u64 {
         let pages = self.pages.iter().flatten().count();
         pages as u64 * PAGE_BYTES as u64
     }
 
-    /// How many more bytes of the disk a write of `length` bytes at `at` would take.
+    /// The additional disk space that a write of `length` bytes at `at` would need.
     pub(super) fn missing_bytes(&self, length: usize, at: u64) -> u64 {
         let absent = |page: usize| self.pages.get(page).is_none_or(Option::is_none);
         let missing = pieces(length, at).filter(|(_, page, _)| absent(*page)).count();
@@ -78,7 +78,7 @@ impl Content {
     }
 }
 
-/// The parts of `length` bytes at `at`, page by page: where in the bytes, which page, where in the page.
+/// Splits `length` bytes at `at` by page: the range in the buffer, the page number, and the offset in the page.
 fn pieces(length: usize, at: u64) -> impl Iterator<Item = (std::ops::Range<usize>, usize, usize)> {
     let mut done = 0;
     std::iter::from_fn(move || {
@@ -94,7 +94,7 @@ fn pieces(length: usize, at: u64) -> impl Iterator<Item = (std::ops::Range<usize
     })
 }
 
-/// A simulated file fits into memory, and so does an index into it.
+/// Converts an offset to an index; a simulated file always fits into memory.
 pub(super) fn index(number: u64) -> usize {
     usize::try_from(number).expect("a simulated file fits into memory")
 }

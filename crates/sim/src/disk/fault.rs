@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The kinds of operations, each counted for itself from 0.
+/// The kinds of operations. Each kind has its own counter, from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// [`outrigger_kernel::disk::DiskFile::read_at`].
@@ -17,25 +17,25 @@ pub enum Kind {
     SyncFolder,
     /// Creating, renaming or removing a name.
     Name,
-    /// Opening a file, asking for its length or for the names.
+    /// Opening a file, reading its length, listing the names or querying the free space.
     Look,
 }
 
 /// An injected I/O fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IoFault {
-    /// The operation fails and does nothing. A sync that fails so leaves the changes to be synced another time.
+    /// The operation fails without effect. After such a sync the changes stay pending for the next one.
     Fails,
-    /// A sync fails as on Linux: some of the changes reach the disk, the others never will, later syncs say yes, and
-    /// reads see what was written as long as it is in memory.
+    /// A sync fails as on Linux: some of the changes reach the disk, the others never will, later syncs succeed, and
+    /// reads see the written data as long as it is in memory.
     FailsAndForgets,
-    /// The same, and reads see at once what the disk has.
+    /// Like `FailsAndForgets`, but reads immediately see the durable content.
     FailsAndReverts,
-    /// A sync says yes and keeps nothing; an honest one later keeps everything.
+    /// A sync reports success but persists nothing; a later real sync persists everything.
     Lies,
-    /// A write stops after so many bytes, with an error.
+    /// A write fails after this many bytes.
     Stops(usize),
-    /// A read answers with one bit turned over, and says yes.
+    /// A read succeeds with one bit flipped.
     Flips,
 }
 

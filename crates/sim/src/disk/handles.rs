@@ -23,8 +23,8 @@ struct Inner {
     state: DiskState,
     recording: Recording,
     fault_plan: FaultPlan,
-    /// Beginnings of names whose syncs say yes and keep nothing.
-    liars: Vec<String>,
+    /// Name prefixes of the files whose syncs report success but persist nothing.
+    lying_prefixes: Vec<String>,
     stream: u64,
     dead: bool,
 }
@@ -48,7 +48,7 @@ impl fmt::Debug for SimFile {
 }
 
 impl SimDisk {
-    /// An empty disk without bounds; `seed` decides what a failing sync leaves.
+    /// An empty disk of unlimited size; `seed` decides which changes survive a failing sync.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let disk = Self::over(DiskState::default(), u64::MAX);
@@ -59,8 +59,8 @@ impl SimDisk {
     pub(super) fn over(state: DiskState, capacity_bytes: u64) -> Self {
         let recording = Recording { start: state.clone(), steps: Vec::new(), capacity_bytes };
         let fault_plan = FaultPlan::default();
-        let liars = Vec::new();
-        let inner = Inner { state, recording, fault_plan, liars, stream: 0, dead: false };
+        let lying_prefixes = Vec::new();
+        let inner = Inner { state, recording, fault_plan, lying_prefixes, stream: 0, dead: false };
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
@@ -68,12 +68,12 @@ impl SimDisk {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Decides anew what a failing sync leaves and what a read flips.
+    /// Sets the seed that decides which changes survive a failing sync, and which bit a read flips.
     pub fn set_seed(&self, seed: u64) {
         self.lock().stream = seed;
     }
 
-    /// Bounds the disk: what goes beyond fails with [`io::ErrorKind::StorageFull`] once the room is used up.
+    /// Limits the disk's size: writes beyond it fail with [`io::ErrorKind::StorageFull`].
     pub fn set_capacity(&self, bytes: u64) {
         self.lock().recording.capacity_bytes = bytes;
     }
@@ -92,16 +92,16 @@ impl SimDisk {
         inner.fault_plan.plan_from(kind, seen + nth, fault);
     }
 
-    /// Lets every sync of files whose names begin with `prefix` lie from now on.
+    /// From now on, syncs of files whose names begin with `prefix` report success but persist nothing.
     pub fn let_syncs_lie(&self, prefix: &str) {
-        self.lock().liars.push(prefix.to_owned());
+        self.lock().lying_prefixes.push(prefix.to_owned());
     }
 
     /// Forgets every planned fault.
     pub fn clear_faults(&self) {
         let mut inner = self.lock();
         inner.fault_plan.forget();
-        inner.liars.clear();
+        inner.lying_prefixes.clear();
     }
 
     /// From now on every operation fails, as if the disk had been pulled out.
@@ -109,7 +109,7 @@ impl SimDisk {
         self.lock().dead = true;
     }
 
-    /// How much room the files take.
+    /// The space that the files occupy, in bytes.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.lock().state.used_bytes()
@@ -121,7 +121,7 @@ impl SimDisk {
         self.lock().fault_plan.seen(kind)
     }
 
-    /// How many steps there have been: whatever changes the disk or makes changes last.
+    /// The number of steps so far: operations that change the disk or make changes durable.
     #[must_use]
     pub fn steps(&self) -> usize {
         self.lock().recording.len()
@@ -133,7 +133,7 @@ impl SimDisk {
         self.lock().recording.clone()
     }
 
-    /// This moment.
+    /// The current state, from which a crash can be simulated.
     #[must_use]
     pub fn now(&self) -> Moment {
         let inner = self.lock();
@@ -146,13 +146,13 @@ impl SimDisk {
         self.now().crash(survivors)
     }
 
-    /// The disk after the end of the process now.
+    /// The disk after the process is killed now.
     #[must_use]
     pub fn kill(&self) -> Self {
         self.now().kill()
     }
 
-    /// Flips one bit of a file at rest (before anything else is done to the image); answers whether there is such a bit.
+    /// Flips one bit of a stored file (call it before any other use of the image); returns whether the bit exists.
     pub fn flip(&self, name: &str, at: u64, bit: u8) -> bool {
         let mut inner = self.lock();
         let Some(file) = inner.state.names.get(name).copied() else { return false };
@@ -164,7 +164,7 @@ impl SimDisk {
         true
     }
 
-    /// Puts bytes over what a file has at rest, as a misdirected write would.
+    /// Overwrites stored bytes of a file, as a misdirected write would.
     pub fn overwrite(&self, name: &str, at: u64, bytes: &[u8]) {
         let mut inner = self.lock();
         if let Some(file) = inner.state.names.get(name).copied() {
@@ -173,7 +173,7 @@ impl SimDisk {
         }
     }
 
-    /// What a file holds now.
+    /// The current content of a file.
     #[must_use]
     pub fn bytes(&self, name: &str) -> Option<Vec<u8>> {
         let inner = self.lock();
@@ -181,7 +181,7 @@ impl SimDisk {
         Some(inner.state.content(*file).bytes())
     }
 
-    /// One number for all names and bytes that reads see now (FNV-1a).
+    /// A hash (FNV-1a) of all names and contents as reads see them now.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let inner = self.lock();
@@ -215,8 +215,8 @@ impl Inner {
         }
     }
 
-    fn step(&mut self, doing: Operation) {
-        let step = Step(doing);
+    fn step(&mut self, operation: Operation) {
+        let step = Step(operation);
         step.apply(&mut self.state);
         self.recording.steps.push(step);
     }
@@ -232,25 +232,25 @@ impl Inner {
 
     fn lies(&self, file: FileId) -> bool {
         let mut names = self.state.names.iter().filter(|(_, id)| **id == file);
-        names.any(|(name, _)| self.liars.iter().any(|prefix| name.starts_with(prefix)))
+        names.any(|(name, _)| self.lying_prefixes.iter().any(|prefix| name.starts_with(prefix)))
     }
 
     fn sync(&mut self, file: FileId, fault: Option<IoFault>) -> io::Result<()> {
         let reverted = match fault {
             None => {
-                self.step(Operation::Sync { file, ending: Some(SyncOutcome::Kept) });
+                self.step(Operation::Sync { file, outcome: Some(SyncOutcome::Kept) });
                 return Ok(());
             }
             Some(IoFault::FailsAndForgets) => false,
             Some(IoFault::FailsAndReverts) => true,
             Some(_) => {
-                self.step(Operation::Sync { file, ending: None });
+                self.step(Operation::Sync { file, outcome: None });
                 return Ok(());
             }
         };
         let survivors = Survivors::Random { seed: draw(&mut self.stream) };
-        let ending = SyncOutcome::Forgotten { survivors, reverted };
-        self.step(Operation::Sync { file, ending: Some(ending) });
+        let outcome = SyncOutcome::Forgotten { survivors, reverted };
+        self.step(Operation::Sync { file, outcome: Some(outcome) });
         Err(io::Error::other("simulated: the sync failed"))
     }
 }

@@ -30,10 +30,10 @@ pub use handles::SimDisk;
 pub use recording::{Moment, Recording, Step};
 pub use survivors::Survivors;
 
-/// What a disk writes whole, in bytes: the smallest piece of a torn write.
+/// The atomic write unit of a disk, in bytes: the smallest piece of a torn write.
 pub const SECTOR_BYTES: usize = 512;
 
-/// What a page cache writes whole, in bytes: the usual piece of a torn write.
+/// The write unit of a page cache, in bytes: the usual piece of a torn write.
 pub const PAGE_BYTES: usize = 4_096;
 
 /// SplitMix64 (Steele, Lea, Flood 2014): the next number of the stream at `state`.

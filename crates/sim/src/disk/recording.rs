@@ -7,7 +7,7 @@ use super::{
 };
 use std::sync::Arc;
 
-/// The steps of a disk from an image on. Reads are no steps: they change nothing.
+/// The steps of a disk since an initial image. Reads are not steps: they change nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Recording {
     pub(super) start: DiskState,
@@ -15,7 +15,7 @@ pub struct Recording {
     pub(super) capacity_bytes: u64,
 }
 
-/// One thing that changed the disk, or made changes last.
+/// One operation that changed the disk, or made changes durable.
 #[derive(Clone, Debug)]
 pub struct Step(pub(super) Operation);
 
@@ -25,12 +25,12 @@ pub(super) enum Operation {
     Name { file: FileId, name: Option<String> },
     Write { file: FileId, at: u64, bytes: Arc<[u8]> },
     SetLength { file: FileId, length: u64 },
-    Sync { file: FileId, ending: Option<SyncOutcome> },
+    Sync { file: FileId, outcome: Option<SyncOutcome> },
     SyncFolder { kept: bool },
 }
 
 impl Step {
-    /// What kind of step it is, in a word or two.
+    /// A short description of the step.
     #[must_use]
     pub fn describe(&self) -> String {
         match &self.0 {
@@ -43,14 +43,14 @@ impl Step {
             Operation::SetLength { file, length } => {
                 format!("set length of file {file} to {length}")
             }
-            Operation::Sync { file, ending: Some(_) } => format!("sync file {file}"),
-            Operation::Sync { file, ending: None } => format!("sync file {file}, in vain"),
+            Operation::Sync { file, outcome: Some(_) } => format!("sync file {file}"),
+            Operation::Sync { file, outcome: None } => format!("sync file {file}, in vain"),
             Operation::SyncFolder { kept: true } => "sync the folder".to_owned(),
             Operation::SyncFolder { kept: false } => "sync the folder, in vain".to_owned(),
         }
     }
 
-    /// Does it to `state`.
+    /// Applies the step to `state`.
     pub(super) fn apply(&self, state: &mut DiskState) {
         match &self.0 {
             Operation::Create { name } => {
@@ -59,9 +59,9 @@ impl Step {
             Operation::Name { file, name } => state.rename(*file, name.as_deref()),
             Operation::Write { file, at, bytes } => state.write(*file, bytes, *at),
             Operation::SetLength { file, length } => state.set_length(*file, *length),
-            Operation::Sync { file, ending: Some(ending) } => state.sync(*file, *ending),
+            Operation::Sync { file, outcome: Some(outcome) } => state.sync(*file, *outcome),
             Operation::SyncFolder { kept: true } => state.sync_folder(),
-            Operation::Sync { ending: None, .. } | Operation::SyncFolder { kept: false } => {}
+            Operation::Sync { outcome: None, .. } | Operation::SyncFolder { kept: false } => {}
         }
     }
 }
@@ -133,8 +133,8 @@ impl Moment {
         SimDisk::over(self.state.crash(survivors), self.capacity_bytes)
     }
 
-    /// The disk after the end of the process at this moment: everything written is there, and what was not synced may
-    /// still be lost to a power cut.
+    /// The disk after the process is killed at this moment: all writes are visible, and unsynced ones may still be lost
+    /// to a power cut.
     #[must_use]
     pub fn kill(&self) -> SimDisk {
         SimDisk::over(self.state.clone(), self.capacity_bytes)

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-/// A file by its number; names come and go.
+/// The id of a file, which is independent of its name.
 pub(super) type FileId = u64;
 
 /// Everything about a disk that a power cut could change.
@@ -28,29 +28,29 @@ pub(super) struct DiskState {
 struct File {
     current: Content,
     durable: Content,
-    pending: Vec<(u64, Change)>,
+    pending: Vec<(u64, FileChange)>,
 }
 
 /// A change to a file. Written sectors are kept whole, as they were after the write.
 #[derive(Clone, Debug)]
-enum Change {
+enum FileChange {
     Write { at: u64, sectors: Arc<[u8]>, length: Option<u64> },
     Length(u64),
 }
 
-/// A change of a file's name: the name that it has from now on.
+/// A change of a file's name: the new name, or `None` for a removal.
 #[derive(Clone, Debug)]
 struct NameChange {
     file: FileId,
     name: Option<String>,
 }
 
-/// How a sync ends for what is pending.
+/// The effect of a sync on the pending changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SyncOutcome {
-    /// All of it lasts.
+    /// All changes become durable.
     Kept,
-    /// What survives lasts, the rest is never written; reads go on seeing it unless `reverted`.
+    /// The survivors become durable, the rest is never written; reads still see the rest unless `reverted`.
     Forgotten { survivors: Survivors, reverted: bool },
 }
 
@@ -78,7 +78,7 @@ impl DiskState {
         file
     }
 
-    /// Gives the file a name (which may have been another's), or none.
+    /// Gives the file a name, replacing any other file of that name, or removes its name.
     pub(super) fn rename(&mut self, file: FileId, name: Option<&str>) {
         let naming = NameChange { file, name: name.map(str::to_owned) };
         naming.apply(&mut self.names);
@@ -100,7 +100,7 @@ impl DiskState {
         let first = at / sector * sector;
         let mut sectors = vec![0; index(end.next_multiple_of(sector) - first)];
         file.current.read(&mut sectors, first);
-        let write = Change::Write { at: first, sectors: sectors.into(), length };
+        let write = FileChange::Write { at: first, sectors: sectors.into(), length };
         file.pending.push((change, write));
     }
 
@@ -108,20 +108,20 @@ impl DiskState {
         let change = self.change();
         if let Some(file) = self.files.get_mut(&file) {
             file.current.set_length(length);
-            file.pending.push((change, Change::Length(length)));
+            file.pending.push((change, FileChange::Length(length)));
         }
     }
 
-    pub(super) fn sync(&mut self, file: FileId, ending: SyncOutcome) {
+    pub(super) fn sync(&mut self, file: FileId, outcome: SyncOutcome) {
         let order = self.pending();
         let Some(file) = self.files.get_mut(&file) else { return };
-        let survivors = match ending {
+        let survivors = match outcome {
             SyncOutcome::Kept => Survivors::Everything,
             SyncOutcome::Forgotten { survivors, .. } => survivors,
         };
         file.durable = file.survive(&order, &mut SurvivorPicker::new(survivors));
         file.pending.clear();
-        if let SyncOutcome::Forgotten { reverted: true, .. } = ending {
+        if let SyncOutcome::Forgotten { reverted: true, .. } = outcome {
             file.current = file.durable.clone();
         }
     }
@@ -140,13 +140,13 @@ impl DiskState {
         pending
     }
 
-    /// What is there after a power cut.
+    /// The state after a power cut.
     pub(super) fn crash(&self, survivors: Survivors) -> Self {
         let order = self.pending();
-        let mut fate = SurvivorPicker::new(survivors);
+        let mut picker = SurvivorPicker::new(survivors);
         let mut names = self.durable_names.clone();
         for (change, naming) in &self.pending_names {
-            if fate.lasts(rank(&order, *change)) {
+            if picker.survives(rank(&order, *change)) {
                 naming.apply(&mut names);
             }
         }
@@ -154,7 +154,7 @@ impl DiskState {
         let mut files = BTreeMap::new();
         for file in named {
             let durable =
-                self.files.get(&file).map(|f| f.survive(&order, &mut fate)).unwrap_or_default();
+                self.files.get(&file).map(|f| f.survive(&order, &mut picker)).unwrap_or_default();
             files.insert(file, File { current: durable.clone(), durable, pending: Vec::new() });
         }
         Self {
@@ -167,7 +167,7 @@ impl DiskState {
         }
     }
 
-    /// Flips one bit of what reads see and of what a power cut leaves.
+    /// Flips one bit in both the current and the durable content.
     pub(super) fn flip(&mut self, file: FileId, at: u64, bit: u8) {
         let Some(file) = self.files.get_mut(&file) else { return };
         for content in [&mut file.current, &mut file.durable] {
@@ -177,7 +177,7 @@ impl DiskState {
         }
     }
 
-    /// Puts bytes over what is at rest.
+    /// Overwrites bytes in both the current and the durable content.
     pub(super) fn overwrite(&mut self, file: FileId, bytes: &[u8], at: u64) {
         let Some(file) = self.files.get_mut(&file) else { return };
         file.current.put(bytes, at);
@@ -186,45 +186,45 @@ impl DiskState {
 }
 
 impl File {
-    /// The durable content with those pending changes that last.
-    fn survive(&self, order: &[u64], fate: &mut SurvivorPicker) -> Content {
+    /// The durable content plus the pending changes that survive.
+    fn survive(&self, order: &[u64], picker: &mut SurvivorPicker) -> Content {
         let mut content = self.durable.clone();
-        // A block or a length that has missed one change is as it was at that moment, whatever came after.
+        // A block or length that has lost one change also loses all later ones.
         let mut stale_blocks: BTreeSet<u64> = BTreeSet::new();
         let mut stale_length = false;
         for (change, what) in &self.pending {
             let rank = rank(order, *change);
             match what {
-                Change::Write { at, sectors, length } => {
-                    for (at, block) in blocks(*at, sectors, fate.block_bytes) {
-                        let number = at / fate.block_bytes as u64;
+                FileChange::Write { at, sectors, length } => {
+                    for (at, block) in blocks(*at, sectors, picker.block_bytes) {
+                        let number = at / picker.block_bytes as u64;
                         if stale_blocks.contains(&number) {
                             continue;
                         }
-                        if fate.lasts(rank) {
+                        if picker.survives(rank) {
                             content.put(block, at);
                         } else {
                             stale_blocks.insert(number);
                         }
                     }
                     if let Some(length) = length.filter(|_| !stale_length) {
-                        match fate.lasts(rank) {
+                        match picker.survives(rank) {
                             true => content.length = length,
                             false => stale_length = true,
                         }
                     }
                 }
-                Change::Length(length) if !stale_length => match fate.lasts(rank) {
+                FileChange::Length(length) if !stale_length => match picker.survives(rank) {
                     false => stale_length = true,
                     true => {
                         if *length < content.length {
                             content.cut(*length);
-                            stale_blocks.retain(|b| b * (fate.block_bytes as u64) < *length);
+                            stale_blocks.retain(|b| b * (picker.block_bytes as u64) < *length);
                         }
                         content.length = *length;
                     }
                 },
-                Change::Length(_) => {}
+                FileChange::Length(_) => {}
             }
         }
         content.cut(content.length);
@@ -245,7 +245,7 @@ fn rank(order: &[u64], change: u64) -> usize {
     order.partition_point(|other| *other < change)
 }
 
-/// Cuts `bytes` at `at` where blocks of the disk end.
+/// Splits `bytes`, written at `at`, at block boundaries.
 fn blocks(at: u64, bytes: &[u8], block_bytes: usize) -> impl Iterator<Item = (u64, &[u8])> {
     let mut rest = bytes;
     let mut here = at;

@@ -2,7 +2,7 @@
 
 use super::{PAGE_BYTES, SECTOR_BYTES, draw};
 
-/// Which pending changes last. Changes are numbered from 0 in the order they were made, names and files together;
+/// Which pending changes survive. Changes are numbered from 0 in the order they were made, names and files together;
 /// [`super::Moment::pending`] says how many there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survivors {
@@ -30,19 +30,20 @@ pub enum Survivors {
         /// Which sectors.
         seed: u64,
     },
-    /// Each change, and each sector of it, for itself; by pages or by sectors, many or few, as the seed says.
+    /// Each change and each of its sectors survives independently; the seed chooses pages or sectors, and the
+    /// probability.
     Random {
         /// The seed.
         seed: u64,
     },
 }
 
-/// The survivors at work on one state.
+/// Applies a choice of survivors to one disk state.
 pub(super) struct SurvivorPicker {
     survivors: Survivors,
     stream: u64,
-    /// Of 256 tosses, how many are won.
-    luck: u64,
+    /// The probability of survival, in 256ths.
+    survival_rate: u64,
     pub(super) block_bytes: usize,
 }
 
@@ -55,16 +56,16 @@ impl SurvivorPicker {
             _ => 0,
         };
         let by_pages = draw(&mut stream).is_multiple_of(2);
-        let luck = match survivors {
+        let survival_rate = match survivors {
             Survivors::Random { .. } => 16 + draw(&mut stream) % 225,
             _ => 128,
         };
         let block_bytes = if by_pages { PAGE_BYTES } else { SECTOR_BYTES };
-        Self { survivors, stream, luck, block_bytes }
+        Self { survivors, stream, survival_rate, block_bytes }
     }
 
-    /// Whether this part (one block, the length, a name) of the change lasts. Asked in a fixed order.
-    pub(super) fn lasts(&mut self, change: usize) -> bool {
+    /// Whether this part (one block, the length, a name) of the change survives. Called in a fixed order.
+    pub(super) fn survives(&mut self, change: usize) -> bool {
         match self.survivors {
             Survivors::Nothing => false,
             Survivors::Everything => true,
@@ -78,6 +79,6 @@ impl SurvivorPicker {
     }
 
     fn toss(&mut self) -> bool {
-        draw(&mut self.stream) % 256 < self.luck
+        draw(&mut self.stream) % 256 < self.survival_rate
     }
 }

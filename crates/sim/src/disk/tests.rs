@@ -1,11 +1,11 @@
-//! The simulated disk keeps what the contract says and loses the rest, the same way every time.
+//! The simulated disk keeps the data that the contract guarantees, and loses the rest deterministically.
 
 use super::{IoFault, Kind, SECTOR_BYTES, SimDisk, Survivors, draw};
 use outrigger_kernel::disk::Disk;
 use std::io;
 
 /// A file whose name and first bytes are durable.
-fn settled() -> SimDisk {
+fn disk_with_file() -> SimDisk {
     let disk = SimDisk::new(1);
     let file = disk.create("a").unwrap();
     file.write_at(&[1; 2_000], 0).unwrap();
@@ -15,8 +15,8 @@ fn settled() -> SimDisk {
 }
 
 #[test]
-fn what_is_synced_survives_and_the_rest_may_not() {
-    let disk = settled();
+fn synced_writes_survive_and_unsynced_ones_may_not() {
+    let disk = disk_with_file();
     disk.open("a").unwrap().write_at(&[2; 100], 1_950).unwrap();
     assert_eq!(disk.bytes("a").unwrap().len(), 2_050);
     let before = [vec![1; 1_950], vec![2; 100]].concat();
@@ -28,8 +28,8 @@ fn what_is_synced_survives_and_the_rest_may_not() {
 }
 
 #[test]
-fn a_killed_process_leaves_what_a_power_cut_still_takes() {
-    let disk = settled();
+fn unsynced_writes_survive_a_kill_but_not_a_later_power_cut() {
+    let disk = disk_with_file();
     disk.open("a").unwrap().write_at(&[2; 10], 0).unwrap();
     let killed = disk.kill();
     assert_eq!(killed.bytes("a").unwrap()[0], 2);
@@ -38,7 +38,7 @@ fn a_killed_process_leaves_what_a_power_cut_still_takes() {
 
 #[test]
 fn names_last_only_after_the_folder_is_synced() {
-    let disk = settled();
+    let disk = disk_with_file();
     let file = disk.create("b").unwrap();
     file.write_at(b"bytes", 0).unwrap();
     file.sync().unwrap();
@@ -56,7 +56,7 @@ fn names_last_only_after_the_folder_is_synced() {
 
 #[test]
 fn a_name_may_last_while_the_bytes_do_not() {
-    let disk = settled();
+    let disk = disk_with_file();
     let file = disk.create("b").unwrap();
     file.write_at(b"bytes", 0).unwrap();
     disk.sync_folder().unwrap();
@@ -65,7 +65,7 @@ fn a_name_may_last_while_the_bytes_do_not() {
 
 #[test]
 fn a_replaced_file_comes_back_when_the_rename_is_lost() {
-    let disk = settled();
+    let disk = disk_with_file();
     let file = disk.create("new").unwrap();
     file.write_at(b"new", 0).unwrap();
     file.sync().unwrap();
@@ -77,7 +77,7 @@ fn a_replaced_file_comes_back_when_the_rename_is_lost() {
 
 #[test]
 fn a_torn_write_lasts_by_whole_sectors() {
-    let disk = settled();
+    let disk = disk_with_file();
     disk.open("a").unwrap().write_at(&[9; 1_900], 50).unwrap();
     let mut kinds = [false; 3];
     for seed in 0..64 {
@@ -97,7 +97,7 @@ fn a_torn_write_lasts_by_whole_sectors() {
 
 #[test]
 fn a_sector_never_has_a_later_write_without_an_earlier_one() {
-    let disk = settled();
+    let disk = disk_with_file();
     let file = disk.open("a").unwrap();
     file.write_at(&[2; 8], 0).unwrap();
     file.write_at(&[3; 8], 8).unwrap();
@@ -110,8 +110,8 @@ fn a_sector_never_has_a_later_write_without_an_earlier_one() {
 }
 
 #[test]
-fn a_cut_tail_does_not_come_back_by_growing() {
-    let disk = settled();
+fn truncated_bytes_read_as_zeros_after_growing() {
+    let disk = disk_with_file();
     let file = disk.open("a").unwrap();
     file.set_length(100).unwrap();
     file.set_length(300).unwrap();
@@ -126,7 +126,7 @@ fn a_cut_tail_does_not_come_back_by_growing() {
 
 #[test]
 fn a_sync_fails_lies_and_forgets() {
-    let disk = settled();
+    let disk = disk_with_file();
     let file = disk.open("a").unwrap();
     file.write_at(&[2; 2_000], 0).unwrap();
     disk.plan(Kind::Sync, 0, IoFault::Lies);
@@ -153,7 +153,7 @@ fn a_sync_fails_lies_and_forgets() {
 
 #[test]
 fn the_syncs_of_some_files_lie() {
-    let disk = settled();
+    let disk = disk_with_file();
     disk.let_syncs_lie("a");
     let file = disk.open("a").unwrap();
     file.write_at(&[2; 2_000], 0).unwrap();
@@ -165,8 +165,8 @@ fn the_syncs_of_some_files_lie() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_says_so() {
-    let disk = settled();
+fn a_full_disk_writes_partially_and_fails() {
+    let disk = disk_with_file();
     disk.set_capacity(8_192);
     assert_eq!(disk.room().unwrap().free_bytes, 4_096);
     let file = disk.create("b").unwrap();
@@ -179,8 +179,8 @@ fn a_full_disk_takes_what_fits_and_says_so() {
 }
 
 #[test]
-fn other_troubles_befall_the_operation_they_were_planned_for() {
-    let disk = settled();
+fn faults_hit_the_planned_operation() {
+    let disk = disk_with_file();
     let file = disk.open("a").unwrap();
     disk.plan(Kind::Write, 1, IoFault::Stops(3));
     file.write_at(&[2; 8], 0).unwrap();
@@ -201,8 +201,8 @@ fn other_troubles_befall_the_operation_they_were_planned_for() {
 }
 
 #[test]
-fn a_tape_gives_every_moment_again() {
-    let disk = settled();
+fn a_recording_reproduces_every_moment() {
+    let disk = disk_with_file();
     let file = disk.open("a").unwrap();
     let mut seen = vec![disk.fingerprint()];
     for round in 0..10_u8 {
@@ -216,7 +216,7 @@ fn a_tape_gives_every_moment_again() {
     assert_eq!(recording.moment(first + 3).kill().fingerprint(), seen[3]);
 }
 
-/// Everything that can be done to a disk, by a seed; what a power cut leaves of it, as one number.
+/// Runs random operations of every kind from `seed`; returns a hash of several crash images.
 fn play(seed: u64) -> u64 {
     let mut stream = seed;
     let disk = SimDisk::new(seed);

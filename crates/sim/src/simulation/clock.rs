@@ -6,13 +6,13 @@ use outrigger_kernel::{Mono, Wall};
 pub(crate) const WALL_START_MS: u64 = 1_767_225_600_000;
 const MILLION: i64 = 1_000_000;
 
-/// How a node's clocks follow from the true time, which is counted in nanoseconds from the begin of the run.
+/// A node's clocks as a function of the true time, which counts nanoseconds from the start of the run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Clock {
     /// The true time at which the rate was set, and the monotonic clock then.
     since: u64,
     mono: u64,
-    /// How many parts in a million it is too fast; more than -1,000,000.
+    /// The drift in parts per million, positive if the clock is fast; more than -1,000,000.
     drift_ppm: i64,
     wall_shift_ms: i64,
 }
@@ -33,7 +33,7 @@ impl Clock {
     /// The first true time at which the monotonic clock shows `at`.
     pub(super) fn when(&self, at: Mono) -> u64 {
         let left = u128::from(at.0.saturating_sub(self.mono)) * u128::from(MILLION.unsigned_abs());
-        // Rounded up: then the clock has got there for certain.
+        // Rounded up, so that the clock has certainly reached `at`.
         let true_left = left.div_ceil(u128::from((MILLION + self.drift_ppm).unsigned_abs()));
         self.since.saturating_add(u64::try_from(true_left).unwrap_or(u64::MAX))
     }
@@ -58,7 +58,7 @@ mod tests {
     use outrigger_kernel::Mono;
 
     #[test]
-    fn a_clock_gets_to_where_it_was_said_to_be_and_never_goes_back() {
+    fn a_drifting_clock_is_predictable_and_monotonic() {
         let mut clock = Clock::default();
         for (now, drift_ppm) in [(0, 50_000), (7_000_003, -50_000), (9_999_999, 0), (10_000_000, 3)]
         {

@@ -6,8 +6,7 @@
 //!   nothing ready: the next event in order of (time, sequence) moves the clock and wakes, or hands over a message
 //! ```
 //!
-//! The order in which wakers are called does not matter, only which were: some libraries wake in an order that is
-//! none of them.
+//! Only the set of woken tasks matters, not the order of the wake-ups: some libraries wake in a nondeterministic order.
 
 use super::{clock::Clock, network::Links, trace::Trace};
 use crate::random::Stream;
@@ -19,10 +18,10 @@ use std::{
     time::Duration,
 };
 
-/// More steps than this without time passing are a loop that never waits.
+/// More steps than this without time passing indicate a busy loop.
 const STEPS_AT_ONCE_MAX: u32 = 200_000;
 
-/// What a message does when it arrives. It may arrive twice.
+/// The action of a message on arrival. It may run twice.
 pub(super) type Delivery = Arc<dyn Fn() + Send + Sync>;
 
 pub(super) struct Executor {
@@ -53,18 +52,18 @@ pub(super) struct NodeState {
     pub(super) name: String,
     pub(super) clock: Clock,
     pub(super) stream: Stream,
-    /// Which of its processes runs, or ran last.
+    /// The number of the node's current or last process.
     pub(super) process: u64,
     pub(super) up: bool,
     pub(super) paused: bool,
     parked: Vec<u64>,
-    mail: Vec<Delivery>,
+    inbox: Vec<Delivery>,
 }
 
 struct Task {
     node: usize,
     name: &'static str,
-    /// Away while it is polled.
+    /// `None` while the task is polled.
     future: Option<BoxFuture<'static, ()>>,
     waker: Waker,
 }
@@ -102,12 +101,12 @@ impl Executor {
         Arc::new(Self { seed, state: Mutex::new(state), woken: Arc::default() })
     }
 
-    /// Never held while foreign code runs: that may wake, spawn, send and drop.
+    /// Never hold this lock while foreign code runs, which may wake, spawn, send and drop.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a task of a node's process; `None` where that process has ended.
+    /// Starts a task of a node's process; `None` if that process has ended.
     pub(super) fn spawn(
         &self,
         (node, process): (usize, u64),
@@ -116,7 +115,7 @@ impl Executor {
     ) -> Option<u64> {
         let mut state = self.state();
         if !state.nodes[node].is(process) {
-            // Not under the lock: what is dropped may want something of this world.
+            // Drop outside the lock: a destructor may call into this world.
             drop(state);
             drop(future);
             return None;
@@ -133,7 +132,7 @@ impl Executor {
         drop(gone);
     }
 
-    /// Ends the process of a node, or of all: its tasks are dropped where they stand.
+    /// Drops the tasks of a node's process, or of all nodes.
     pub(super) fn end_tasks(&self, node: Option<usize>) {
         let mut state = self.state();
         let ended = |task: &Task| node.is_none_or(|node| task.node == node);
@@ -147,13 +146,13 @@ impl Executor {
         drop(events);
     }
 
-    /// Has every task of a node look again, as after a change of its clock: a timer may be due earlier.
+    /// Wakes every task of a node, for example after a change of its clock: a timer may be due earlier.
     pub(super) fn wake_all(&self, node: usize) {
         let state = self.state();
         state.tasks.values().filter(|task| task.node == node).for_each(|t| t.waker.wake_by_ref());
     }
 
-    /// Does the next thing that is due by `limit`. False when there is none.
+    /// Runs the next task or event that is due by `limit`. Returns `false` if there is none.
     pub(super) fn step(&self, limit: u64) -> bool {
         let mut state = self.state();
         state.gather(&self.woken);
@@ -191,7 +190,7 @@ impl Executor {
         let mut state = self.state();
         match state.tasks.get_mut(&id) {
             Some(task) if !done => task.future = Some(future),
-            // It has ended, or was ended meanwhile.
+            // The task has finished, or was aborted meanwhile.
             _ => {
                 let task = state.tasks.remove(&id);
                 drop(state);
@@ -200,7 +199,7 @@ impl Executor {
         }
     }
 
-    /// Sends a message on its way.
+    /// Sends a message.
     pub(super) fn send(&self, from: usize, to: usize, what: &'static str, delivery: &Delivery) {
         let mut state = self.state();
         let delays = state.links.delays(from, to);
@@ -208,13 +207,13 @@ impl Executor {
             let text = format!("{what} to {} is lost", state.nodes[to].name);
             state.note_of(from, &text);
         }
-        for way in delays.into_iter().flatten() {
+        for delay in delays.into_iter().flatten() {
             let delivery = Arc::clone(delivery);
-            state.after(way, Event::Deliver { from, to, what, delivery });
+            state.after(delay, Event::Deliver { from, to, what, delivery });
         }
     }
 
-    /// Wakes `waker` at the true time `at`; answers what takes that back.
+    /// Wakes `waker` at the true time `at`; returns the key that cancels the timer.
     pub(super) fn wake_at(&self, at: u64, waker: Waker) -> (u64, u64) {
         let mut state = self.state();
         let key = (at, state.next());
@@ -222,7 +221,7 @@ impl Executor {
         key
     }
 
-    pub(super) fn take_back(&self, timer: (u64, u64)) {
+    pub(super) fn cancel_timer(&self, timer: (u64, u64)) {
         let event = self.state().events.remove(&timer);
         drop(event);
     }
@@ -234,9 +233,9 @@ impl State {
         self.sequence
     }
 
-    fn after(&mut self, way: Duration, event: Event) {
-        let way = u64::try_from(way.as_nanos()).unwrap_or(u64::MAX);
-        let key = (self.now.saturating_add(way), self.next());
+    fn after(&mut self, delay: Duration, event: Event) {
+        let delay = u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX);
+        let key = (self.now.saturating_add(delay), self.next());
         self.events.insert(key, event);
     }
 
@@ -273,7 +272,7 @@ impl State {
         None
     }
 
-    /// Whether a message is delivered now. It is not where the way is cut or no process is there, and later where the node is
+    /// Whether a message is delivered now. It is lost if the link is cut or no process runs, and queued if the node is
     /// paused.
     fn arrives(&mut self, from: usize, to: usize, what: &str, delivery: &Delivery) -> bool {
         self.trace.step(self.now, (from * 1_000 + to) as u64);
@@ -286,7 +285,7 @@ impl State {
         }
         let place = &mut self.nodes[to];
         if place.paused {
-            place.mail.push(Arc::clone(delivery));
+            place.inbox.push(Arc::clone(delivery));
         }
         !place.paused
     }
@@ -300,7 +299,7 @@ impl State {
             up: true,
             paused: false,
             parked: Vec::new(),
-            mail: Vec::new(),
+            inbox: Vec::new(),
         });
         self.nodes.len() - 1
     }
@@ -314,14 +313,14 @@ impl State {
         self.nodes[node].parked = parked;
     }
 
-    /// Everything that came meanwhile comes at once.
+    /// Resumes a node: its parked tasks and queued messages all become ready at once.
     pub(super) fn resume(&mut self, node: usize) {
         let place = &mut self.nodes[node];
         place.paused = false;
-        let (parked, mail) = (std::mem::take(&mut place.parked), std::mem::take(&mut place.mail));
+        let (parked, inbox) = (std::mem::take(&mut place.parked), std::mem::take(&mut place.inbox));
         self.ready.extend(parked);
         self.ready.sort_unstable();
-        for delivery in mail {
+        for delivery in inbox {
             let what = "mail";
             self.after(Duration::ZERO, Event::Deliver { from: node, to: node, what, delivery });
         }
@@ -342,15 +341,15 @@ impl State {
 }
 
 impl NodeState {
-    /// Whether this is its process, and runs.
+    /// Whether `process` is the node's running process.
     pub(super) fn is(&self, process: u64) -> bool {
         self.up && self.process == process
     }
 
-    /// For good. Answers what was not handed over.
+    /// Stops the node permanently, and returns its undelivered messages.
     pub(super) fn close(&mut self) -> Vec<Delivery> {
         self.up = false;
-        std::mem::take(&mut self.mail)
+        std::mem::take(&mut self.inbox)
     }
 }
 

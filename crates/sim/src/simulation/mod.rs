@@ -15,8 +15,8 @@
 //! | `network.rs` | [`Network`] and its [`LinkQuality`] |
 //! | `trace.rs` | what happened, as a number and as lines |
 //!
-//! The code under test needs no async runtime: whatever it waits for is a waker's business, and its time and tasks come
-//! from its [`outrigger_kernel::World`].
+//! The code under test needs no async runtime: it waits through wakers only, and its time and tasks come from its
+//! [`outrigger_kernel::World`].
 //!
 //! The invariant: the same seed and the same code give the same run, step by step; [`Simulation::hash`] is then the same.
 //! Code under test can break that, by iterating over a map whose order is random, or by asking another clock.
@@ -36,12 +36,12 @@ use crate::random::Stream;
 use executor::Executor;
 use std::{sync::Arc, time::Duration};
 
-/// A run. Dropped, it ends everything in it.
+/// A simulation run. Dropping it ends all its tasks.
 #[derive(Debug)]
 pub struct Simulation(Arc<Executor>);
 
 impl Simulation {
-    /// The run that follows from `seed`. It begins on 2026-01-01T00:00:00Z.
+    /// Creates the run for `seed`. It begins on 2026-01-01T00:00:00Z.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(Executor::new(seed))
@@ -61,24 +61,24 @@ impl Simulation {
         Network(Arc::clone(&self.0))
     }
 
-    /// The random stream called `name`, from its begin.
+    /// The random stream called `name`, from its start.
     #[must_use]
     pub fn stream(&self, name: &str) -> Stream {
         Stream::named(self.0.seed, name)
     }
 
-    /// How long it has run, in its own time.
+    /// The simulated time since the start.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.0.state().now)
     }
 
-    /// Lets everything happen that happens within `time`.
+    /// Runs the simulation for `time`.
     pub fn run_for(&self, time: Duration) {
         let _never = self.run_until(time, || false);
     }
 
-    /// Lets things happen until `done` says so, but for `time` at most. Answers whether it did.
+    /// Runs until `done` returns `true`, for at most `time`. Returns whether it did.
     pub fn run_until(&self, time: Duration, mut done: impl FnMut() -> bool) -> bool {
         let time = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let limit = self.0.state().now.saturating_add(time);
@@ -92,7 +92,7 @@ impl Simulation {
         }
     }
 
-    /// Keeps lines to read of what happens from now on.
+    /// Records readable trace lines from now on.
     pub fn keep_trace(&self) {
         self.0.state().trace.keep();
     }
@@ -103,7 +103,7 @@ impl Simulation {
         self.0.state().trace.take()
     }
 
-    /// A number that follows from everything that has happened, in its order.
+    /// A hash of all events so far, in their order.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.0.state().trace.hash()
@@ -113,10 +113,10 @@ impl Simulation {
 impl Drop for Simulation {
     fn drop(&mut self) {
         let mut state = self.0.state();
-        // What waits to be handed over knows this world, and would keep it.
-        let mail: Vec<_> = state.nodes.iter_mut().map(executor::NodeState::close).collect();
+        // Undelivered messages refer to this world, and would keep it alive.
+        let undelivered: Vec<_> = state.nodes.iter_mut().map(executor::NodeState::close).collect();
         drop(state);
-        drop(mail);
+        drop(undelivered);
         self.0.end_tasks(None);
     }
 }

@@ -7,15 +7,15 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 /// Latency, loss and duplication of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkQuality {
-    /// The shortest and the longest delay. Messages pass each other where these differ.
+    /// The shortest and the longest delay. If they differ, messages can be reordered.
     pub latency: (Duration, Duration),
     /// How many of 1,000 messages get lost.
     pub loss: u32,
-    /// How many of 1,000 messages arrive twice, each copy in its own time.
+    /// How many of 1,000 messages arrive twice, each copy with its own delay.
     pub duplication: u32,
     /// How many of 1,000 messages take much longer.
     pub lateness: u32,
-    /// How much longer those take at most.
+    /// The longest extra delay of those late messages.
     pub late_by: Duration,
 }
 
@@ -34,7 +34,7 @@ impl LinkQuality {
 #[derive(Debug)]
 pub(super) struct Links {
     quality: LinkQuality,
-    /// From whom to whom nothing gets through.
+    /// The links that are cut, as (from, to).
     cut: BTreeSet<(usize, usize)>,
     stream: Stream,
 }
@@ -48,7 +48,7 @@ impl Links {
         self.cut.contains(&(from, to))
     }
 
-    /// After what times a message arrives: never, once or twice. Draws as often whatever comes of it.
+    /// The delays of a message's zero, one or two copies. Always draws the same number of random values.
     pub(super) fn delays(&mut self, from: usize, to: usize) -> [Option<Duration>; 2] {
         let LinkQuality { latency, loss, duplication, lateness, late_by } = self.quality;
         let lost = self.stream.chance(loss) || self.is_cut(from, to);
@@ -77,7 +77,7 @@ impl Network {
         state.note("network", &format!("{quality:?}"));
     }
 
-    /// Lets nothing through `from` one node `to` another, what is under way included. The other direction stays as it is.
+    /// Drops all messages `from` one node `to` another, including those in flight. The other direction is not affected.
     pub fn cut(&self, from: &Node, to: &Node) {
         let mut state = self.0.state();
         if state.links.cut.insert((from.index, to.index)) {

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-/// A machine with one process at a time. Cheap to clone; clones are the same one.
+/// A machine with one process at a time. Cheap to clone; clones refer to the same machine.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(super) core: Arc<Executor>,
@@ -37,7 +37,7 @@ impl Node {
         self.core.state().nodes[self.index].up
     }
 
-    /// Ends its process as `kill -9` does: nothing of it goes on, and no other is told.
+    /// Ends its process as `kill -9` does: all its tasks are dropped, and no other node is notified.
     pub fn kill(&self) {
         let mut state = self.core.state();
         if !std::mem::replace(&mut state.nodes[self.index].up, false) {
@@ -51,7 +51,7 @@ impl Node {
         self.core.end_tasks(Some(self.index));
     }
 
-    /// Starts a new process, after ending the one that runs.
+    /// Starts a new process, after killing the running one.
     pub fn start(&self) -> Arc<Process> {
         self.kill();
         let mut state = self.core.state();
@@ -62,7 +62,7 @@ impl Node {
         self.process()
     }
 
-    /// Its process gets nothing from now on: no step, no timer, no message. Its clocks go on.
+    /// Suspends its process: no task runs, no timer fires and no message is delivered. Its clocks keep running.
     pub fn pause(&self) {
         let mut state = self.core.state();
         let place = &state.nodes[self.index];
@@ -78,7 +78,7 @@ impl Node {
         self.core.state().nodes[self.index].paused
     }
 
-    /// Its process gets everything at once that it did not get meanwhile.
+    /// Resumes its process, which gets all pending timers and messages at once.
     pub fn resume(&self) {
         let mut state = self.core.state();
         if state.nodes[self.index].paused {
@@ -87,14 +87,14 @@ impl Node {
         }
     }
 
-    /// Makes its wall clock jump; the monotonic one does not notice.
+    /// Makes its wall clock jump; the monotonic clock is not affected.
     pub fn jump_wall(&self, by_ms: i64) {
         let mut state = self.core.state();
         state.nodes[self.index].clock.jump_wall(by_ms);
         state.note_of(self.index, &format!("has its wall clock set by {by_ms} ms"));
     }
 
-    /// Sets its wall clock right.
+    /// Undoes all jumps of its wall clock.
     pub fn set_wall_right(&self) {
         let by_ms = self.core.state().nodes[self.index].clock.wall_shift_ms();
         if by_ms != 0 {
@@ -102,7 +102,7 @@ impl Node {
         }
     }
 
-    /// Makes its clocks run faster by so many parts in a million, or slower.
+    /// Sets the drift of its clocks in parts per million; positive is fast.
     pub fn set_drift(&self, ppm: i64) {
         let mut state = self.core.state();
         let now = state.now;
@@ -112,14 +112,14 @@ impl Node {
         self.core.wake_all(self.index);
     }
 
-    /// Writes down what it does, for readers of the run.
+    /// Adds a line about this node to the trace.
     pub fn note(&self, what: &str) {
         self.core.state().note_of(self.index, what);
     }
 }
 
-/// A process of a [`Node`]: the [`World`] that the code under test is given. When it has ended, it starts nothing and sends
-/// nothing any more.
+/// A process of a [`Node`]: the [`World`] that the code under test is given. After it has ended, it spawns no tasks and
+/// sends no messages.
 #[derive(Debug)]
 pub struct Process {
     core: Arc<Executor>,
@@ -128,20 +128,20 @@ pub struct Process {
 }
 
 impl Process {
-    /// Where it runs.
+    /// The node that the process runs on.
     #[must_use]
     pub fn node(&self) -> Node {
         Node { core: Arc::clone(&self.core), index: self.node }
     }
 
-    /// Whether it has not ended.
+    /// Whether the process is still alive.
     #[must_use]
     pub fn runs(&self) -> bool {
         self.core.state().nodes[self.node].is(self.process)
     }
 
-    /// Sends a message to whatever process runs on `to` when it arrives. Then `deliver` is run there: once, never or
-    /// twice, see [`super::LinkQuality`]. `what` names it for readers of the run.
+    /// Sends a message to the process that runs on `to` at its arrival. `deliver` then runs there once, never or twice,
+    /// see [`super::LinkQuality`]. `what` names the message in the trace.
     pub fn send(&self, to: &Node, what: &'static str, deliver: impl Fn() + Send + Sync + 'static) {
         if self.runs() {
             self.core.send(self.node, to.index, what, &(Arc::new(deliver) as _));
@@ -183,13 +183,13 @@ struct Sleep {
     node: usize,
     until: Mono,
     timer: Option<(u64, u64)>,
-    /// Whom the timer wakes.
+    /// The waker that the timer is registered with.
     waker: Waker,
 }
 
 impl Sleep {
     fn stop(&mut self) {
-        self.timer.take().into_iter().for_each(|timer| self.core.take_back(timer));
+        self.timer.take().into_iter().for_each(|timer| self.core.cancel_timer(timer));
     }
 }
 
@@ -205,10 +205,10 @@ impl Future for Sleep {
             self.stop();
             return Poll::Ready(());
         }
-        // The clock's rate may have changed since the last look.
+        // The clock's rate may have changed since the last poll.
         let when = clock.when(self.until);
-        let stands = self.timer.is_some_and(|timer| timer.0 == when);
-        if !stands || !self.waker.will_wake(context.waker()) {
+        let is_current = self.timer.is_some_and(|timer| timer.0 == when);
+        if !is_current || !self.waker.will_wake(context.waker()) {
             self.stop();
             self.waker = context.waker().clone();
             self.timer = Some(self.core.wake_at(when, self.waker.clone()));

@@ -40,7 +40,7 @@ fn names(log: &Log) -> Vec<String> {
 }
 
 #[test]
-fn who_is_paused_gets_everything_afterwards_and_who_is_killed_nothing() {
+fn a_paused_node_catches_up_and_a_killed_one_does_not() {
     let (run, log) = (Simulation::new(1), Log::default());
     let (a, b) = (run.node("a"), run.node("b"));
     tick(&a, "a", &log);
@@ -48,10 +48,10 @@ fn who_is_paused_gets_everything_afterwards_and_who_is_killed_nothing() {
     run.run_for(SECOND + SECOND / 2);
     assert_eq!(log.take().len(), 2);
     a.pause();
-    let (sender, told) = (b.process(), log.clone());
+    let (sender, receiver_log) = (b.process(), log.clone());
     sender.send(&a, "hello", {
         let a = a.clone();
-        move || told.add("hello", &a)
+        move || receiver_log.add("hello", &a)
     });
     run.run_for(3 * SECOND);
     assert_eq!(names(&log), ["b", "b", "b"]);
@@ -76,12 +76,12 @@ fn who_is_paused_gets_everything_afterwards_and_who_is_killed_nothing() {
 }
 
 #[test]
-fn clocks_drift_and_jump_and_timers_keep_to_them() {
+fn timers_follow_clocks_that_drift_and_jump() {
     let (run, log) = (Simulation::new(1), Log::default());
     let (fast, right) = (run.node("fast"), run.node("right"));
     tick(&fast, "fast", &log);
     run.run_for(SECOND / 2);
-    // While the timer runs: what is left of it passes in half the time.
+    // While the timer runs: its remainder passes in half the time.
     fast.set_drift(1_000_000);
     run.run_for(SECOND / 4 - Duration::from_nanos(1));
     assert_eq!(log.take(), []);
@@ -95,7 +95,7 @@ fn clocks_drift_and_jump_and_timers_keep_to_them() {
 }
 
 #[test]
-fn links_are_cut_one_way_and_lose_double_and_overtake() {
+fn links_are_cut_one_way_and_lose_duplicate_and_reorder() {
     let (run, log) = (Simulation::new(7), Log::default());
     let (a, b) = (run.node("a"), run.node("b"));
     let send = |from: &Node, to: &Node, what: &'static str| {
@@ -108,7 +108,7 @@ fn links_are_cut_one_way_and_lose_double_and_overtake() {
     run.run_for(SECOND);
     assert_eq!(names(&log), ["back"]);
     run.network().reconnect(&a, &b);
-    // Under way when the link is cut: lost as well.
+    // A message in flight when the link is cut is lost as well.
     send(&a, &b, "there");
     run.network().cut(&a, &b);
     run.run_for(SECOND);
@@ -146,8 +146,8 @@ fn chatter(seed: u64, draw_one_more: bool) -> (u64, String) {
                 world.sleep(Duration::from_micros(world.random() % 10_000)).await;
                 let to = &nodes[usize::try_from(world.random() % 3).unwrap()];
                 let from = world.node().name();
-                let heard = to.clone();
-                world.send(to, "word", move || heard.note(&format!("hears {from}")));
+                let receiver = to.clone();
+                world.send(to, "word", move || receiver.note(&format!("hears {from}")));
             }
         };
         drop(node.process().spawn("talk", Box::pin(task)));
@@ -167,7 +167,7 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 #[should_panic(expected = "'spin' of a goes on and on")]
-fn a_loop_that_never_waits_is_found() {
+fn a_busy_loop_is_detected() {
     let run = Simulation::new(1);
     let world = run.node("a").process();
     let spin = async {
@@ -185,7 +185,7 @@ fn a_loop_that_never_waits_is_found() {
 }
 
 #[test]
-fn a_run_that_is_over_keeps_nothing() {
+fn a_dropped_run_leaks_nothing() {
     let run = Simulation::new(1);
     let (a, b) = (run.node("a"), run.node("b"));
     let kept = Arc::new(());

@@ -3,10 +3,10 @@
 use crate::random::mix;
 use std::fmt::Write as _;
 
-/// Most lines that are kept: a run that writes more has lost its way.
+/// Maximum number of lines kept: a run that writes more is out of control.
 const LINES_MAX: usize = 1_000_000;
 
-/// What happened.
+/// The events of a run.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
     hash: u64,
@@ -20,12 +20,12 @@ impl Trace {
         self.lines.get_or_insert_default();
     }
 
-    /// Something that is of no interest to a reader, but must be the same in every run of the seed.
+    /// Hashes an event without a line: it is of no interest to a reader, but must be the same in every run of the seed.
     pub(super) fn step(&mut self, now: u64, what: u64) {
         self.hash = mix(mix(self.hash ^ now) ^ what);
     }
 
-    /// Something that tells the story.
+    /// Hashes an event, and adds a readable line for it.
     pub(super) fn note(&mut self, now: u64, who: &str, what: &str) {
         let (whole, micros) = (now / 1_000_000_000, now % 1_000_000_000 / 1_000);
         for word in [who, what] {

@@ -1,4 +1,4 @@
-//! The nodes of a run, and what their workloads are given.
+//! The nodes of a run, and the context that their workloads get.
 
 use crate::{holder::Holder, remote::Remote, swarm::Swarm};
 use outrigger_kernel::{Deadline, World};
@@ -16,19 +16,19 @@ use std::{
 /// All nodes of a run.
 pub(crate) struct Cluster {
     pub(crate) run: Simulation,
-    pub(crate) ground: Ground,
-    /// Where the faults come from. It has no faults.
+    pub(crate) environment: Environment,
+    /// The node that injects faults. No fault hits it.
     pub(crate) faults: Node,
-    /// Where the run is looked at from. It has no faults.
-    pub(crate) judge: Node,
+    /// The node that observes the run. No fault hits it.
+    pub(crate) observer: Node,
 }
 
-/// What all members of a run share.
+/// The state that all members of a run share.
 #[derive(Clone)]
-pub(crate) struct Ground {
+pub(crate) struct Environment {
     pub(crate) swarm: Swarm,
     pub(crate) holder: Arc<Holder>,
-    /// Those that use the key space.
+    /// The nodes that use the key space.
     pub(crate) nodes: Vec<Node>,
     pub(crate) findings: Findings,
 }
@@ -41,40 +41,41 @@ impl Cluster {
         let disk = swarm.disk.then(|| SimDisk::new(seed));
         let holder = Holder::new(run.node("holder"), disk);
         let nodes = (1..=swarm.nodes).map(|number| run.node(&format!("node-{number}"))).collect();
-        let (faults, judge) = (run.node("faults"), run.node("judge"));
-        Self { run, ground: Ground { swarm, holder, nodes, findings }, faults, judge }
+        let (faults, observer) = (run.node("faults"), run.node("judge"));
+        Self { run, environment: Environment { swarm, holder, nodes, findings }, faults, observer }
     }
 
-    /// An observer: the key space as its holder has it, with no network in between.
-    pub(crate) fn judge(&self) -> Member {
-        let process = self.judge.process();
-        let space = Space::new(Arc::clone(&self.ground.holder) as _, Arc::clone(&process) as _);
-        Member { name: "judge".to_owned(), process, space, ground: self.ground.clone() }
+    /// An observer, with direct access to the holder's key space and no network in between.
+    pub(crate) fn observer(&self) -> Member {
+        let process = self.observer.process();
+        let space =
+            Space::new(Arc::clone(&self.environment.holder) as _, Arc::clone(&process) as _);
+        Member { name: "judge".to_owned(), process, space, environment: self.environment.clone() }
     }
 }
 
-impl Ground {
-    /// A participant: the key space as `process` has it.
+impl Environment {
+    /// A participant, which reaches the key space from `process` over the network.
     pub(crate) fn member(&self, process: Arc<Process>) -> Member {
         let remote = Remote::new(Arc::clone(&process), &self.holder, self.swarm.client);
         let space = Space::new(remote, Arc::clone(&process) as _);
-        Member { name: process.node().name(), process, space, ground: self.clone() }
+        Member { name: process.node().name(), process, space, environment: self.clone() }
     }
 }
 
-/// A process with its key space: what the work of an invariant is given.
+/// A process with its key space: the context of an invariant's workload.
 #[derive(Clone)]
 pub(crate) struct Member {
     /// The name of its node.
     pub(crate) name: String,
     pub(crate) process: Arc<Process>,
     pub(crate) space: Space,
-    pub(crate) ground: Ground,
+    pub(crate) environment: Environment,
 }
 
 impl Member {
     /// Waits for a random time from `least` to `most`.
-    pub(crate) async fn rest(&self, least: Duration, most: Duration) {
+    pub(crate) async fn sleep_between(&self, least: Duration, most: Duration) {
         let span = u64::try_from((most - least).as_micros()).unwrap_or(0) + 1;
         self.process.sleep(least + Duration::from_micros(self.process.random() % span)).await;
     }
@@ -89,8 +90,8 @@ impl Member {
         self.draw() % 1_000 < per_mille
     }
 
-    /// Does something beside, until the process ends.
-    pub(crate) fn beside(&self, work: impl Future<Output = ()> + Send + 'static) {
+    /// Spawns a background task that runs until the process ends.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         drop(self.process.spawn("beside", Box::pin(work)));
     }
 
@@ -108,34 +109,34 @@ impl Member {
         deadline.expired(self.process.mono())
     }
 
-    /// Writes down what it does, for readers of the run.
+    /// Adds a line to the trace.
     pub(crate) fn note(&self, what: &str) {
         self.process.node().note(what);
     }
 
-    /// Tells that something happened which must happen in some runs, or the invariant is held against nothing.
+    /// Counts an event that must occur in some runs, or else the invariant would hold vacuously.
     pub(crate) fn seen(&self, what: &'static str) {
-        *locked(&self.ground.findings.seen).entry(what).or_default() += 1;
+        *locked(&self.environment.findings.seen).entry(what).or_default() += 1;
     }
 
-    /// Ends the run: the invariant does not hold.
+    /// Reports a violation of the invariant, which ends the run.
     pub(crate) fn broken(&self, why: String) {
         self.note(&format!("BROKEN: {why}"));
-        locked(&self.ground.findings.broken).get_or_insert(why);
+        locked(&self.environment.findings.broken).get_or_insert(why);
     }
 }
 
-/// What comes to light.
+/// The violations and event counts of the runs.
 #[derive(Clone, Default)]
 pub(crate) struct Findings {
-    /// Why the invariant does not hold, if so: the first reason.
+    /// The first violation of the invariant, if any.
     broken: Arc<Mutex<Option<String>>>,
-    /// What happened how often, over all runs.
+    /// How often each event occurred, over all runs.
     pub(crate) seen: Arc<Mutex<BTreeMap<&'static str, u64>>>,
 }
 
 impl Findings {
-    /// For the next run.
+    /// The findings for the next run: no violation, and the same event counts.
     pub(crate) fn next(&self) -> Self {
         Self { broken: Arc::default(), seen: Arc::clone(&self.seen) }
     }
@@ -145,7 +146,7 @@ impl Findings {
     }
 }
 
-/// A mutex in a world with one thread: never waited for, and never worth a word.
+/// Locks a mutex, ignoring poisoning. With one thread it is never contended.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

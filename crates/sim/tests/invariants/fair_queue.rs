@@ -1,8 +1,8 @@
-//! The queue of a lock is served in the order of coming, and no request waits for ever.
+//! The queue of a lock is served in order of arrival, and no request waits forever.
 //!
-//! An observer looks at the queue after every change. A member that holds the lock now and was behind another before, while
-//! that one still waits, has passed it. The dead are passed by none: their entries stay until they expire, and a process
-//! whose clock runs fast sees that a little sooner than others.
+//! An observer reads the queue after every change. It is a violation if a member holds the lock while another that was
+//! ahead of it still waits. Dead members do not count: their entries stay until they expire, and a process whose clock
+//! runs fast sees that a little sooner than others.
 
 use crate::{
     cluster::{Member, locked},
@@ -19,45 +19,45 @@ use std::{
 };
 
 const MILLI: Duration = Duration::from_millis(1);
-/// How many of a node wait at once.
+/// Concurrent waiters on each node.
 const THREADS: usize = 3;
 /// How often each node is served after healing.
 const SERVED: u64 = 5;
 
 #[test]
-fn the_line_is_served_in_order() {
+fn the_queue_is_served_in_order() {
     seeds::hold::<FairQueue>();
 }
 
 struct FairQueue {
     ttl: Duration,
     nodes: usize,
-    /// Who stands in line, and in which process.
-    standing: Mutex<BTreeMap<String, Arc<Process>>>,
-    /// Who got the lock how often since the last fault.
-    since: Mutex<BTreeMap<String, u64>>,
+    /// The waiting owners, each with its process.
+    waiters: Mutex<BTreeMap<String, Arc<Process>>>,
+    /// How often each node got the lock since the last fault.
+    since_healing: Mutex<BTreeMap<String, u64>>,
 }
 
 impl FairQueue {
-    /// One thread of work after the other, each with a name of its own.
+    /// Acquires and releases the lock repeatedly, each time under a new owner name.
     async fn take_turns(&self, member: &Member, locks: &Locks) {
         loop {
             let owner = format!("{}/{:x}", member.name, member.draw() >> 40);
-            let ask = LockRequest::exclusive("r", &owner, self.ttl);
-            locked(&self.standing).insert(owner.clone(), Arc::clone(&member.process));
-            let taken = locks.acquire(&ask, member.within(10_000 * MILLI)).await;
-            locked(&self.standing).remove(&owner);
+            let request = LockRequest::exclusive("r", &owner, self.ttl);
+            locked(&self.waiters).insert(owner.clone(), Arc::clone(&member.process));
+            let taken = locks.acquire(&request, member.within(10_000 * MILLI)).await;
+            locked(&self.waiters).remove(&owner);
             match taken {
                 Ok(held) => {
                     member.note(&format!("{owner} holds with {}", held.token));
-                    *locked(&self.since).entry(member.name.clone()).or_default() += 1;
-                    member.rest(MILLI, self.ttl / 8).await;
+                    *locked(&self.since_healing).entry(member.name.clone()).or_default() += 1;
+                    member.sleep_between(MILLI, self.ttl / 8).await;
                     let deadline = member.within(1_000 * MILLI);
                     let _any = locks.release("r", &owner, Some(held.token), deadline).await;
                 }
                 Err(error) => member.note(&format!("{owner} does not get it: {error}")),
             }
-            member.rest(MILLI, 100 * MILLI).await;
+            member.sleep_between(MILLI, 100 * MILLI).await;
         }
     }
 }
@@ -67,9 +67,9 @@ impl Invariant for FairQueue {
     const SEEDS: u64 = 25;
     const SOMETIMES: &'static [&'static str] = &["a line of three", "a hand-over in order"];
 
-    fn new(swarm: &Swarm, dice: &mut Stream) -> Self {
-        let ttl = dice.between(300 * MILLI, 2_000 * MILLI);
-        Self { ttl, nodes: swarm.nodes, standing: Mutex::default(), since: Mutex::default() }
+    fn new(swarm: &Swarm, random: &mut Stream) -> Self {
+        let ttl = random.between(300 * MILLI, 2_000 * MILLI);
+        Self { ttl, nodes: swarm.nodes, waiters: Mutex::default(), since_healing: Mutex::default() }
     }
 
     async fn work(self: Arc<Self>, member: Member) {
@@ -77,18 +77,18 @@ impl Invariant for FairQueue {
         for _ in 1..THREADS {
             let (own, member, locks) = (Arc::clone(&self), member.clone(), locks.clone());
             let process = member.clone();
-            process.beside(async move { own.take_turns(&member, &locks).await });
+            process.spawn(async move { own.take_turns(&member, &locks).await });
         }
         self.take_turns(&member, &locks).await;
     }
 
-    async fn look_on(self: Arc<Self>, judge: Member) {
-        let locks = Locks::new(judge.space.clone(), "locks");
-        let mut changes = judge.space.watch(KeyRange::all());
+    async fn observe(self: Arc<Self>, observer: Member) {
+        let locks = Locks::new(observer.space.clone(), "locks");
+        let mut changes = observer.space.watch(KeyRange::all());
         let (mut before, mut latest) = (Vec::<String>::new(), 0);
         loop {
             let Ok(status) = locks.status("r", 100).await else { continue };
-            // Who was given the lock and did not hear of it in time stands in line again while he has it.
+            // A member that was granted the lock but got no response in time queues again while it holds the lock.
             let known = latest;
             for holder in status.holders.iter().filter(|holder| holder.token > known) {
                 latest = holder.token;
@@ -96,17 +96,17 @@ impl Invariant for FairQueue {
                     continue;
                 };
                 let waits = |owner: &&String| {
-                    let alive = locked(&self.standing).get(*owner).is_some_and(|own| own.runs());
+                    let alive = locked(&self.waiters).get(*owner).is_some_and(|own| own.runs());
                     alive && status.waiting.contains(owner)
                 };
                 let passed = before[..at].iter().find(waits);
                 if let Some(passed) = passed {
-                    judge.broken(format!("{} has passed {passed} in line", holder.owner));
+                    observer.broken(format!("{} has passed {passed} in line", holder.owner));
                 }
-                judge.seen("a hand-over in order");
+                observer.seen("a hand-over in order");
             }
             if status.waiting.len() >= 3 {
-                judge.seen("a line of three");
+                observer.seen("a line of three");
             }
             before = status.waiting;
             changes.changed().await;
@@ -114,12 +114,12 @@ impl Invariant for FairQueue {
     }
 
     fn healed(&self) {
-        locked(&self.since).clear();
+        locked(&self.since_healing).clear();
     }
 
     fn missing(&self) -> Option<String> {
-        let since = locked(&self.since);
-        let served = since.values().filter(|times| **times >= SERVED).count();
+        let since_healing = locked(&self.since_healing);
+        let served = since_healing.values().filter(|times| **times >= SERVED).count();
         (served < self.nodes).then(|| format!("{served} of {} nodes were served", self.nodes))
     }
 }

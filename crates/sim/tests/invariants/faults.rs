@@ -1,5 +1,5 @@
-//! The faults of a run: a task for each kind, all on a node of their own that no other talks to. Killing that
-//! node ends them; [`heal`] makes good what they did.
+//! The faults of a run: a task for each kind, all on a separate node that no other talks to. Killing that node ends
+//! them; [`heal`] repairs their effects.
 
 use crate::{
     cluster::Cluster,
@@ -15,15 +15,15 @@ use std::{sync::Arc, time::Duration};
 
 const MILLI: Duration = Duration::from_millis(1);
 
-/// What a kind of fault works with.
+/// The context of one kind of fault.
 struct Injector {
     world: Arc<Process>,
-    dice: Stream,
+    random: Stream,
     /// The nodes that use the key space.
     nodes: Vec<Node>,
     holder: Arc<Holder>,
     network: Network,
-    /// Starts a node again, with its work.
+    /// Restarts a node with its workload.
     start: Arc<dyn Fn(&Node) + Send + Sync>,
 }
 
@@ -31,9 +31,9 @@ struct Injector {
 pub(crate) fn begin(cluster: &Cluster, swarm: &Swarm, start: &Arc<dyn Fn(&Node) + Send + Sync>) {
     let injector = |name: &str| Injector {
         world: cluster.faults.process(),
-        dice: cluster.run.stream(name),
-        nodes: cluster.ground.nodes.clone(),
-        holder: Arc::clone(&cluster.ground.holder),
+        random: cluster.run.stream(name),
+        nodes: cluster.environment.nodes.clone(),
+        holder: Arc::clone(&cluster.environment.holder),
         network: cluster.run.network(),
         start: Arc::clone(start),
     };
@@ -43,9 +43,9 @@ pub(crate) fn begin(cluster: &Cluster, swarm: &Swarm, start: &Arc<dyn Fn(&Node) 
         }
     };
     cluster.run.network().set_quality(swarm.quality);
-    let mut dice = cluster.run.stream("drift");
-    for node in cluster.ground.nodes.iter().filter(|_| swarm.drift_ppm > 0) {
-        let ppm = i64::try_from(dice.below(2 * swarm.drift_ppm)).unwrap_or(0);
+    let mut random = cluster.run.stream("drift");
+    for node in cluster.environment.nodes.iter().filter(|_| swarm.drift_ppm > 0) {
+        let ppm = i64::try_from(random.below(2 * swarm.drift_ppm)).unwrap_or(0);
         node.set_drift(ppm.saturating_sub_unsigned(swarm.drift_ppm));
     }
     begin("pauses", swarm.pauses, |injector| Box::pin(pauses(injector)));
@@ -59,14 +59,14 @@ pub(crate) fn begin(cluster: &Cluster, swarm: &Swarm, start: &Arc<dyn Fn(&Node) 
     }
 }
 
-/// Ends all faults and makes everything good again, but for clocks that run too fast or slow.
+/// Ends all faults and repairs their effects, except for clock drift.
 pub(crate) fn heal(cluster: &Cluster, start: &Arc<dyn Fn(&Node) + Send + Sync>) {
     cluster.faults.kill();
     cluster.run.network().heal();
-    if !cluster.ground.holder.node.is_up() {
-        cluster.ground.holder.start();
+    if !cluster.environment.holder.node.is_up() {
+        cluster.environment.holder.start();
     }
-    for node in &cluster.ground.nodes {
+    for node in &cluster.environment.nodes {
         node.set_wall_right();
         node.resume();
         if !node.is_up() {
@@ -76,55 +76,56 @@ pub(crate) fn heal(cluster: &Cluster, start: &Arc<dyn Fn(&Node) + Send + Sync>) 
 }
 
 impl Injector {
-    async fn rest(&mut self, least: Duration, most: Duration) {
-        let time = self.dice.between(least, most);
+    async fn sleep_between(&mut self, least: Duration, most: Duration) {
+        let time = self.random.between(least, most);
         self.world.sleep(time).await;
     }
 
     fn some_node(&mut self) -> Node {
-        let at = self.dice.below(self.nodes.len() as u64);
+        let at = self.random.below(self.nodes.len() as u64);
         self.nodes[usize::try_from(at).unwrap_or(0)].clone()
     }
 }
 
 async fn pauses(mut injector: Injector) {
     loop {
-        injector.rest(100 * MILLI, 4_000 * MILLI).await;
+        injector.sleep_between(100 * MILLI, 4_000 * MILLI).await;
         let node = injector.some_node();
         node.pause();
         // Most pauses are short ones.
-        let most = injector.dice.pick(&[50, 500, 8_000]);
-        injector.rest(MILLI, most * MILLI).await;
+        let most = injector.random.pick(&[50, 500, 8_000]);
+        injector.sleep_between(MILLI, most * MILLI).await;
         node.resume();
     }
 }
 
 async fn kills(mut injector: Injector) {
     loop {
-        injector.rest(500 * MILLI, 6_000 * MILLI).await;
+        injector.sleep_between(500 * MILLI, 6_000 * MILLI).await;
         let node = injector.some_node();
         node.kill();
-        injector.rest(MILLI, 4_000 * MILLI).await;
+        injector.sleep_between(MILLI, 4_000 * MILLI).await;
         (injector.start)(&node);
     }
 }
 
 async fn holder_kills(mut injector: Injector) {
     loop {
-        injector.rest(500 * MILLI, 8_000 * MILLI).await;
+        injector.sleep_between(500 * MILLI, 8_000 * MILLI).await;
         injector.holder.end(End::Kill);
-        injector.rest(MILLI, 1_500 * MILLI).await;
+        injector.sleep_between(MILLI, 1_500 * MILLI).await;
         injector.holder.start();
     }
 }
 
-/// One machine is one system: all processes end, and of what was not flushed the disk keeps what it likes.
+/// All processes are on one machine, so a power cut ends them all, and the disk keeps a random part of the unflushed
+/// data.
 async fn power_cuts(mut injector: Injector) {
     loop {
-        injector.rest(500 * MILLI, 10_000 * MILLI).await;
+        injector.sleep_between(500 * MILLI, 10_000 * MILLI).await;
         injector.nodes.iter().for_each(Node::kill);
-        injector.holder.end(End::PowerCut(injector.dice.draw()));
-        injector.rest(MILLI, 1_500 * MILLI).await;
+        injector.holder.end(End::PowerCut(injector.random.draw()));
+        injector.sleep_between(MILLI, 1_500 * MILLI).await;
         injector.holder.start();
         injector.nodes.iter().for_each(|node| (injector.start)(node));
     }
@@ -132,10 +133,10 @@ async fn power_cuts(mut injector: Injector) {
 
 async fn partitions(mut injector: Injector) {
     loop {
-        injector.rest(200 * MILLI, 4_000 * MILLI).await;
+        injector.sleep_between(200 * MILLI, 4_000 * MILLI).await;
         let (node, holder) = (injector.some_node(), injector.holder.node.clone());
-        let (out, back) = injector.dice.pick(&[(true, true), (true, false), (false, true)]);
-        let times = injector.dice.pick(&[1, 1, 8]);
+        let (out, back) = injector.random.pick(&[(true, true), (true, false), (false, true)]);
+        let times = injector.random.pick(&[1, 1, 8]);
         for _ in 0..times {
             if out {
                 injector.network.cut(&node, &holder);
@@ -143,10 +144,10 @@ async fn partitions(mut injector: Injector) {
             if back {
                 injector.network.cut(&holder, &node);
             }
-            injector.rest(10 * MILLI, 5_000 * MILLI / times).await;
+            injector.sleep_between(10 * MILLI, 5_000 * MILLI / times).await;
             injector.network.reconnect(&node, &holder);
             injector.network.reconnect(&holder, &node);
-            injector.rest(MILLI, 200 * MILLI).await;
+            injector.sleep_between(MILLI, 200 * MILLI).await;
         }
     }
 }
@@ -154,11 +155,11 @@ async fn partitions(mut injector: Injector) {
 async fn jumps(mut injector: Injector, furthest: Duration) {
     let furthest = i64::try_from(furthest.as_millis()).unwrap_or(i64::MAX / 4);
     loop {
-        injector.rest(200 * MILLI, 5_000 * MILLI).await;
+        injector.sleep_between(200 * MILLI, 5_000 * MILLI).await;
         let node = injector.some_node();
-        // From right, so that no clock wanders further than that.
+        // Reset first, so that no clock is ever off by more than `furthest`.
         node.set_wall_right();
-        let by_ms = i64::try_from(injector.dice.below(furthest.unsigned_abs() * 2)).unwrap_or(0);
+        let by_ms = i64::try_from(injector.random.below(furthest.unsigned_abs() * 2)).unwrap_or(0);
         node.jump_wall(by_ms - furthest);
     }
 }

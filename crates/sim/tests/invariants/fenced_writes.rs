@@ -1,7 +1,7 @@
-//! What a lock protects is written by its holder only, however late a former one is, if the writes carry the lock's fence.
+//! Only the current holder of a lock can write, however late a former holder is, if the writes carry the lock's fence.
 //!
-//! Holders are paused, cut off and wrong about the time, and go on writing as if they held the lock. Every accepted write is
-//! held against all grants that a member was told of: none may be older than the write and newer than its token.
+//! Holders are paused, partitioned and have wrong clocks, and keep writing as if they held the lock. Every accepted
+//! write is checked against all acknowledged grants: no grant may be older than the write and newer than its token.
 //!
 //! The control is the same without the fence: there, stale writes must get through.
 
@@ -20,7 +20,7 @@ use std::{
 };
 
 const MILLI: Duration = Duration::from_millis(1);
-/// Where the writes are, in the order in which they were accepted.
+/// The key prefix of the writes, which sort in the order in which they were accepted.
 const WRITTEN: &[u8] = b"written/";
 
 #[test]
@@ -29,17 +29,17 @@ fn no_stale_write_is_accepted() {
 }
 
 #[test]
-fn without_the_fence_some_are() {
+fn without_the_fence_stale_writes_are_accepted() {
     seeds::fail::<Writes<false>>(10, "has written at");
 }
 
 struct Writes<const FENCED: bool> {
     ttl: Duration,
     nodes: usize,
-    /// The tokens of all holders that were told so.
+    /// The tokens of all acknowledged grants.
     grants: Mutex<BTreeSet<u64>>,
     /// Which nodes have written how often since the last fault.
-    since: Mutex<BTreeMap<String, u64>>,
+    since_healing: Mutex<BTreeMap<String, u64>>,
 }
 
 impl<const FENCED: bool> Writes<FENCED> {
@@ -61,7 +61,7 @@ impl<const FENCED: bool> Writes<FENCED> {
         match written {
             Ok((true, committed)) => {
                 member.note(&format!("writes with {token} at {}", committed.revision));
-                *locked(&self.since).entry(member.name.clone()).or_default() += 1;
+                *locked(&self.since_healing).entry(member.name.clone()).or_default() += 1;
                 true
             }
             Ok((false, _)) => {
@@ -81,23 +81,23 @@ impl<const FENCED: bool> Invariant for Writes<FENCED> {
     const NAME: &'static str = "fenced_writes";
     const SOMETIMES: &'static [&'static str] = &["a late holder"];
     /// Each member that died in the queue costs one lifetime, and so does each that forgets to release.
-    const WELL_WITHIN: Duration = Duration::from_secs(60);
+    const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn new(swarm: &Swarm, dice: &mut Stream) -> Self {
-        let ttl = dice.between(300 * MILLI, 3_000 * MILLI);
-        Self { ttl, nodes: swarm.nodes, grants: Mutex::default(), since: Mutex::default() }
+    fn new(swarm: &Swarm, random: &mut Stream) -> Self {
+        let ttl = random.between(300 * MILLI, 3_000 * MILLI);
+        Self { ttl, nodes: swarm.nodes, grants: Mutex::default(), since_healing: Mutex::default() }
     }
 
     async fn work(self: Arc<Self>, member: Member) {
         let locks = Locks::new(member.space.clone(), "locks");
         loop {
-            let ask = LockRequest::exclusive("r", &member.name, self.ttl);
-            match locks.acquire(&ask, member.within(10_000 * MILLI)).await {
+            let request = LockRequest::exclusive("r", &member.name, self.ttl);
+            match locks.acquire(&request, member.within(10_000 * MILLI)).await {
                 Ok(held) => {
                     member.note(&format!("holds with {}", held.token));
                     locked(&self.grants).insert(held.token);
                     while self.write(&member, &locks, held.token).await && member.chance(700) {
-                        member.rest(Duration::ZERO, self.ttl).await;
+                        member.sleep_between(Duration::ZERO, self.ttl).await;
                     }
                     if member.chance(800) {
                         let deadline = member.within(1_000 * MILLI);
@@ -107,21 +107,21 @@ impl<const FENCED: bool> Invariant for Writes<FENCED> {
                 }
                 Err(error) => member.note(&format!("gets no lock: {error}")),
             }
-            member.rest(MILLI, 200 * MILLI).await;
+            member.sleep_between(MILLI, 200 * MILLI).await;
         }
     }
 
     fn healed(&self) {
-        locked(&self.since).clear();
+        locked(&self.since_healing).clear();
     }
 
     fn missing(&self) -> Option<String> {
-        let written = locked(&self.since).len();
+        let written = locked(&self.since_healing).len();
         (written < self.nodes).then(|| format!("{written} of {} nodes have written", self.nodes))
     }
 
-    async fn conclude(self: Arc<Self>, judge: Member) {
-        let Ok(snapshot) = judge.space.snapshot(Level::Linearizable).await else { return };
+    async fn conclude(self: Arc<Self>, observer: Member) {
+        let Ok(snapshot) = observer.space.snapshot(Level::Linearizable).await else { return };
         let mut range = KeyRange::prefix(WRITTEN);
         let grants = locked(&self.grants).clone();
         loop {
@@ -133,7 +133,7 @@ impl<const FENCED: bool> Invariant for Writes<FENCED> {
                 let newest = grants.range(..stamp.revision).next_back().copied().unwrap_or(0);
                 if newest > token {
                     let at = stamp.revision;
-                    judge.broken(format!("{token} has written at {at}, after {newest} held"));
+                    observer.broken(format!("{token} has written at {at}, after {newest} held"));
                 }
             }
             match page.entries.last() {

@@ -1,8 +1,8 @@
-//! Workers that share the slots of a group, several on each node as apps have it that share a runtime; and what becomes of the
-//! slots when one of them comes, leaves or dies.
+//! Workers that share the slots of a group, several on each node like apps that share a runtime, and the measurement of
+//! how slots move when a worker joins, leaves or dies.
 //!
-//! They work through the faults, too. What is measured is measured afterwards: first all must be at rest, then one thing
-//! changes, and an observer looks until all are at rest again.
+//! The workers also run during the faults, but measurements come afterwards: the group must first be stable, then one
+//! thing changes, and an observer watches until it is stable again.
 
 use crate::cluster::{Member, locked};
 use outrigger_coordination::{GroupError, GroupStatus, Groups, Joining, Running};
@@ -13,44 +13,44 @@ use std::{
 };
 
 const MILLI: Duration = Duration::from_millis(1);
-/// When nothing has changed hands for so long, nothing will. Longer than a lifetime.
-const AT_REST: Duration = Duration::from_millis(2_500);
+/// The group is stable when no slot has moved for this long. Longer than a lifetime.
+const STABLE_AFTER: Duration = Duration::from_millis(2_500);
 
-/// What is wrong with the workers, so that it can be seen that an invariant would notice.
+/// A planted defect of the workers, to show that an invariant detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behaviour {
-    /// They do what they are told.
+    /// No defect: the workers follow their orders.
     Good,
-    /// They let go of what they have just been given, now and again.
-    Restless,
+    /// Workers sometimes release slots that they have just been given.
+    ReleasesSlots,
     /// A member that has to give up a slot leaves, and comes back under another name.
-    Nameless,
-    /// They are taken for alive for longer than usual.
-    Lasting,
+    ChangesName,
+    /// Workers have twice the usual lifetime.
+    LongLifetime,
 }
 
 /// The workers.
 pub(crate) struct Fleet {
     slots: u32,
     behaviour: Behaviour,
-    /// The numbers of those who take part.
+    /// The numbers of the participating workers.
     present: Mutex<BTreeSet<usize>>,
-    /// What they work on, slots and epochs, by the names they go by.
+    /// The slots and epochs that each worker runs, by member name.
     working: Mutex<BTreeMap<String, BTreeMap<u32, u64>>>,
     healed: Mutex<bool>,
     done: Mutex<bool>,
 }
 
-/// Who has which slot, and since when: the epoch.
+/// The owner and the epoch of each slot.
 pub(crate) type Owners = BTreeMap<u32, (String, u64)>;
 
-/// What came of a change.
+/// The result of a membership change.
 pub(crate) struct Change {
     pub(crate) before: Owners,
     pub(crate) after: Owners,
-    /// How often each slot was given to a member, since the last change of who is a member.
+    /// How often each slot was assigned since the last membership change.
     pub(crate) given: BTreeMap<u32, usize>,
-    /// How long it took from then until the last slot was served.
+    /// The time from the last membership change until the last slot was served.
     pub(crate) settled_in: Duration,
     /// How long it took altogether.
     pub(crate) took: Duration,
@@ -65,7 +65,7 @@ impl Change {
 }
 
 impl Fleet {
-    /// Workers who are to share so many slots; the first `present` of them take part.
+    /// Workers that share `slots` slots; the first `present` of them participate.
     pub(crate) fn new(slots: u32, present: usize, behaviour: Behaviour) -> Self {
         Self {
             slots,
@@ -77,26 +77,26 @@ impl Fleet {
         }
     }
 
-    /// The work of one node: every so many-th of `workers` is on it.
+    /// The workload of one node: its share of `workers`, which are spread round robin.
     pub(crate) async fn work(self: Arc<Self>, member: Member, workers: usize) {
-        let nodes = &member.ground.nodes;
+        let nodes = &member.environment.nodes;
         let at = nodes.iter().position(|node| node.name() == member.name).unwrap_or(0);
         let groups = Groups::new(member.space.clone(), "groups");
         for number in (at..workers).step_by(nodes.len()) {
             let worker = Arc::clone(&self).worker(member.clone(), groups.clone(), number);
-            member.beside(worker);
+            member.spawn(worker);
         }
     }
 
     async fn worker(self: Arc<Self>, member: Member, groups: Groups, number: usize) {
         let first = Joining { slots: self.slots, ..Joining::new("g", &format!("w{number}")) };
         let first = match self.behaviour {
-            Behaviour::Lasting => Joining { lifetime: first.lifetime * 2, ..first },
+            Behaviour::LongLifetime => Joining { lifetime: first.lifetime * 2, ..first },
             _ => first,
         };
         let (mut joining, mut running) = (first.clone(), BTreeMap::new());
         loop {
-            member.rest(MILLI, 20 * MILLI).await;
+            member.sleep_between(MILLI, 20 * MILLI).await;
             if !locked(&self.present).contains(&number) {
                 if let Some(session) = joining.session.take() {
                     let _left = groups.leave("g", &session, member.within(1_000 * MILLI)).await;
@@ -116,12 +116,12 @@ impl Fleet {
                     }
                     running.extend(orders.start.iter().map(|slot| (slot.slot, slot.epoch)));
                     let session = joining.session.insert(orders.session);
-                    if self.behaviour == Behaviour::Restless && member.chance(300) {
+                    if self.behaviour == Behaviour::ReleasesSlots && member.chance(300) {
                         let some: Vec<u32> = orders.start.iter().map(|s| s.slot).collect();
                         let deadline = member.within(1_000 * MILLI);
                         let _released = groups.release("g", session, &some, deadline).await;
                     }
-                    if self.behaviour == Behaviour::Nameless && !orders.drain.is_empty() {
+                    if self.behaviour == Behaviour::ChangesName && !orders.drain.is_empty() {
                         let deadline = member.within(1_000 * MILLI);
                         let _left = groups.leave("g", session, deadline).await;
                         locked(&self.working).remove(&joining.member);
@@ -138,10 +138,10 @@ impl Fleet {
         }
     }
 
-    /// Once there are no faults any more.
-    pub(crate) async fn begin(&self, judge: &Member) {
+    /// Waits until the faults have ended.
+    pub(crate) async fn begin(&self, observer: &Member) {
         while !*locked(&self.healed) {
-            judge.rest(10 * MILLI, 10 * MILLI).await;
+            observer.sleep_between(10 * MILLI, 10 * MILLI).await;
         }
     }
 
@@ -149,7 +149,7 @@ impl Fleet {
         *locked(&self.healed) = true;
     }
 
-    /// All was seen that was to be seen.
+    /// Marks the measurement as complete.
     pub(crate) fn finish(&self) {
         *locked(&self.done) = true;
     }
@@ -158,7 +158,7 @@ impl Fleet {
         (!*locked(&self.done)).then(|| "the slots do not come to rest".to_owned())
     }
 
-    /// A member comes, or leaves.
+    /// Makes a worker join or leave.
     pub(crate) fn toggle(&self, number: usize) {
         let mut present = locked(&self.present);
         if !present.remove(&number) {
@@ -166,18 +166,18 @@ impl Fleet {
         }
     }
 
-    /// A member is gone for good.
+    /// Removes a worker that has died.
     pub(crate) fn lost(&self, number: usize) {
         locked(&self.present).remove(&number);
         locked(&self.working).remove(&format!("w{number}"));
     }
 
-    /// Who takes part.
+    /// The participating workers.
     pub(crate) fn present(&self) -> Vec<usize> {
         locked(&self.present).iter().copied().collect()
     }
 
-    /// Whether every slot has an owner who works on it, and all who take part are members.
+    /// Whether every slot has an owner that runs it, and all participating workers are members.
     fn is_served(&self, status: &GroupStatus) -> bool {
         let working = locked(&self.working);
         let served = |slot: &outrigger_coordination::SlotStatus| {
@@ -190,17 +190,17 @@ impl Fleet {
             && status.slots.iter().all(served)
     }
 
-    /// Looks from now on until all is at rest; `before` is how it was at rest last.
-    pub(crate) async fn come_to_rest(&self, judge: &Member, before: &Owners) -> Change {
-        let groups = Groups::new(judge.space.clone(), "groups");
-        let began = judge.elapsed();
+    /// Watches until the group is stable; `before` is the last stable assignment.
+    pub(crate) async fn wait_until_stable(&self, observer: &Member, before: &Owners) -> Change {
+        let groups = Groups::new(observer.space.clone(), "groups");
+        let began = observer.elapsed();
         let (mut last, mut given) = (before.clone(), BTreeMap::new());
         let (mut members, mut changed_at) = (Vec::new(), began);
         let (mut revision, mut served_at) = (0, None);
         loop {
-            let until = judge.within(if served_at.is_some() { AT_REST } else { 5 * MILLI });
+            let until = observer.within(if served_at.is_some() { STABLE_AFTER } else { 5 * MILLI });
             let Ok(status) = groups.observe("g", revision, until).await else {
-                judge.rest(5 * MILLI, 5 * MILLI).await;
+                observer.sleep_between(5 * MILLI, 5 * MILLI).await;
                 continue;
             };
             let same = revision == status.revision;
@@ -212,7 +212,7 @@ impl Fleet {
             let owners: Owners = owners.collect();
             let names: Vec<String> = status.members.iter().map(|one| one.name.clone()).collect();
             if names != members {
-                (members, changed_at) = (names, judge.elapsed());
+                (members, changed_at) = (names, observer.elapsed());
                 last.clone_from(&owners);
                 given.clear();
             }
@@ -227,7 +227,7 @@ impl Fleet {
                     let (before, settled_in) = (before.clone(), at - changed_at.min(at));
                     return Change { before, after: owners, given, settled_in, took: at - began };
                 }
-                _ if self.is_served(&status) => served_at = Some(judge.elapsed()),
+                _ if self.is_served(&status) => served_at = Some(observer.elapsed()),
                 _ => served_at = None,
             }
         }

@@ -1,7 +1,7 @@
 //! The lock of a holder that dies is free again when its lifetime ends, for the next in the queue.
 //!
-//! After healing, when only clocks may still run at different rates, the judge kills one holder after the other and looks at
-//! how long the next one waits.
+//! After healing, when only clock drift remains, the observer kills one holder after the other and measures how long
+//! the next one waits.
 
 use crate::{
     cluster::{Member, locked},
@@ -16,13 +16,13 @@ use std::{
 };
 
 const MILLI: Duration = Duration::from_millis(1);
-/// How often the judge looks.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The observer's poll interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How many holders die.
 const DEATHS: usize = 2;
-/// How much longer than the lifetime the next one waits: for a look at the lock, a commit, and being told.
+/// How much longer than the lifetime the next holder may wait: for a read of the lock, a commit, and the response.
 const SLACK: Duration = Duration::from_millis(500);
-/// How long the wrong times of a fault may still be counted by: two clocks apart, and a lifetime.
+/// How long the wrong clock of a fault may still have an effect: the offset between two clocks, plus a lifetime.
 const HEALED_AFTER: Duration = Duration::from_secs(7);
 
 #[test]
@@ -32,7 +32,7 @@ fn the_lock_of_a_dead_holder_is_free_in_time() {
 
 struct Deaths {
     ttl: Duration,
-    /// How far the clocks may be apart by which lifetimes are counted.
+    /// The largest offset between the clocks that measure lifetimes.
     skew: Duration,
     healed: Mutex<bool>,
     survived: Mutex<usize>,
@@ -40,7 +40,7 @@ struct Deaths {
 
 impl Deaths {
     /// Waits until the lock is held, with another token than `token`, and others wait for it.
-    async fn holder(&self, judge: &Member, locks: &Locks, token: u64) -> LockStatus {
+    async fn holder(&self, observer: &Member, locks: &Locks, token: u64) -> LockStatus {
         loop {
             if let Ok(status) = locks.status("r", 10).await
                 && status.token() > token
@@ -48,25 +48,26 @@ impl Deaths {
             {
                 return status;
             }
-            judge.rest(LOOK_EVERY, LOOK_EVERY).await;
+            observer.sleep_between(POLL_INTERVAL, POLL_INTERVAL).await;
         }
     }
 
-    async fn kill_one(&self, judge: &Member, locks: &Locks, token: u64) -> Option<u64> {
-        let status = self.holder(judge, locks, token).await;
+    async fn kill_one(&self, observer: &Member, locks: &Locks, token: u64) -> Option<u64> {
+        let status = self.holder(observer, locks, token).await;
         let holder = status.holders.first()?;
-        let node = judge.ground.nodes.iter().find(|node| node.name() == holder.owner)?;
+        let node = observer.environment.nodes.iter().find(|node| node.name() == holder.owner)?;
         node.kill();
-        let deadline = judge.within(self.ttl + SLACK + self.skew);
-        while !judge.is_over(deadline) {
+        let deadline = observer.within(self.ttl + SLACK + self.skew);
+        while !observer.is_over(deadline) {
             let now = locks.status("r", 10).await.ok()?;
             if now.token() > holder.token {
                 *locked(&self.survived) += 1;
                 return Some(now.token());
             }
-            judge.rest(LOOK_EVERY, LOOK_EVERY).await;
+            observer.sleep_between(POLL_INTERVAL, POLL_INTERVAL).await;
         }
-        judge.broken(format!("the lock of {} outlived it by more than its lifetime", holder.owner));
+        observer
+            .broken(format!("the lock of {} outlived it by more than its lifetime", holder.owner));
         None
     }
 }
@@ -74,10 +75,10 @@ impl Deaths {
 impl Invariant for Deaths {
     const NAME: &'static str = "freed_after_death";
 
-    fn new(swarm: &Swarm, dice: &mut Stream) -> Self {
+    fn new(swarm: &Swarm, random: &mut Stream) -> Self {
         let drift = if swarm.drift_ppm > 0 { 4_000 * MILLI } else { Duration::ZERO };
         Self {
-            ttl: dice.between(300 * MILLI, 3_000 * MILLI),
+            ttl: random.between(300 * MILLI, 3_000 * MILLI),
             skew: if swarm.client.own_clocks { drift } else { drift / 20 },
             healed: Mutex::default(),
             survived: Mutex::default(),
@@ -87,13 +88,13 @@ impl Invariant for Deaths {
     async fn work(self: Arc<Self>, member: Member) {
         let locks = Locks::new(member.space.clone(), "locks");
         loop {
-            let ask = LockRequest::exclusive("r", &member.name, self.ttl);
-            if let Ok(held) = locks.acquire(&ask, member.within(20_000 * MILLI)).await {
+            let request = LockRequest::exclusive("r", &member.name, self.ttl);
+            if let Ok(held) = locks.acquire(&request, member.within(20_000 * MILLI)).await {
                 member.note(&format!("holds with {}", held.token));
-                // As long as it lives: the queue must wait for its death, or for a fault.
+                // Renew as long as the process lives: the queue must wait for its death, or for a fault.
                 let mut holds = true;
                 while holds {
-                    member.rest(self.ttl / 4, self.ttl / 3).await;
+                    member.sleep_between(self.ttl / 4, self.ttl / 3).await;
                     let deadline = member.within(self.ttl / 2);
                     let token = Some(held.token);
                     let renewed = locks.renew("r", &member.name, token, self.ttl, deadline).await;
@@ -101,20 +102,20 @@ impl Invariant for Deaths {
                 }
                 member.note("has lost it");
             }
-            member.rest(MILLI, 100 * MILLI).await;
+            member.sleep_between(MILLI, 100 * MILLI).await;
         }
     }
 
-    async fn look_on(self: Arc<Self>, judge: Member) {
+    async fn observe(self: Arc<Self>, observer: Member) {
         while !*locked(&self.healed) {
-            judge.rest(LOOK_EVERY, LOOK_EVERY).await;
+            observer.sleep_between(POLL_INTERVAL, POLL_INTERVAL).await;
         }
-        // Until no process counts any more by a clock that was wrong.
-        judge.rest(HEALED_AFTER, HEALED_AFTER).await;
-        let locks = Locks::new(judge.space.clone(), "locks");
+        // Wait until no deadline from a wrong clock is left.
+        observer.sleep_between(HEALED_AFTER, HEALED_AFTER).await;
+        let locks = Locks::new(observer.space.clone(), "locks");
         let mut token = 0;
-        for _ in 0..DEATHS.min(judge.ground.nodes.len() - 1) {
-            match self.kill_one(&judge, &locks, token).await {
+        for _ in 0..DEATHS.min(observer.environment.nodes.len() - 1) {
+            match self.kill_one(&observer, &locks, token).await {
                 Some(next) => token = next - 1,
                 None => return,
             }

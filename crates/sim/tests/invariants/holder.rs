@@ -1,13 +1,13 @@
-//! The node that holds the key space, and what its end leaves of it.
+//! The node that holds the key space, and the data that survives its end.
 //!
 //! ```text
-//!   memory:  taken for durable; its holder may die, and nothing is lost
+//!   memory:  treated as durable; its holder may die, and nothing is lost
 //!   disk:    the engine of the binary on a simulated disk --kill--> everything written is there
 //!                                                         --power cut--> what was not flushed may be gone, or torn
 //! ```
 //!
-//! The durable engine has no threads here. A task of the holder does the work of its driver, batch by batch, and takes its time
-//! between deciding, writing and answering: a process may end in between.
+//! The durable engine has no threads here. A task of the holder drives it batch by batch, with delays between
+//! sequencing, writing and responding, so that a process may end in between.
 
 use crate::cluster::locked;
 use outrigger_engine_local::{Driver, Local, Options};
@@ -29,15 +29,15 @@ use std::{
 };
 use tokio::sync::{Notify, watch};
 
-/// What deciding on a batch and writing it take, each.
+/// The duration of sequencing a batch, and of writing it.
 const PACE: Duration = Duration::from_micros(200);
-/// After so long without a commit, what is written is flushed.
+/// After this long without a commit, written data is flushed.
 const REST_AFTER: Duration = Duration::from_millis(50);
 
 /// The engine, and the node that holds it. Requests wait while no node holds it.
 pub(crate) struct Holder {
     pub(crate) node: Node,
-    /// `None` where the key space is in memory.
+    /// `None` if the key space is in memory.
     disk: Option<Mutex<SimDisk>>,
     /// `None` while no node holds it.
     engine: watch::Sender<Option<Arc<dyn KeySpace>>>,
@@ -47,7 +47,7 @@ pub(crate) struct Holder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Kill,
-    /// With the machine; the seed says what is left on the disk.
+    /// The machine loses power; the seed decides which data survives on the disk.
     PowerCut(u64),
 }
 
@@ -64,7 +64,7 @@ impl Holder {
         Arc::new(holder)
     }
 
-    /// The disk, where there is one.
+    /// The disk, if there is one.
     pub(crate) fn disk(&self) -> Option<SimDisk> {
         self.disk.as_ref().map(|disk| locked(disk).clone())
     }
@@ -111,24 +111,24 @@ impl Holder {
         let wake = Arc::new(Notify::new());
         let work = serve(Arc::clone(process), driver, Arc::clone(&wake));
         drop(process.spawn("driver", Box::pin(work)));
-        self.engine.send_replace(Some(Arc::new(Served { engine, wake })));
+        self.engine.send_replace(Some(Arc::new(DrivenEngine { engine, wake })));
     }
 
-    /// Asks the engine; again, when it ended before it answered.
-    async fn ask<'a, T>(&self, question: impl Fn(Arc<dyn KeySpace>) -> BoxFuture<'a, T>) -> T {
+    /// Calls the engine, and retries on the next engine if it ends before it responds.
+    async fn call<'a, T>(&self, request: impl Fn(Arc<dyn KeySpace>) -> BoxFuture<'a, T>) -> T {
         let mut engines = self.engine.subscribe();
         loop {
             let engine = engines.borrow_and_update().clone();
-            let answer = async {
+            let result = async {
                 match engine {
-                    Some(engine) => question(engine).await,
+                    Some(engine) => request(engine).await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 biased;
-                answer = answer => return answer,
-                // The sender is part of this.
+                result = result => return result,
+                // Cannot fail: `self` owns the sender.
                 _ = engines.changed() => {}
             }
         }
@@ -137,7 +137,7 @@ impl Holder {
 
 impl KeySpace for Holder {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
-        Box::pin(self.ask(move |engine| Box::pin(async move { engine.snapshot(level).await })))
+        Box::pin(self.call(move |engine| Box::pin(async move { engine.snapshot(level).await })))
     }
 
     fn commit(
@@ -145,7 +145,7 @@ impl KeySpace for Holder {
         mut transaction: Transaction,
     ) -> BoxFuture<'_, Result<Committed, CommitError>> {
         transaction.id.get_or_insert_with(|| CommitId::random(&*self.node.process()));
-        Box::pin(self.ask(move |engine| {
+        Box::pin(self.call(move |engine| {
             let transaction = transaction.clone();
             Box::pin(async move { engine.commit(transaction).await })
         }))
@@ -171,11 +171,11 @@ impl KeySpace for Holder {
     }
 
     fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
-        Box::pin(self.ask(move |engine| Box::pin(async move { engine.checkpoint(target).await })))
+        Box::pin(self.call(move |engine| Box::pin(async move { engine.checkpoint(target).await })))
     }
 }
 
-/// A watch that goes on with the next engine, and tells that something may have changed meanwhile.
+/// A watch that continues on the next engine, and then reports a possible change.
 struct Following {
     engines: watch::Receiver<Option<Arc<dyn KeySpace>>>,
     range: KeyRange,
@@ -186,7 +186,7 @@ impl WatchSource for Following {
     fn newer_than(&mut self, seen: u64) -> BoxFuture<'_, u64> {
         Box::pin(async move {
             loop {
-                let told = async {
+                let changed = async {
                     match &mut self.watch {
                         Some(watch) => watch.changed().await,
                         None => std::future::pending().await,
@@ -194,12 +194,12 @@ impl WatchSource for Following {
                 };
                 tokio::select! {
                     biased;
-                    revision = told => if revision > seen { return revision },
+                    revision = changed => if revision > seen { return revision },
                     _ = self.engines.changed() => {
                         let engine = self.engines.borrow_and_update().clone();
                         self.watch = engine.map(|engine| engine.watch(self.range.clone()));
                         if self.watch.is_some() {
-                            // Smaller than any revision to come: an engine that is opened skips some.
+                            // Smaller than any future revision: a reopened engine skips some.
                             return seen + 1;
                         }
                     }
@@ -209,33 +209,33 @@ impl WatchSource for Following {
     }
 }
 
-/// The durable engine, whose driver is called whenever asking alone does not get any further.
-struct Served {
+/// The durable engine, which wakes its driver whenever a call is pending.
+struct DrivenEngine {
     engine: Arc<Local>,
     wake: Arc<Notify>,
 }
 
-impl Served {
-    async fn carried<T>(&self, work: impl Future<Output = T>) -> T {
+impl DrivenEngine {
+    async fn drive<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|context| {
-            let answer = work.as_mut().poll(context);
-            if answer.is_pending() {
+            let result = work.as_mut().poll(context);
+            if result.is_pending() {
                 self.wake.notify_one();
             }
-            answer
+            result
         })
         .await
     }
 }
 
-impl KeySpace for Served {
+impl KeySpace for DrivenEngine {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
-        Box::pin(self.carried(self.engine.snapshot(level)))
+        Box::pin(self.drive(self.engine.snapshot(level)))
     }
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        Box::pin(self.carried(self.engine.commit(transaction)))
+        Box::pin(self.drive(self.engine.commit(transaction)))
     }
 
     fn watch(&self, range: KeyRange) -> Watch {
@@ -251,22 +251,22 @@ impl KeySpace for Served {
     }
 
     fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
-        Box::pin(self.carried(self.engine.checkpoint(target)))
+        Box::pin(self.drive(self.engine.checkpoint(target)))
     }
 }
 
-/// What the engine's threads do in the binary.
+/// Does the work of the engine's threads in the binary.
 async fn serve(process: Arc<Process>, mut driver: Driver, wake: Arc<Notify>) {
-    let mut rests = false;
+    let mut is_idle = false;
     loop {
         let Some(mut batch) = driver.sequence() else {
             let rest = Deadline::after(&*process, REST_AFTER);
-            if rests {
+            if is_idle {
                 wake.notified().await;
-                rests = false;
+                is_idle = false;
             } else if within(&*process, rest, wake.notified()).await.is_err() {
                 driver.rest();
-                rests = true;
+                is_idle = true;
             }
             continue;
         };

@@ -1,7 +1,7 @@
-//! When a member comes or leaves, only those slots change owners that must: the share of the new one, and the slots of the
-//! one that leaves.
+//! When a member joins or leaves, only the necessary slots change owners: the share of the new member, or the slots of
+//! the member that leaves.
 //!
-//! Ten share the slots, an eleventh comes, and one of them leaves.
+//! Ten members share the slots, an eleventh joins, and then one leaves.
 
 use crate::{
     cluster::Member,
@@ -16,18 +16,18 @@ const WORKERS: usize = 11;
 const SLOTS: u32 = 24;
 
 #[test]
-fn only_what_must_move_moves() {
+fn only_the_necessary_slots_move() {
     seeds::hold::<MinimalMovement<true>>();
 }
 
 #[test]
-fn more_moves_among_workers_without_a_name() {
+fn more_slots_move_when_workers_change_their_names() {
     seeds::fail::<MinimalMovement<false>>(10, "have moved");
 }
 
 struct MinimalMovement<const GOOD: bool>(Arc<Fleet>);
 
-/// What is wrong with a change that is due to `name` having come or left.
+/// The violation, if any, in the change that followed the join or departure of `name`.
 fn fault(change: &Change, name: &str, came: bool) -> Option<String> {
     let moved: Vec<_> = change.moved().collect();
     let share = f64::from(SLOTS) * (1.0 / WORKERS as f64 + 0.05);
@@ -44,8 +44,8 @@ impl<const GOOD: bool> Invariant for MinimalMovement<GOOD> {
     const SEEDS: u64 = 15;
     const FAULTS_AT_MOST: Duration = Duration::from_secs(2);
 
-    fn new(_swarm: &Swarm, _dice: &mut Stream) -> Self {
-        let behaviour = if GOOD { Behaviour::Good } else { Behaviour::Nameless };
+    fn new(_swarm: &Swarm, _random: &mut Stream) -> Self {
+        let behaviour = if GOOD { Behaviour::Good } else { Behaviour::ChangesName };
         Self(Arc::new(Fleet::new(SLOTS, WORKERS - 1, behaviour)))
     }
 
@@ -53,14 +53,14 @@ impl<const GOOD: bool> Invariant for MinimalMovement<GOOD> {
         Arc::clone(&self.0).work(member, WORKERS).await;
     }
 
-    async fn look_on(self: Arc<Self>, judge: Member) {
-        self.0.begin(&judge).await;
-        let mut rest = self.0.come_to_rest(&judge, &Owners::new()).await;
-        for (number, came) in [(WORKERS - 1, true), (judge.draw() as usize % WORKERS, false)] {
+    async fn observe(self: Arc<Self>, observer: Member) {
+        self.0.begin(&observer).await;
+        let mut change = self.0.wait_until_stable(&observer, &Owners::new()).await;
+        for (number, came) in [(WORKERS - 1, true), (observer.draw() as usize % WORKERS, false)] {
             self.0.toggle(number);
-            rest = self.0.come_to_rest(&judge, &rest.after).await;
-            if let Some(fault) = fault(&rest, &format!("w{number}"), came) {
-                return judge.broken(fault);
+            change = self.0.wait_until_stable(&observer, &change.after).await;
+            if let Some(fault) = fault(&change, &format!("w{number}"), came) {
+                return observer.broken(fault);
             }
         }
         self.0.finish();

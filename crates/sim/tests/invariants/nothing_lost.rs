@@ -1,7 +1,8 @@
-//! What was answered as committed is there, once; what was refused is not; and of what is unknown there is all or nothing.
+//! An acknowledged commit is applied exactly once, a refused one never, and one with an unknown outcome entirely or not
+//! at all.
 //!
-//! Every transaction writes a note of its own and counts it, together. Its name makes it safe to send again, so however often
-//! the network loses, doubles and delays, notes and count must agree in the end.
+//! Every transaction writes its own note and increments a counter. Its id makes it safe to resend, so however often the
+//! network loses, duplicates and delays messages, notes and counter must agree in the end.
 
 use crate::{
     cluster::{Member, locked},
@@ -24,7 +25,7 @@ const COUNT: &[u8] = b"count";
 const LAST: &[u8] = b"last";
 
 #[test]
-fn what_is_committed_is_there_once() {
+fn commits_are_applied_exactly_once() {
     seeds::hold::<Notes>();
 }
 
@@ -33,7 +34,7 @@ struct Notes {
     nodes: usize,
     committed: Mutex<BTreeSet<u64>>,
     refused: Mutex<BTreeSet<u64>>,
-    since: Mutex<BTreeMap<String, u64>>,
+    since_healing: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Notes {
@@ -54,7 +55,7 @@ impl Notes {
             Ok((_, committed)) => {
                 member.note(&format!("wrote {number:x} at {}", committed.revision));
                 locked(&self.committed).insert(number);
-                *locked(&self.since).entry(member.name.clone()).or_default() += 1;
+                *locked(&self.since_healing).entry(member.name.clone()).or_default() += 1;
             }
             Err(TransactError::Elapsed | TransactError::Commit(CommitError::Unknown(_))) => {
                 member.note(&format!("does not know of {number:x}"));
@@ -73,34 +74,34 @@ impl Invariant for Notes {
     const NAME: &'static str = "nothing_lost";
     const SOMETIMES: &'static [&'static str] = &["an unknown outcome", "a refusal"];
 
-    fn new(swarm: &Swarm, _dice: &mut Stream) -> Self {
+    fn new(swarm: &Swarm, _random: &mut Stream) -> Self {
         Self { nodes: swarm.nodes, ..Self::default() }
     }
 
     async fn work(self: Arc<Self>, member: Member) {
         loop {
             self.write(&member, member.draw()).await;
-            member.rest(Duration::ZERO, 150 * MILLI).await;
+            member.sleep_between(Duration::ZERO, 150 * MILLI).await;
         }
     }
 
     fn healed(&self) {
-        locked(&self.since).clear();
+        locked(&self.since_healing).clear();
     }
 
     fn missing(&self) -> Option<String> {
-        let written = locked(&self.since).len();
+        let written = locked(&self.since_healing).len();
         (written < self.nodes).then(|| format!("{written} of {} nodes have written", self.nodes))
     }
 
-    async fn conclude(self: Arc<Self>, judge: Member) {
-        let Ok(snapshot) = judge.space.snapshot(Level::Linearizable).await else { return };
-        let (mut range, mut there) = (KeyRange::prefix(NOTES), BTreeSet::new());
+    async fn conclude(self: Arc<Self>, observer: Member) {
+        let Ok(snapshot) = observer.space.snapshot(Level::Linearizable).await else { return };
+        let (mut range, mut stored) = (KeyRange::prefix(NOTES), BTreeSet::new());
         while let Ok(page) = snapshot.scan(&range, 1_000, Direction::Forward).await {
             let numbers = page.entries.iter().filter_map(|entry| {
                 entry.key[NOTES.len()..].try_into().ok().map(u64::from_be_bytes)
             });
-            there.extend(numbers);
+            stored.extend(numbers);
             match page.entries.last() {
                 Some(last) if page.more => range = range.after(&last.key),
                 _ => break,
@@ -108,14 +109,14 @@ impl Invariant for Notes {
         }
         let count = snapshot.get(COUNT).await.ok().flatten();
         let count = count.and_then(|value| value.bytes[..].try_into().ok().map(u64::from_le_bytes));
-        if count.unwrap_or(0) != there.len() as u64 {
-            judge.broken(format!("{} notes were counted as {count:?}", there.len()));
+        if count.unwrap_or(0) != stored.len() as u64 {
+            observer.broken(format!("{} notes were counted as {count:?}", stored.len()));
         }
-        if let Some(lost) = locked(&self.committed).difference(&there).next() {
-            judge.broken(format!("{lost:x} was committed and is not there"));
+        if let Some(lost) = locked(&self.committed).difference(&stored).next() {
+            observer.broken(format!("{lost:x} was committed and is not there"));
         }
-        if let Some(ghost) = locked(&self.refused).intersection(&there).next() {
-            judge.broken(format!("{ghost:x} was refused and is there"));
+        if let Some(ghost) = locked(&self.refused).intersection(&stored).next() {
+            observer.broken(format!("{ghost:x} was refused and is there"));
         }
     }
 }

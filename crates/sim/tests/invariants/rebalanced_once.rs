@@ -1,8 +1,8 @@
-//! After the last change of who is a member, one round is enough: every slot is given at most once, to the member that
-//! keeps it.
+//! After the last membership change, one round is enough: every slot is assigned at most once, to the member that keeps
+//! it.
 //!
-//! Several come and leave at nearly the same time. The next round begins when those who start together have been waited
-//! for, and is over when each member has called once.
+//! Several members join and leave at nearly the same time. The next round begins after the wait for members that start
+//! together, and ends when each member has called once.
 
 use crate::{
     cluster::Member,
@@ -15,8 +15,8 @@ use std::{sync::Arc, time::Duration};
 
 const WORKERS: usize = 7;
 const SLOTS: u32 = 10;
-/// For so long those are waited for who start together, at most; then come a call, a third of a lifetime at most, and its
-/// answer.
+/// The longest round: the wait for members that start together, then a call (at most a third of a lifetime), and its
+/// response.
 const ROUND: Duration = Duration::from_millis(1_000 + 700 + 100);
 
 #[test]
@@ -25,7 +25,7 @@ fn one_round_after_the_last_change_is_enough() {
 }
 
 #[test]
-fn restless_workers_need_more() {
+fn workers_that_release_slots_need_more_rounds() {
     seeds::fail::<Settled<false>>(10, "was given");
 }
 
@@ -36,8 +36,8 @@ impl<const GOOD: bool> Invariant for Settled<GOOD> {
     const SEEDS: u64 = 25;
     const FAULTS_AT_MOST: Duration = Duration::from_secs(3);
 
-    fn new(_swarm: &Swarm, _dice: &mut Stream) -> Self {
-        let behaviour = if GOOD { Behaviour::Good } else { Behaviour::Restless };
+    fn new(_swarm: &Swarm, _random: &mut Stream) -> Self {
+        let behaviour = if GOOD { Behaviour::Good } else { Behaviour::ReleasesSlots };
         Self(Arc::new(Fleet::new(SLOTS, 4, behaviour)))
     }
 
@@ -45,25 +45,26 @@ impl<const GOOD: bool> Invariant for Settled<GOOD> {
         Arc::clone(&self.0).work(member, WORKERS).await;
     }
 
-    async fn look_on(self: Arc<Self>, judge: Member) {
-        self.0.begin(&judge).await;
-        let mut rest = self.0.come_to_rest(&judge, &Owners::new()).await;
+    async fn observe(self: Arc<Self>, observer: Member) {
+        self.0.begin(&observer).await;
+        let mut change = self.0.wait_until_stable(&observer, &Owners::new()).await;
         for _ in 0..2 {
-            for _ in 0..=judge.draw() % 3 {
-                self.0.toggle(judge.draw() as usize % WORKERS);
-                judge.rest(Duration::ZERO, Duration::from_millis(50)).await;
+            for _ in 0..=observer.draw() % 3 {
+                self.0.toggle(observer.draw() as usize % WORKERS);
+                observer.sleep_between(Duration::ZERO, Duration::from_millis(50)).await;
             }
             if self.0.present().is_empty() {
                 self.0.toggle(0);
             }
-            rest = self.0.come_to_rest(&judge, &rest.after).await;
-            if rest.settled_in > ROUND {
-                return judge.broken(format!("all is served only after {:?}", rest.settled_in));
+            change = self.0.wait_until_stable(&observer, &change.after).await;
+            if change.settled_in > ROUND {
+                return observer
+                    .broken(format!("all is served only after {:?}", change.settled_in));
             }
-            if let Some((slot, times)) = rest.given.iter().find(|(_, times)| **times > 1) {
-                return judge.broken(format!("{slot} was given {times} times after one change"));
+            if let Some((slot, times)) = change.given.iter().find(|(_, times)| **times > 1) {
+                return observer.broken(format!("{slot} was given {times} times after one change"));
             }
-            judge.seen(if rest.given.is_empty() { "nothing moves" } else { "slots move" });
+            observer.seen(if change.given.is_empty() { "nothing moves" } else { "slots move" });
         }
         self.0.finish();
     }

@@ -5,10 +5,10 @@
 //!                       <------------answer---------------- (each way lost, late, twice or cut, as the network has it)
 //! ```
 //!
-//! - Every commit has a name, so asking again does no harm. Where no answer comes at all, its outcome is unknown.
-//! - What is committed outlives the holder's process, and nothing else of it does. What was under way ends, and so do
-//!   snapshots.
-//! - A watch tells of what changed since it was made, not sooner than the network can, and no more often than it must.
+//! - Every commit has an id, so a retry is harmless. If no response arrives at all, the outcome is unknown.
+//! - Only committed data outlives the holder's process. Requests in progress and snapshots end with it.
+//! - A watch reports the changes since its creation, no sooner than the network allows, and no more often than
+//!   necessary.
 
 use crate::{cluster::locked, holder::Holder};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, World, within};
@@ -24,41 +24,41 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// How long what was heard of the holder's time counts for more than what is heard later and says less. An answer may have been under
-/// way for long; but by what was heard long ago a clock that runs fast would be further ahead with every second.
-const HEARD_COUNTS: Duration = Duration::from_millis(500);
-/// How long the holder lets a question for news rest before it says that there are none.
-const NEWS_WITHIN: Duration = Duration::from_millis(400);
+/// How long a sample of the holder's time outranks later samples that are behind it. A response may have been delayed
+/// for long; but with an old sample, a clock that runs fast would get further ahead every second.
+const TIME_SAMPLE_TTL: Duration = Duration::from_millis(500);
+/// How long the holder keeps a watch poll open before it responds that nothing has changed.
+const WATCH_POLL_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How clients of the key space behave.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientSettings {
-    /// How often a question is asked again.
-    pub(crate) again: u32,
-    /// How long an answer is waited for, each time.
+    /// The number of retries of a request.
+    pub(crate) retries: u32,
+    /// The timeout of each attempt.
     pub(crate) timeout: Duration,
-    /// How long the holder takes for a commit, half of it before it counts.
+    /// The holder's service time for a commit, half of it before the commit takes effect.
     pub(crate) service: Duration,
-    /// Whether lifetimes are counted by the node's own clock, as among processes of one machine; else by the holder's, as far
-    /// as it is known.
+    /// Whether lifetimes are measured by the node's own clock, as among processes of one machine; otherwise by its
+    /// estimate of the holder's clock.
     pub(crate) own_clocks: bool,
 }
 
-/// The key space as one process has it.
+/// One process's client of the key space.
 pub(crate) struct Remote(Arc<Link>);
 
 struct Link {
     process: Arc<Process>,
     holder: Arc<Holder>,
     client: ClientSettings,
-    /// A time of the holder's that was heard of, and when.
-    heard: Mutex<(Wall, Mono)>,
+    /// The last sample of the holder's time, and when it was received.
+    time_sample: Mutex<(Wall, Mono)>,
 }
 
-/// What the holder is to do; done again if it is asked again.
+/// The work of a request on the holder; it runs again for each retry.
 type Work<T> = Arc<dyn Fn(Arc<Process>) -> BoxFuture<'static, T> + Send + Sync>;
 
-/// A view, and the process that has it.
+/// A snapshot, and the process that holds it.
 type Pinned = (Arc<dyn Snapshot>, Arc<Process>);
 
 impl Remote {
@@ -67,51 +67,51 @@ impl Remote {
         holder: &Arc<Holder>,
         client: ClientSettings,
     ) -> Arc<Self> {
-        let heard = Mutex::new((holder.now(), process.mono()));
+        let time_sample = Mutex::new((holder.now(), process.mono()));
         let holder = Arc::clone(holder);
-        Arc::new(Self(Arc::new(Link { process, holder, client, heard })))
+        Arc::new(Self(Arc::new(Link { process, holder, client, time_sample })))
     }
 }
 
 impl Link {
-    /// Asks the holder until there is an answer, or the attempts are used up.
+    /// Sends a request until a response arrives, or the attempts are used up.
     async fn call<T: Clone + Send + Sync + 'static>(
         self: &Arc<Self>,
         what: &'static str,
         work: Work<T>,
     ) -> Option<T> {
-        let (answered, mut answer) = oneshot::channel();
-        let answered = Arc::new(Mutex::new(Some(answered)));
-        for _ in 0..=self.client.again {
-            self.ask(what, &work, &answered);
+        let (sender, mut response) = oneshot::channel();
+        let sender = Arc::new(Mutex::new(Some(sender)));
+        for _ in 0..=self.client.retries {
+            self.send_request(what, &work, &sender);
             let world = &*self.process;
             let deadline = Deadline::after(world, self.client.timeout);
-            if let Ok(answer) = within(world, deadline, &mut answer).await {
-                return answer.ok();
+            if let Ok(response) = within(world, deadline, &mut response).await {
+                return response.ok();
             }
         }
         None
     }
 
-    fn ask<T: Clone + Send + Sync + 'static>(
+    fn send_request<T: Clone + Send + Sync + 'static>(
         self: &Arc<Self>,
         what: &'static str,
         work: &Work<T>,
-        answered: &Arc<Mutex<Option<oneshot::Sender<T>>>>,
+        sender: &Arc<Mutex<Option<oneshot::Sender<T>>>>,
     ) {
-        let (line, work, answered) = (Arc::clone(self), Arc::clone(work), Arc::clone(answered));
+        let (link, work, sender) = (Arc::clone(self), Arc::clone(work), Arc::clone(sender));
         let serve = move || {
-            let (line, work, answered) = (Arc::clone(&line), Arc::clone(&work), answered.clone());
-            let serving = line.holder.node.process();
+            let (link, work, sender) = (Arc::clone(&link), Arc::clone(&work), sender.clone());
+            let serving = link.holder.node.process();
             let process = Arc::clone(&serving);
             let task = async move {
                 let out = work(Arc::clone(&serving)).await;
-                let time = line.holder.now();
-                serving.send(&line.process.node(), "answer", move || {
-                    line.hear(time);
-                    let waiting = locked(&answered).take();
+                let time = link.holder.now();
+                serving.send(&link.process.node(), "answer", move || {
+                    link.observe_time(time);
+                    let waiting = locked(&sender).take();
                     // The client may have gone.
-                    let _heard = waiting.map(|waiting| waiting.send(out.clone()));
+                    let _sent = waiting.map(|waiting| waiting.send(out.clone()));
                 });
             };
             drop(process.spawn("serve", Box::pin(task)));
@@ -119,22 +119,22 @@ impl Link {
         self.process.send(&self.holder.node, what, serve);
     }
 
-    fn hear(&self, time: Wall) {
+    fn observe_time(&self, time: Wall) {
         let (mono, estimate) = (self.process.mono(), self.estimate());
-        let mut heard = locked(&self.heard);
-        if time >= estimate || mono.since(heard.1) > HEARD_COUNTS {
-            *heard = (time, mono);
+        let mut time_sample = locked(&self.time_sample);
+        if time >= estimate || mono.since(time_sample.1) > TIME_SAMPLE_TTL {
+            *time_sample = (time, mono);
         }
     }
 
-    /// What time it is at the holder, at least (but for drift).
+    /// A lower bound of the holder's time, apart from drift.
     fn estimate(&self) -> Wall {
-        let (time, heard_at) = *locked(&self.heard);
-        time.plus(self.process.mono().since(heard_at))
+        let (time, sampled_at) = *locked(&self.time_sample);
+        time.plus(self.process.mono().since(sampled_at))
     }
 }
 
-fn no_answer() -> ReadError {
+fn no_response() -> ReadError {
     ReadError::Unavailable("the holder does not answer".to_owned())
 }
 
@@ -146,8 +146,8 @@ impl KeySpace for Remote {
                 let engine = Arc::clone(&engine);
                 Box::pin(async move { Ok((engine.snapshot(level).await?, serving)) })
             });
-            let (view, serving) = self.0.call("snapshot", work).await.ok_or_else(no_answer)??;
-            Ok(Arc::new(View { line: Arc::clone(&self.0), view, serving }) as _)
+            let (view, serving) = self.0.call("snapshot", work).await.ok_or_else(no_response)??;
+            Ok(Arc::new(View { link: Arc::clone(&self.0), view, serving }) as _)
         })
     }
 
@@ -162,9 +162,9 @@ impl KeySpace for Remote {
             let (engine, transaction) = (Arc::clone(&engine), transaction.clone());
             Box::pin(async move {
                 serving.sleep(service / 2).await;
-                let answer = engine.commit(transaction).await;
+                let response = engine.commit(transaction).await;
                 serving.sleep(service / 2).await;
-                answer
+                response
             })
         });
         Box::pin(async move {
@@ -174,15 +174,15 @@ impl KeySpace for Remote {
     }
 
     fn watch(&self, range: KeyRange) -> Watch {
-        // Made where the engine is, at this very moment: what comes between this and the next look is never told twice.
+        // Created on the engine immediately, so that a change before the next read is never reported twice.
         let watch_state = WatchState { watch: self.0.holder.watch(range), latest: 0 };
         let watch_state = Arc::new(tokio::sync::Mutex::new(watch_state));
-        Watch::new(0, Box::new(Notification { line: Arc::clone(&self.0), watch_state }))
+        Watch::new(0, Box::new(Notification { link: Arc::clone(&self.0), watch_state }))
     }
 
     fn now(&self) -> Wall {
         if self.0.client.own_clocks {
-            self.0.process.wall().max(locked(&self.0.heard).0)
+            self.0.process.wall().max(locked(&self.0.time_sample).0)
         } else {
             self.0.estimate()
         }
@@ -197,9 +197,9 @@ impl KeySpace for Remote {
     }
 }
 
-/// A view that the holder's process has; it ends with it.
+/// A snapshot in the holder's process; it ends with that process.
 struct View {
-    line: Arc<Link>,
+    link: Arc<Link>,
     view: Arc<dyn Snapshot>,
     serving: Arc<Process>,
 }
@@ -207,20 +207,20 @@ struct View {
 impl View {
     async fn read<T: Clone + Send + Sync + 'static>(
         &self,
-        look: impl Fn(Arc<dyn Snapshot>) -> BoxFuture<'static, Result<T, ReadError>>
+        operation: impl Fn(Arc<dyn Snapshot>) -> BoxFuture<'static, Result<T, ReadError>>
         + Send
         + Sync
         + 'static,
     ) -> Result<T, ReadError> {
-        let (view, had_by) = (Arc::clone(&self.view), Arc::clone(&self.serving));
+        let (view, owner) = (Arc::clone(&self.view), Arc::clone(&self.serving));
         let work: Work<Result<T, ReadError>> = Arc::new(move |_| {
-            if had_by.runs() {
-                return look(Arc::clone(&view));
+            if owner.runs() {
+                return operation(Arc::clone(&view));
             }
             let gone = "the view has ended with the process that had it; read again".to_owned();
             Box::pin(async move { Err(ReadError::Unavailable(gone)) })
         });
-        self.line.call("read", work).await.ok_or_else(no_answer)?
+        self.link.call("read", work).await.ok_or_else(no_response)?
     }
 }
 
@@ -262,14 +262,14 @@ impl Snapshot for View {
     }
 }
 
-/// What the holder knows of a watch.
+/// The holder's state of a watch.
 struct WatchState {
     watch: Watch,
     latest: u64,
 }
 
 struct Notification {
-    line: Arc<Link>,
+    link: Arc<Link>,
     watch_state: Arc<tokio::sync::Mutex<WatchState>>,
 }
 
@@ -281,7 +281,7 @@ impl WatchSource for Notification {
             Box::pin(async move {
                 let mut watch_state = watch_state.lock().await;
                 if watch_state.latest <= seen {
-                    let deadline = Deadline::after(&*serving, NEWS_WITHIN);
+                    let deadline = Deadline::after(&*serving, WATCH_POLL_TIMEOUT);
                     let changed = within(&*serving, deadline, watch_state.watch.changed()).await;
                     watch_state.latest = changed.unwrap_or(watch_state.latest);
                 }
@@ -290,7 +290,7 @@ impl WatchSource for Notification {
         });
         Box::pin(async move {
             loop {
-                if let Some(Some(revision)) = self.line.call("news", Arc::clone(&work)).await {
+                if let Some(Some(revision)) = self.link.call("news", Arc::clone(&work)).await {
                     return revision;
                 }
             }

@@ -1,8 +1,10 @@
-//! The owner of a slot is told to stop before another begins, also when its store is silent, or it was away itself.
+//! The owner of a slot is told to stop before another begins, even if its store does not respond or it was paused
+//! itself.
 //!
-//! Workers do what they are told and nothing else: as long as nothing tells them to stop, they go on. An observer looks all
-//! the time whether two of them work on one slot. Those whose process was stopped have a moment to hear of it: nothing can
-//! be told to who does not run. Every process doubts itself by the same signs as the real one, and says so to its groups.
+//! Workers only follow their orders: they keep running a slot until they are told to stop. An observer continuously
+//! checks whether two of them run the same slot. A worker whose process was stopped gets a short grace period, since it
+//! cannot be notified while it does not run. Every process checks its clocks as the real one does, and reports
+//! suspicions to its groups.
 //!
 //! The control has a runtime that does not remember how long its members may rely on their sessions: there, some must be
 //! late.
@@ -23,11 +25,11 @@ use std::{
 
 const MILLI: Duration = Duration::from_millis(1);
 const SLOTS: u32 = 4;
-/// How often a process looks at itself.
+/// The interval of a process's clock check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[test]
-fn no_owner_begins_before_the_one_before_was_told() {
+fn no_owner_starts_before_the_previous_one_is_revoked() {
     seeds::hold::<Revoked<true>>();
 }
 
@@ -38,11 +40,11 @@ fn an_owner_that_forgets_its_deadline_is_late() {
 
 struct Revoked<const REMEMBERS: bool> {
     lifetime: Duration,
-    /// Whether clocks count lifetimes alike: else, only the commits tell who is late.
-    one_time: bool,
-    /// Who works on what, and since when.
+    /// Whether all clocks measure lifetimes alike; otherwise only the commits show which member is late.
+    clocks_agree: bool,
+    /// The slots and epochs that each member runs.
     working: Mutex<BTreeMap<String, BTreeMap<u32, u64>>>,
-    since: Mutex<BTreeSet<u32>>,
+    since_healing: Mutex<BTreeSet<u32>>,
 }
 
 impl<const REMEMBERS: bool> Revoked<REMEMBERS> {
@@ -51,11 +53,11 @@ impl<const REMEMBERS: bool> Revoked<REMEMBERS> {
     }
 }
 
-/// Looks at the own clocks as the real process does, and says so when there is something wrong.
-async fn look_at_oneself(member: Member, locks: Locks) {
+/// Checks the process's clocks as the real process does, and marks its sessions as suspect if they are off.
+async fn check_clocks(member: Member, locks: Locks) {
     let mut clock_check = ClockCheck::new(CHECK_INTERVAL);
     loop {
-        member.rest(CHECK_INTERVAL, CHECK_INTERVAL).await;
+        member.sleep_between(CHECK_INTERVAL, CHECK_INTERVAL).await;
         if let Some(doubt) = clock_check.check(member.process.wall(), member.process.mono()) {
             member.note(&format!("doubts itself: {doubt:?}"));
             member.seen("a member that suspects itself");
@@ -69,13 +71,13 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
     const SOMETIMES: &'static [&'static str] =
         &["a member that suspects itself", "a member that is told to stop"];
 
-    fn new(swarm: &Swarm, dice: &mut Stream) -> Self {
+    fn new(swarm: &Swarm, random: &mut Stream) -> Self {
         let apart = swarm.jumps.is_some() || swarm.drift_ppm > 0;
         Self {
-            lifetime: dice.between(1_500 * MILLI, 3_000 * MILLI),
-            one_time: !(swarm.client.own_clocks && apart),
+            lifetime: random.between(1_500 * MILLI, 3_000 * MILLI),
+            clocks_agree: !(swarm.client.own_clocks && apart),
             working: Mutex::default(),
-            since: Mutex::default(),
+            since_healing: Mutex::default(),
         }
     }
 
@@ -83,7 +85,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
         let mut running: BTreeMap<u32, u64> = BTreeMap::new();
         self.now_works_on(&member, &running);
         let mut locks = Locks::new(member.space.clone(), "locks");
-        member.beside(look_at_oneself(member.clone(), locks.clone()));
+        member.spawn(check_clocks(member.clone(), locks.clone()));
         let lifetime = self.lifetime;
         let mut joining =
             Joining { slots: SLOTS, lifetime, ..Joining::new("g", member.name.as_str()) };
@@ -93,7 +95,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
             }
             let runs = running.iter().map(|(slot, epoch)| Running { slot: *slot, epoch: *epoch });
             joining.running = runs.collect();
-            // As long as a request may take: nothing else ends it.
+            // The full request timeout: nothing else ends the call.
             let deadline = member.within(30_000 * MILLI);
             match locks.groups().join(&joining, lifetime / 3, deadline).await {
                 Ok(orders) => {
@@ -107,7 +109,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
                     }
                     for slot in orders.start {
                         member.note(&format!("begins with {} in {}", slot.slot, slot.epoch));
-                        locked(&self.since).insert(slot.slot);
+                        locked(&self.since_healing).insert(slot.slot);
                         running.insert(slot.slot, slot.epoch);
                     }
                     joining.session = Some(orders.session);
@@ -118,35 +120,36 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
                 }
                 Err(error) => member.note(&format!("hears nothing of its group: {error}")),
             }
-            locked(&self.since).extend(running.keys());
+            locked(&self.since_healing).extend(running.keys());
             self.now_works_on(&member, &running);
-            member.rest(MILLI, lifetime / 20).await;
+            member.sleep_between(MILLI, lifetime / 20).await;
         }
     }
 
-    async fn look_on(self: Arc<Self>, judge: Member) {
-        // A rest between two calls, the time to find out that there is no answer, and to look.
-        let moment = self.lifetime / 5 + 50 * MILLI;
+    async fn observe(self: Arc<Self>, observer: Member) {
+        // The grace period: a pause between two calls, the time to detect a missing response, and one poll of the
+        // observer.
+        let grace = self.lifetime / 5 + 50 * MILLI;
         let mut stopped = BTreeMap::new();
-        if !self.one_time {
+        if !self.clocks_agree {
             return;
         }
         loop {
-            judge.rest(10 * MILLI, 10 * MILLI).await;
-            for node in &judge.ground.nodes {
+            observer.sleep_between(10 * MILLI, 10 * MILLI).await;
+            for node in &observer.environment.nodes {
                 if node.is_paused() || !node.is_up() {
-                    stopped.insert(node.name(), judge.within(moment));
+                    stopped.insert(node.name(), observer.within(grace));
                 }
             }
             let working = locked(&self.working).clone();
             let mut served = BTreeMap::new();
             for (name, running) in working {
-                if stopped.get(&name).is_some_and(|until| !judge.is_over(*until)) {
+                if stopped.get(&name).is_some_and(|until| !observer.is_over(*until)) {
                     continue;
                 }
                 for slot in running.into_keys() {
                     if let Some(other) = served.insert(slot, name.clone()) {
-                        judge.broken(format!("{name} and {other} both work on {slot}"));
+                        observer.broken(format!("{name} and {other} both work on {slot}"));
                     }
                 }
             }
@@ -154,11 +157,11 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
     }
 
     fn healed(&self) {
-        locked(&self.since).clear();
+        locked(&self.since_healing).clear();
     }
 
     fn missing(&self) -> Option<String> {
-        let served = locked(&self.since).len();
+        let served = locked(&self.since_healing).len();
         (served < SLOTS as usize).then(|| format!("{served} of {SLOTS} slots are served"))
     }
 }

@@ -1,7 +1,7 @@
-//! Runs an invariant seed by seed: first with faults, then healed, and then something has to come of it.
+//! Runs an invariant seed by seed: first with faults, then healed, when it must make progress.
 //!
-//! `OUTRIGGER_SEED` and `OUTRIGGER_SEEDS` say where to begin and how many (`cargo xtask sim` sets them), `OUTRIGGER_SHOW` has
-//! the runs written out. The first seeds run twice: the same must come of it, to the last byte.
+//! `OUTRIGGER_SEED` is the first seed and `OUTRIGGER_SEEDS` their number (`cargo xtask sim` sets them);
+//! `OUTRIGGER_SHOW` prints the traces. The first seeds run twice, and must give identical results.
 
 use crate::{
     cluster::{Cluster, Findings, Member, locked},
@@ -21,52 +21,52 @@ use std::{
     time::Duration,
 };
 
-/// How many of them run twice.
-const TWICE: u64 = 3;
-/// How long what is under way when the work ends may take.
+/// How many seeds run twice.
+const REPEATED_SEEDS: u64 = 3;
+/// The time for requests in flight to finish after the workload ends.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
-/// How often it is asked whether a run may end.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The poll interval of a run's end condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Something that holds whatever happens; and the work that puts it to the test.
+/// A property that holds under all faults, and the workload that tests it.
 pub(crate) trait Invariant: Send + Sync + Sized + 'static {
     /// The name of its file.
     const NAME: &'static str;
-    /// What must have been [`seen`](Member::seen) after the usual number of seeds.
+    /// The events that must have been [`seen`](Member::seen) after the default number of seeds.
     const SOMETIMES: &'static [&'static str] = &[];
-    /// How many seeds the tests try, unless told otherwise: fewer where a run takes long.
+    /// The default number of seeds: fewer if a run takes long.
     const SEEDS: u64 = 40;
-    /// How soon after healing all must be well again.
-    const WELL_WITHIN: Duration = Duration::from_secs(30);
+    /// How soon after healing the system must have recovered.
+    const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// How long there are faults at most, where what matters comes after.
+    /// The longest fault phase, for invariants that are mainly checked after it.
     const FAULTS_AT_MOST: Duration = Duration::MAX;
 
-    /// Anew for each run.
-    fn new(swarm: &Swarm, dice: &mut Stream) -> Self;
+    /// Creates the state of one run.
+    fn new(swarm: &Swarm, random: &mut Stream) -> Self;
 
-    /// What a process does from its start to its end. Every node has one, and another one each time it was killed.
+    /// The workload of a process. It runs on every node, and starts again after each kill.
     fn work(self: Arc<Self>, member: Member) -> impl Future<Output = ()> + Send;
 
-    /// What an observer does all the time that sees everything at once, and that no fault hits.
-    fn look_on(self: Arc<Self>, _judge: Member) -> impl Future<Output = ()> + Send {
+    /// The task of an observer that sees the whole state directly, and that no fault hits.
+    fn observe(self: Arc<Self>, _observer: Member) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// There are no faults from now on.
+    /// Called when the faults end.
     fn healed(&self) {}
 
-    /// What is not well yet after healing; `None` once all is.
+    /// The progress that is still missing after healing; `None` once the system has recovered.
     fn missing(&self) -> Option<String>;
 
-    /// Looks at what is left when all work has ended; tells with [`Member::broken`].
-    fn conclude(self: Arc<Self>, _judge: Member) -> impl Future<Output = ()> + Send {
+    /// Checks the final state after all workloads have ended; reports violations with [`Member::broken`].
+    fn conclude(self: Arc<Self>, _observer: Member) -> impl Future<Output = ()> + Send {
         async {}
     }
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(PartialEq, Eq)]
 struct Outcome {
     verdict: Result<(), String>,
@@ -74,35 +74,35 @@ struct Outcome {
     lines: String,
 }
 
-/// Holds `I` against the seeds that are asked for, or the usual ones.
+/// Checks `I` with the requested seeds, or the default ones.
 pub(crate) fn hold<I: Invariant>() {
     let number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse().ok());
-    let asked = number("OUTRIGGER_SEEDS");
-    let (from, seeds) = (number("OUTRIGGER_SEED").unwrap_or(0), asked.unwrap_or(I::SEEDS));
+    let requested = number("OUTRIGGER_SEEDS");
+    let (from, seeds) = (number("OUTRIGGER_SEED").unwrap_or(0), requested.unwrap_or(I::SEEDS));
     let shown = std::env::var_os("OUTRIGGER_SHOW").is_some();
     let findings = Findings::default();
     for seed in from..from + seeds {
-        let outcome = run::<I>(seed, &findings, shown || seed < from + TWICE);
+        let outcome = run::<I>(seed, &findings, shown || seed < from + REPEATED_SEEDS);
         if shown {
-            say(&outcome.lines);
+            print_line(&outcome.lines);
         }
         if let Err(why) = &outcome.verdict {
-            panic!("{}", complaint::<I>(seed, why));
+            panic!("{}", failure_message::<I>(seed, why));
         }
-        if seed < from + TWICE {
+        if seed < from + REPEATED_SEEDS {
             let again = run::<I>(seed, &findings, true);
             assert!(outcome == again, "{}", difference::<I>(seed, &outcome.lines, &again.lines));
         }
     }
     let seen = locked(&findings.seen).clone();
-    if asked.is_some() {
-        say(&format!("sim: {}: seeds {from}..{}: held; {seen:?}", I::NAME, from + seeds));
+    if requested.is_some() {
+        print_line(&format!("sim: {}: seeds {from}..{}: held; {seen:?}", I::NAME, from + seeds));
     }
     let unseen: Vec<_> = I::SOMETIMES.iter().filter(|what| !seen.contains_key(*what)).collect();
     assert!(seeds < I::SEEDS || unseen.is_empty(), "{} never met with {unseen:?}", I::NAME);
 }
 
-/// Expects that `I` does not hold, and that a member says `why`: that it can be told when something is wrong.
+/// Expects that `I` is violated for the reason `why`, which shows that the check can detect a defect.
 pub(crate) fn fail<I: Invariant>(within: u64, why: &str) {
     if std::env::var_os("OUTRIGGER_SEEDS").is_some() {
         return;
@@ -115,7 +115,7 @@ pub(crate) fn fail<I: Invariant>(within: u64, why: &str) {
     assert!(found.contains(why), "{} does not hold, but because {found}", I::NAME);
 }
 
-fn complaint<I: Invariant>(seed: u64, why: &str) -> String {
+fn failure_message<I: Invariant>(seed: u64, why: &str) -> String {
     let name = I::NAME;
     format!(
         "{name}, seed {seed}: {why}\nto see it again: cargo xtask sim --seed {seed} --only {name}"
@@ -129,7 +129,7 @@ fn difference<I: Invariant>(seed: u64, one: &str, other: &str) -> String {
 }
 
 #[expect(clippy::print_stdout, reason = "asked for")]
-fn say(text: &str) {
+fn print_line(text: &str) {
     println!("{text}");
 }
 
@@ -148,50 +148,50 @@ fn run<I: Invariant>(seed: u64, findings: &Findings, with_lines: bool) -> Outcom
 }
 
 fn play<I: Invariant>(cluster: &Cluster) -> Result<(), String> {
-    let (run, ground) = (&cluster.run, &cluster.ground);
-    cluster.judge.note(&format!("{:?}", ground.swarm));
-    let invariant = Arc::new(I::new(&ground.swarm, &mut run.stream("invariant")));
+    let (run, environment) = (&cluster.run, &cluster.environment);
+    cluster.observer.note(&format!("{:?}", environment.swarm));
+    let invariant = Arc::new(I::new(&environment.swarm, &mut run.stream("invariant")));
     let start: Arc<dyn Fn(&Node) + Send + Sync> = {
-        let (invariant, ground) = (Arc::clone(&invariant), ground.clone());
+        let (invariant, environment) = (Arc::clone(&invariant), environment.clone());
         Arc::new(move |node| {
             let process = node.start();
-            let work = Arc::clone(&invariant).work(ground.member(Arc::clone(&process)));
+            let work = Arc::clone(&invariant).work(environment.member(Arc::clone(&process)));
             drop(process.spawn("work", Box::pin(work)));
         })
     };
-    ground.nodes.iter().for_each(|node| start(node));
-    let looking_on = Arc::clone(&invariant).look_on(cluster.judge());
-    drop(cluster.judge.process().spawn("look on", Box::pin(looking_on)));
-    let broken = || ground.findings.verdict().is_err();
+    environment.nodes.iter().for_each(|node| start(node));
+    let observing = Arc::clone(&invariant).observe(cluster.observer());
+    drop(cluster.observer.process().spawn("look on", Box::pin(observing)));
+    let broken = || environment.findings.verdict().is_err();
 
-    faults::begin(cluster, &ground.swarm, &start);
-    watched(run, ground.swarm.faults_for.min(I::FAULTS_AT_MOST), broken);
+    faults::begin(cluster, &environment.swarm, &start);
+    run_polling(run, environment.swarm.faults_for.min(I::FAULTS_AT_MOST), broken);
     faults::heal(cluster, &start);
-    ground.findings.verdict()?;
+    environment.findings.verdict()?;
     invariant.healed();
-    cluster.judge.note("all is healed");
-    watched(run, I::WELL_WITHIN, || broken() || invariant.missing().is_none());
-    ground.findings.verdict()?;
+    cluster.observer.note("all is healed");
+    run_polling(run, I::RECOVERY_TIMEOUT, || broken() || invariant.missing().is_none());
+    environment.findings.verdict()?;
     if let Some(missing) = invariant.missing() {
-        return Err(format!("{:?} after healing: {missing}", I::WELL_WITHIN));
+        return Err(format!("{:?} after healing: {missing}", I::RECOVERY_TIMEOUT));
     }
 
-    ground.nodes.iter().for_each(Node::kill);
+    environment.nodes.iter().for_each(Node::kill);
     run.run_for(SETTLED_AFTER);
-    finish(cluster, Box::pin(invariant.conclude(cluster.judge())))?;
-    finish(cluster, Box::pin(contents(cluster.judge())))?;
-    ground.findings.verdict()
+    finish(cluster, Box::pin(invariant.conclude(cluster.observer())))?;
+    finish(cluster, Box::pin(trace_contents(cluster.observer())))?;
+    environment.findings.verdict()
 }
 
-/// Lets things happen until `done` says so, which is asked now and then, but for `time` at most.
-fn watched(run: &Simulation, time: Duration, done: impl Fn() -> bool) {
+/// Runs until `done`, which is polled periodically, returns `true`, for at most `time`.
+fn run_polling(run: &Simulation, time: Duration, done: impl Fn() -> bool) {
     let end = run.elapsed() + time;
     while run.elapsed() < end && !done() {
-        run.run_for(LOOK_EVERY.min(end - run.elapsed()));
+        run.run_for(POLL_INTERVAL.min(end - run.elapsed()));
     }
 }
 
-/// Lets the judge do something to its end.
+/// Runs `work` to completion on the observer.
 fn finish(cluster: &Cluster, work: BoxFuture<'static, ()>) -> Result<(), String> {
     let done = Arc::new(Mutex::new(false));
     let end = Arc::clone(&done);
@@ -199,14 +199,14 @@ fn finish(cluster: &Cluster, work: BoxFuture<'static, ()>) -> Result<(), String>
         work.await;
         *locked(&end) = true;
     };
-    drop(cluster.judge.process().spawn("judge", Box::pin(work)));
+    drop(cluster.observer.process().spawn("judge", Box::pin(work)));
     let ended = cluster.run.run_until(Duration::from_secs(60), || *locked(&done));
     if ended { Ok(()) } else { Err("the judge came to no end".to_owned()) }
 }
 
-/// Makes everything stored a part of what happened.
-async fn contents(judge: Member) {
-    let Ok(snapshot) = judge.space.snapshot(Level::Local).await else { return };
+/// Adds a hash of all stored entries to the trace.
+async fn trace_contents(observer: Member) {
+    let Ok(snapshot) = observer.space.snapshot(Level::Local).await else { return };
     let (mut range, mut hasher, mut count) = (KeyRange::all(), DefaultHasher::new(), 0);
     loop {
         let Ok(page) = snapshot.scan(&range, 1_000, Direction::Forward).await else { return };
@@ -220,5 +220,5 @@ async fn contents(judge: Member) {
         }
     }
     let (revision, digest) = (snapshot.revision(), hasher.finish());
-    judge.note(&format!("{count} entries at revision {revision}, together {digest:016x}"));
+    observer.note(&format!("{count} entries at revision {revision}, together {digest:016x}"));
 }

@@ -1,6 +1,6 @@
 //! The slots of a node that dies are served again within three seconds, with the lifetime that members have by default.
 //!
-//! Served is a slot only when its new owner has been told.
+//! A slot counts as served only once its new owner has been notified.
 
 use crate::{
     cluster::Member,
@@ -15,12 +15,12 @@ const SLOTS: u32 = 8;
 const WITHIN: Duration = Duration::from_secs(3);
 
 #[test]
-fn the_slots_of_the_dead_are_served_within_three_seconds() {
+fn slots_of_a_dead_node_are_served_within_three_seconds() {
     seeds::hold::<Served<true>>();
 }
 
 #[test]
-fn with_longer_lifetimes_they_are_not() {
+fn with_longer_lifetimes_slots_are_served_too_late() {
     seeds::fail::<Served<false>>(20, "are served only after");
 }
 
@@ -35,8 +35,8 @@ impl<const GOOD: bool> Invariant for Served<GOOD> {
     const SEEDS: u64 = 30;
     const FAULTS_AT_MOST: Duration = Duration::from_secs(3);
 
-    fn new(swarm: &Swarm, _dice: &mut Stream) -> Self {
-        let behaviour = if GOOD { Behaviour::Good } else { Behaviour::Lasting };
+    fn new(swarm: &Swarm, _random: &mut Stream) -> Self {
+        let behaviour = if GOOD { Behaviour::Good } else { Behaviour::LongLifetime };
         let skew = swarm.client.own_clocks && swarm.drift_ppm > 0;
         Self {
             fleet: Arc::new(Fleet::new(SLOTS, swarm.nodes, behaviour)),
@@ -45,22 +45,22 @@ impl<const GOOD: bool> Invariant for Served<GOOD> {
     }
 
     async fn work(self: Arc<Self>, member: Member) {
-        let workers = member.ground.nodes.len();
+        let workers = member.environment.nodes.len();
         Arc::clone(&self.fleet).work(member, workers).await;
     }
 
-    async fn look_on(self: Arc<Self>, judge: Member) {
-        self.fleet.begin(&judge).await;
-        let rest = self.fleet.come_to_rest(&judge, &Owners::new()).await;
-        let dies = judge.draw() as usize % judge.ground.nodes.len();
-        judge.ground.nodes[dies].kill();
+    async fn observe(self: Arc<Self>, observer: Member) {
+        self.fleet.begin(&observer).await;
+        let change = self.fleet.wait_until_stable(&observer, &Owners::new()).await;
+        let dies = observer.draw() as usize % observer.environment.nodes.len();
+        observer.environment.nodes[dies].kill();
         self.fleet.lost(dies);
-        let rest = self.fleet.come_to_rest(&judge, &rest.after).await;
-        if rest.took > WITHIN + self.skew {
-            let node = judge.ground.nodes[dies].name();
-            judge.broken(format!("the slots of {node} are served only after {:?}", rest.took));
+        let change = self.fleet.wait_until_stable(&observer, &change.after).await;
+        if change.took > WITHIN + self.skew {
+            let node = observer.environment.nodes[dies].name();
+            observer.broken(format!("the slots of {node} are served only after {:?}", change.took));
         }
-        judge.seen(if rest.given.is_empty() { "a death without heirs" } else { "heirs" });
+        observer.seen(if change.given.is_empty() { "a death without heirs" } else { "heirs" });
         self.fleet.finish();
     }
 

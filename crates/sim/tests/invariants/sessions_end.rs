@@ -1,7 +1,8 @@
-//! What hangs on a session is taken over only when its owner must know that the session is lost, and then he can do no more.
+//! A session's resources are taken over only after its owner must know that the session is lost, and can no longer
+//! write.
 //!
-//! Nodes claim a slot by writing their session into it, and work on it as long as that stands there and lives. Claims and work
-//! leave notes by the commits that make them, so that none is missed, answered or not.
+//! Nodes claim a slot by writing their session into it, and work on it as long as that session is stored there and
+//! alive. Claims and work write notes in their own commits, so that none is missed, acknowledged or not.
 
 use crate::{
     cluster::{Member, locked},
@@ -29,14 +30,14 @@ fn a_slot_changes_hands_only_after_its_owner_has_stopped() {
     seeds::hold::<Slots>();
 }
 
-/// Who keeps a session.
+/// A process with the session that it renews.
 type Owner = (Arc<Process>, Arc<RenewedSession>);
 
 struct Slots {
     ttl: Duration,
-    /// Every session with the process that keeps it.
+    /// Every session with the process that renews it.
     kept: Mutex<BTreeMap<Bytes, Owner>>,
-    since: Mutex<BTreeMap<String, u64>>,
+    since_healing: Mutex<BTreeMap<String, u64>>,
 }
 
 fn note(what: u8, session: &str) -> Write {
@@ -45,7 +46,7 @@ fn note(what: u8, session: &str) -> Write {
 }
 
 impl Slots {
-    /// Claims the slot unless a live member has it; answers from whom it was taken.
+    /// Claims the slot unless a live member has it; returns the previous owner.
     async fn claim(&self, member: &Member, sessions: &Sessions, own: &str) -> Option<Bytes> {
         let body = async |tx: Tx| {
             let owner = tx.get_raw(&SLOT.into()).await?.map(|value| value.bytes);
@@ -55,7 +56,7 @@ impl Slots {
                 return Ok::<_, TransactError<Infallible>>(None);
             }
             if id == own {
-                // Claimed before, by a commit that was not answered.
+                // Already claimed, by a commit whose response was lost.
                 return Ok(Some(Bytes::new()));
             }
             if sessions.read(&tx, id).await?.is_some() {
@@ -69,7 +70,7 @@ impl Slots {
         member.space.transact(member.within(1_000 * MILLI), body).await.ok()?.0
     }
 
-    /// Works on the slot; answers whether it was still there to be worked on.
+    /// Works on the slot; returns whether this session still owned it.
     async fn work_on(&self, member: &Member, sessions: &Sessions, own: &str) -> bool {
         let body = async |tx: Tx| {
             let owner = tx.get_raw(&SLOT.into()).await?;
@@ -88,8 +89,8 @@ impl Slots {
         let former = locked(&self.kept).get(from).cloned();
         let Some((process, kept)) = former.filter(|(process, _)| process.runs()) else { return };
         member.seen("a slot taken from a member that runs");
-        // Where clocks are seconds apart, only the commits tell who is late.
-        let one_clock = !member.ground.swarm.client.own_clocks;
+        // If clocks are seconds apart, only the commits show which member is late.
+        let one_clock = !member.environment.swarm.client.own_clocks;
         if one_clock && kept.is_alive() {
             let (own, other) = (&member.name, process.node().name());
             member.broken(format!("{own} has taken over from {other}, who was not told to stop"));
@@ -100,23 +101,23 @@ impl Slots {
 impl Invariant for Slots {
     const NAME: &'static str = "sessions_end";
     const SOMETIMES: &'static [&'static str] = &["a slot taken from a member that runs"];
-    /// How long a member keeps the slot is random, and seldom is it half a minute.
-    const WELL_WITHIN: Duration = Duration::from_secs(120);
+    /// A member keeps the slot for a random time, rarely half a minute.
+    const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-    fn new(_swarm: &Swarm, dice: &mut Stream) -> Self {
+    fn new(_swarm: &Swarm, random: &mut Stream) -> Self {
         Self {
-            ttl: dice.between(500 * MILLI, 4_000 * MILLI),
+            ttl: random.between(500 * MILLI, 4_000 * MILLI),
             kept: Mutex::default(),
-            since: Mutex::default(),
+            since_healing: Mutex::default(),
         }
     }
 
     async fn work(self: Arc<Self>, member: Member) {
         let sessions = Sessions::new(member.space.clone(), "sessions");
-        let keeper = SessionRenewer::new(sessions.clone());
+        let renewer = SessionRenewer::new(sessions.clone());
         loop {
-            member.rest(MILLI, 100 * MILLI).await;
-            let opened = keeper.open(&member.name, self.ttl, member.within(1_000 * MILLI)).await;
+            member.sleep_between(MILLI, 100 * MILLI).await;
+            let opened = renewer.open(&member.name, self.ttl, member.within(1_000 * MILLI)).await;
             let Ok(kept) = opened.map(Arc::new) else { continue };
             let id = Bytes::copy_from_slice(kept.id().as_bytes());
             let known = (Arc::clone(&member.process), Arc::clone(&kept));
@@ -126,31 +127,31 @@ impl Invariant for Slots {
                     member.note("has the slot");
                     self.taken_over(&member, &from);
                     while self.work_on(&member, &sessions, kept.id()).await && member.chance(900) {
-                        *locked(&self.since).entry(member.name.clone()).or_default() += 1;
-                        member.rest(MILLI, self.ttl / 4).await;
+                        *locked(&self.since_healing).entry(member.name.clone()).or_default() += 1;
+                        member.sleep_between(MILLI, self.ttl / 4).await;
                     }
                     break;
                 }
-                member.rest(MILLI, 100 * MILLI).await;
+                member.sleep_between(MILLI, 100 * MILLI).await;
             }
-            // Dropped, it is closed; most of the time.
+            // Dropping the session usually closes it.
             let known = locked(&self.kept).remove(&id);
             drop(known);
         }
     }
 
     fn healed(&self) {
-        locked(&self.since).clear();
+        locked(&self.since_healing).clear();
     }
 
     fn missing(&self) -> Option<String> {
-        // There is no queue for it, so not each need have had it.
-        let worked = locked(&self.since).len();
+        // The slot has no queue, so not every node need have had it.
+        let worked = locked(&self.since_healing).len();
         (worked < 2).then(|| format!("{worked} nodes had the slot, and it must go round"))
     }
 
-    async fn conclude(self: Arc<Self>, judge: Member) {
-        let Ok(snapshot) = judge.space.snapshot(Level::Linearizable).await else { return };
+    async fn conclude(self: Arc<Self>, observer: Member) {
+        let Ok(snapshot) = observer.space.snapshot(Level::Linearizable).await else { return };
         let (mut range, mut owner) = (KeyRange::prefix(NOTES), Bytes::new());
         while let Ok(page) = snapshot.scan(&range, 1_000, Direction::Forward).await {
             for entry in &page.entries {
@@ -159,7 +160,7 @@ impl Invariant for Slots {
                     b'c' => owner = session,
                     _ if session != owner => {
                         let at = entry.value.revision;
-                        judge.broken(format!(
+                        observer.broken(format!(
                             "{session:?} has worked at {at} on what {owner:?} had"
                         ));
                     }

@@ -1,8 +1,9 @@
-//! What belongs to a slot is written by its owner only, however late a former one is, if the writes carry the slot's epoch.
+//! Only the current owner of a slot can write for it, however late a former owner is, if the writes carry the slot's
+//! epoch.
 //!
-//! Members are killed, paused, cut off and wrong about the time, and go on with the slots that they were given last. Every
-//! accepted write is held against all epochs that a member was told of: none may be older than the write and newer than its own.
-//! And once there are no faults, every slot is served again.
+//! Members are killed, paused, partitioned and have wrong clocks, and keep running the slots that they were given last.
+//! Every accepted write is checked against all epochs that members received: none may be older than the write and newer
+//! than its own. And once the faults end, every slot is served again.
 //!
 //! The control is the same without the fence: there, stale writes must get through.
 
@@ -21,7 +22,7 @@ use std::{
 };
 
 const MILLI: Duration = Duration::from_millis(1);
-/// Where the writes are, in the order in which they were accepted.
+/// The key prefix of the writes, which sort in the order in which they were accepted.
 const WRITTEN: &[u8] = b"written/";
 const SLOTS: u32 = 5;
 
@@ -31,16 +32,16 @@ fn no_former_owner_writes() {
 }
 
 #[test]
-fn without_the_fence_some_do() {
+fn without_the_fence_former_owners_write() {
     seeds::fail::<Owners<false>>(100, "has written for");
 }
 
 struct Owners<const FENCED: bool> {
     lifetime: Duration,
-    /// The epochs that owners were told, by slot.
+    /// The epochs that owners received, by slot.
     given: Mutex<BTreeMap<u32, BTreeSet<u64>>>,
     /// The slots written for since the last fault.
-    since: Mutex<BTreeSet<u32>>,
+    since_healing: Mutex<BTreeSet<u32>>,
 }
 
 impl<const FENCED: bool> Owners<FENCED> {
@@ -62,7 +63,7 @@ impl<const FENCED: bool> Owners<FENCED> {
         match member.space.transact(member.within(1_000 * MILLI), body).await {
             Ok((true, committed)) => {
                 member.note(&format!("writes for {slot} in {epoch} at {}", committed.revision));
-                locked(&self.since).insert(slot);
+                locked(&self.since_healing).insert(slot);
             }
             Ok((false, _)) => {
                 member.note(&format!("is late for {slot} in {epoch}"));
@@ -77,9 +78,9 @@ impl<const FENCED: bool> Invariant for Owners<FENCED> {
     const NAME: &'static str = "slot_owners";
     const SOMETIMES: &'static [&'static str] = &["a late owner"];
 
-    fn new(_swarm: &Swarm, dice: &mut Stream) -> Self {
-        let lifetime = dice.between(500 * MILLI, 3_000 * MILLI);
-        Self { lifetime, given: Mutex::default(), since: Mutex::default() }
+    fn new(_swarm: &Swarm, random: &mut Stream) -> Self {
+        let lifetime = random.between(500 * MILLI, 3_000 * MILLI);
+        Self { lifetime, given: Mutex::default(), since_healing: Mutex::default() }
     }
 
     async fn work(self: Arc<Self>, member: Member) {
@@ -104,27 +105,27 @@ impl<const FENCED: bool> Invariant for Owners<FENCED> {
                     joining.session = Some(orders.session);
                 }
                 Err(GroupError::Replaced(_)) => joining.session = None,
-                // Nothing tells it to stop, so it does not.
+                // Without an order to stop, the worker continues.
                 Err(error) => member.note(&format!("hears nothing of its group: {error}")),
             }
             for (slot, epoch) in &running {
                 self.write(&member, &groups, *slot, *epoch).await;
             }
-            member.rest(MILLI, lifetime / 3).await;
+            member.sleep_between(MILLI, lifetime / 3).await;
         }
     }
 
     fn healed(&self) {
-        locked(&self.since).clear();
+        locked(&self.since_healing).clear();
     }
 
     fn missing(&self) -> Option<String> {
-        let written = locked(&self.since).len();
+        let written = locked(&self.since_healing).len();
         (written < SLOTS as usize).then(|| format!("{written} of {SLOTS} slots are served"))
     }
 
-    async fn conclude(self: Arc<Self>, judge: Member) {
-        let Ok(snapshot) = judge.space.snapshot(Level::Linearizable).await else { return };
+    async fn conclude(self: Arc<Self>, observer: Member) {
+        let Ok(snapshot) = observer.space.snapshot(Level::Linearizable).await else { return };
         let mut range = KeyRange::prefix(WRITTEN);
         let given = locked(&self.given).clone();
         loop {
@@ -139,7 +140,7 @@ impl<const FENCED: bool> Invariant for Owners<FENCED> {
                     epochs.and_then(|all| all.range(..stamp.revision).next_back().copied());
                 if newest.is_some_and(|newest| newest > epoch) {
                     let at = stamp.revision;
-                    judge.broken(format!(
+                    observer.broken(format!(
                         "{epoch} has written for {slot} at {at}, after {newest:?}"
                     ));
                 }

@@ -1,7 +1,7 @@
 //! A later holder of a lock has the greater token, and a former holder is never told that it still holds.
 //!
-//! Takers that wait, takers that do not, forced releases and renewals, on a few locks at once. Each answer is held against what
-//! had been answered before it was asked for.
+//! Blocking and non-blocking acquires, forced releases and renewals, on a few locks at once. Each response is checked
+//! against the responses that preceded its request.
 
 use crate::{
     cluster::{Member, locked},
@@ -27,10 +27,10 @@ struct Tokens {
     ttl: Duration,
     resources: Vec<String>,
     nodes: usize,
-    /// The greatest token that a member was told, by resource.
+    /// The greatest token that any member has received, by resource.
     greatest: Mutex<BTreeMap<String, u64>>,
-    /// Who got a lock since the last fault.
-    since: Mutex<BTreeMap<String, u64>>,
+    /// The nodes that got a lock since the last fault.
+    since_healing: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Tokens {
@@ -46,13 +46,13 @@ impl Tokens {
         let mut greatest = locked(&self.greatest);
         let known = greatest.entry(resource.to_owned()).or_default();
         *known = token.max(*known);
-        *locked(&self.since).entry(member.name.clone()).or_default() += 1;
+        *locked(&self.since_healing).entry(member.name.clone()).or_default() += 1;
     }
 
     /// Holds on to the lock for a while.
     async fn keep(&self, member: &Member, locks: &Locks, resource: &str, token: u64) {
         while member.chance(700) {
-            member.rest(MILLI, self.ttl).await;
+            member.sleep_between(MILLI, self.ttl).await;
             let before = self.greatest(resource);
             let deadline = member.within(1_000 * MILLI);
             let renewed = locks.renew(resource, &member.name, Some(token), self.ttl, deadline);
@@ -72,16 +72,16 @@ impl Tokens {
 impl Invariant for Tokens {
     const NAME: &'static str = "tokens_grow";
     const SOMETIMES: &'static [&'static str] = &["a renewal that comes too late", "force"];
-    /// How long a member keeps a lock is random, and seldom is it half a minute.
-    const WELL_WITHIN: Duration = Duration::from_secs(120);
+    /// A member keeps a lock for a random time, rarely half a minute.
+    const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-    fn new(swarm: &Swarm, dice: &mut Stream) -> Self {
+    fn new(swarm: &Swarm, random: &mut Stream) -> Self {
         Self {
-            ttl: dice.between(300 * MILLI, 3_000 * MILLI),
-            resources: (0..=dice.below(3)).map(|number| format!("r{number}")).collect(),
+            ttl: random.between(300 * MILLI, 3_000 * MILLI),
+            resources: (0..=random.below(3)).map(|number| format!("r{number}")).collect(),
             nodes: swarm.nodes,
             greatest: Mutex::default(),
-            since: Mutex::default(),
+            since_healing: Mutex::default(),
         }
     }
 
@@ -90,13 +90,13 @@ impl Invariant for Tokens {
         loop {
             let at = member.draw() % self.resources.len() as u64;
             let resource = &self.resources[usize::try_from(at).unwrap_or(0)];
-            let ask = LockRequest::exclusive(resource, &member.name, self.ttl);
+            let request = LockRequest::exclusive(resource, &member.name, self.ttl);
             let before = self.greatest(resource);
             let deadline = member.within(8_000 * MILLI);
             let held = if member.chance(300) {
-                locks.try_acquire(&ask, deadline).await
+                locks.try_acquire(&request, deadline).await
             } else {
-                locks.acquire(&ask, deadline).await.map(Some)
+                locks.acquire(&request, deadline).await.map(Some)
             };
             if let Ok(Some(held)) = held {
                 self.granted(&member, resource, held.token, before);
@@ -108,16 +108,16 @@ impl Invariant for Tokens {
                 member.seen("force");
                 let _any = locks.force(resource, member.within(1_000 * MILLI)).await;
             }
-            member.rest(MILLI, 100 * MILLI).await;
+            member.sleep_between(MILLI, 100 * MILLI).await;
         }
     }
 
     fn healed(&self) {
-        locked(&self.since).clear();
+        locked(&self.since_healing).clear();
     }
 
     fn missing(&self) -> Option<String> {
-        let served = locked(&self.since).len();
+        let served = locked(&self.since_healing).len();
         (served < self.nodes).then(|| format!("{served} of {} nodes got a lock", self.nodes))
     }
 }

@@ -1,14 +1,14 @@
 //! Workflows come to the same end whatever happens to the processes that drive them, and each of their activities is
 //! applied once.
 //!
-//! Every node has a worker, starts the instances that are not there, and looks how they stand. The owners of instances are
-//! killed, paused, cut off and wrong about the time. An activity may run several times, but each time with the execution id by
-//! which it can tell.
+//! Every node has a worker, starts the missing instances, and polls their status. The owners of instances are killed,
+//! paused, partitioned and have wrong clocks. An activity may run several times, but always with the execution id by
+//! which it can deduplicate.
 
 use crate::{
     Workflows,
     cluster::{Member, locked},
-    played::{self, Book},
+    fake_worker::{self, ActivityLog},
     seeds::{self, Invariant},
     swarm::Swarm,
 };
@@ -33,18 +33,23 @@ const FORMS: [(&str, &str, usize); 6] = [
 ];
 
 #[test]
-fn workflows_come_to_their_end() {
+fn workflows_complete() {
     seeds::hold::<Ends>();
 }
 
 struct Ends {
     forms: Vec<(&'static str, &'static str, usize)>,
     ended: Mutex<BTreeSet<&'static str>>,
-    book: Arc<Book>,
+    activity_log: Arc<ActivityLog>,
 }
 
 impl Ends {
-    async fn look_after(&self, member: &Member, workflows: &Workflows, form: (&'static str, &str)) {
+    async fn start_and_check(
+        &self,
+        member: &Member,
+        workflows: &Workflows,
+        form: (&'static str, &str),
+    ) {
         let (name, output) = form;
         let (id, input) = (name.to_owned(), Some("1".to_owned()));
         let start = Start { id, name: name.to_owned(), input, is_unique: true, ..Start::default() };
@@ -72,25 +77,25 @@ impl Invariant for Ends {
     const NAME: &'static str = "workflows_end";
     const SOMETIMES: &'static [&'static str] = &["an activity that ran twice"];
     const SEEDS: u64 = 20;
-    const WELL_WITHIN: Duration = Duration::from_secs(60);
+    const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn new(swarm: &Swarm, _dice: &mut Stream) -> Self {
+    fn new(swarm: &Swarm, _random: &mut Stream) -> Self {
         // Where clocks are set back by an hour, a timer may take an hour longer.
         let is_timed = swarm.jumps.is_some();
         let forms = FORMS.into_iter().filter(|(name, ..)| !is_timed || *name != "timer").collect();
-        Self { forms, ended: Mutex::default(), book: Arc::default() }
+        Self { forms, ended: Mutex::default(), activity_log: Arc::default() }
     }
 
     async fn work(self: Arc<Self>, member: Member) {
         let workflows = Workflows::new(member.space.clone(), "shop");
         let world = Arc::clone(&member.process) as Arc<dyn World>;
-        played::worker(&workflows, &world, &self.book);
+        fake_worker::worker(&workflows, &world, &self.activity_log);
         loop {
             for &(name, output, _) in &self.forms {
                 if !locked(&self.ended).contains(name) {
-                    self.look_after(&member, &workflows, (name, output)).await;
+                    self.start_and_check(&member, &workflows, (name, output)).await;
                 }
-                member.rest(MILLI, 100 * MILLI).await;
+                member.sleep_between(MILLI, 100 * MILLI).await;
             }
         }
     }
@@ -101,14 +106,15 @@ impl Invariant for Ends {
         missing.map(|(name, ..)| format!("{name} has not ended"))
     }
 
-    async fn conclude(self: Arc<Self>, judge: Member) {
+    async fn conclude(self: Arc<Self>, observer: Member) {
         let expected: usize = self.forms.iter().map(|(.., activities)| activities).sum();
-        let (applied, runs) = (locked(&self.book.applied).len(), *locked(&self.book.runs));
+        let (applied, runs) =
+            (locked(&self.activity_log.applied).len(), *locked(&self.activity_log.runs));
         if applied != expected {
-            judge.broken(format!("{applied} activities were applied, not {expected}"));
+            observer.broken(format!("{applied} activities were applied, not {expected}"));
         }
         if runs > applied {
-            judge.seen("an activity that ran twice");
+            observer.seen("an activity that ran twice");
         }
     }
 }
