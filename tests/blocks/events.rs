@@ -1,4 +1,4 @@
-//! Topics on the local engine: what a killed process leaves behind.
+//! Topics on the local engine: the data that survives a killed process.
 //!
 //! The test starts itself again as a child, lets it publish and consume, kills it in the middle and looks at what is on
 //! disk.
@@ -58,7 +58,7 @@ impl Node {
     }
 }
 
-/// A folder that goes away with the test.
+/// A temporary folder that is removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -76,10 +76,10 @@ impl Drop for Folder {
     }
 }
 
-/// Acknowledges what it gets, after telling `tell` about it.
-struct Teller<F>(F);
+/// A consumer that passes each delivery to a callback, and then acknowledges it.
+struct CallbackConsumer<F>(F);
 
-impl<F: Fn(&[Delivery]) + Send + Sync + 'static> Consumer for Teller<F> {
+impl<F: Fn(&[Delivery]) + Send + Sync + 'static> Consumer for CallbackConsumer<F> {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         (self.0)(&batch);
         let verdicts = vec![Verdict::Ack; batch.len()];
@@ -95,27 +95,27 @@ fn text(delivery: &Delivery) -> String {
     String::from_utf8(delivery.data.to_vec()).unwrap()
 }
 
-fn say(line: &str) {
-    // The parent may have stopped listening; then nothing matters any more.
+fn print_line(line: &str) {
+    // The parent may have stopped reading; then the output does not matter.
     drop(writeln!(std::io::stdout(), "{line}"));
 }
 
-/// What the child does; nothing when it is not one.
+/// The child's workload; does nothing unless started as the child.
 #[test]
 fn child() {
     let Some(folder) = std::env::var_os(CHILD) else { return };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let node = Node::open(Path::new(&folder));
-        let consumer = Teller(|batch: &[Delivery]| {
-            batch.iter().for_each(|delivery| say(&format!("delivered {}", text(delivery))));
+        let consumer = CallbackConsumer(|batch: &[Delivery]| {
+            batch.iter().for_each(|delivery| print_line(&format!("delivered {}", text(delivery))));
         });
         let options = SubscribeOptions { max_in_flight: 20, ..SubscribeOptions::new("t", "g") };
         let _handle = node.broker.subscribe(options, Arc::new(consumer)).await.unwrap();
         for bulk in 0_u64.. {
             let name = format!("{}-{bulk}", std::process::id());
             node.publish((0..3).map(|n| message(format!("{name}-{n}"))).collect()).await;
-            say(&format!("published {name}"));
+            print_line(&format!("published {name}"));
         }
     });
 }
@@ -154,7 +154,7 @@ fn a_killed_process_loses_nothing_it_acknowledged() {
         let node = Node::open(&folder.0);
         let lag = node.broker.stats().await.unwrap()[0].groups[0].lag;
         let (count, mut counted) = watch::channel((0, BTreeSet::new()));
-        let consumer = Teller(move |batch: &[Delivery]| {
+        let consumer = CallbackConsumer(move |batch: &[Delivery]| {
             count.send_modify(|(count, seen)| {
                 *count += batch.len();
                 seen.extend(batch.iter().map(text));
@@ -178,7 +178,7 @@ fn a_killed_process_loses_nothing_it_acknowledged() {
 async fn a_full_store_is_drained() {
     let folder = Folder::new("full");
     let node = Node::open(&folder.0);
-    let ignoring = Arc::new(Teller(|_: &[Delivery]| {}));
+    let ignoring = Arc::new(CallbackConsumer(|_: &[Delivery]| {}));
     let options = SubscribeOptions::new("t", "g");
     let handle = node.broker.subscribe(options.clone(), ignoring).await.unwrap();
     handle.stop(MINUTE).await;
@@ -193,12 +193,13 @@ async fn a_full_store_is_drained() {
     let refused = node.broker.publish("t", vec![message("more".to_owned())], deadline).await;
     assert!(matches!(refused, Err(PublishError::Full(_))), "{refused:?}");
     let (count, mut counted) = watch::channel(0);
-    let consumer =
-        Teller(move |batch: &[Delivery]| count.send_modify(|count| *count += batch.len()));
+    let consumer = CallbackConsumer(move |batch: &[Delivery]| {
+        count.send_modify(|count| *count += batch.len())
+    });
     let handle = node.broker.subscribe(options, Arc::new(consumer)).await.unwrap();
     counted.wait_for(|count| *count >= 50).await.unwrap();
     assert!(handle.stop(MINUTE).await.settled);
-    // The sweeper comes round on its own.
+    // The sweeper runs by itself.
     while node.broker.stats().await.unwrap()[0].stored > 0 {
         node.world.sleep(Duration::from_millis(20)).await;
     }

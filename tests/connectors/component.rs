@@ -11,7 +11,7 @@ use std::{
 };
 use tokio::runtime::{Builder, Runtime};
 
-/// Hands a component of type `kind` to `open`: `state.postgresql`, or `state.postgresql/v2` for another version than the first.
+/// Passes a component of type `kind` to `open`: `state.postgresql`, or `state.postgresql/v2` for a later version.
 pub(crate) fn component<T>(
     kind: &str,
     entries: &[(&str, &str)],
@@ -39,7 +39,7 @@ pub(crate) fn component<T>(
     open(&Settings::new(&component, &values), &means)
 }
 
-/// One world for all tests. Its timers are on a runtime of its own, since that of a test ends with it.
+/// One world for all tests. Its timers run on a separate runtime, since a test's runtime ends with the test.
 pub(crate) fn world() -> Arc<TokioWorld> {
     static WORLD: LazyLock<(Runtime, Arc<TokioWorld>)> = LazyLock::new(|| {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();

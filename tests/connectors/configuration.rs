@@ -13,7 +13,7 @@ use outrigger_tests::{
 };
 use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
-/// A store, and how its values are changed: with the tools of its system.
+/// A store, and the function that changes its values with its system's own tools.
 struct Fixture {
     store: AnyStore,
     change: fn(&AnyStore, &str, Option<&str>) -> BoxFuture<'static, Result<()>>,
@@ -32,10 +32,10 @@ const CASES: &[(&str, Case)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_table() {
+async fn conformance_table() {
     let embedded = Store::new(Space::new(Memory::new(world()), world()), "settings");
     let redis = |server: &Redis| {
-        // A database of its own: asked for all keys, it answers all there are.
+        // A separate database, since a read of all keys returns everything in it.
         let entries = [("redisHost", &*server.address()), ("redisDB", "5")];
         let opened = component("configuration.redis", &entries, |settings, means| {
             outrigger_connectors::configuration::open("configuration.redis", settings, means)
@@ -50,10 +50,10 @@ async fn the_table() {
     let postgres = AnyStore::External { store: opened.unwrap().unwrap(), world: world() };
     Postgres::shared().unwrap().sql(&DATABASE.0, TABLE).unwrap();
     let systems = [
-        ("embedded", Fixture { store: embedded.into(), change: by_itself }),
-        ("Redis", Fixture { store: redis(Redis::shared().unwrap()), change: by_redis }),
-        ("Valkey", Fixture { store: redis(&VALKEY), change: by_valkey }),
-        ("PostgreSQL", Fixture { store: postgres, change: by_postgres }),
+        ("embedded", Fixture { store: embedded.into(), change: set_in_embedded }),
+        ("Redis", Fixture { store: redis(Redis::shared().unwrap()), change: set_in_redis }),
+        ("Valkey", Fixture { store: redis(&VALKEY), change: set_in_valkey }),
+        ("PostgreSQL", Fixture { store: postgres, change: set_in_postgres }),
     ];
     let mut table = Table::of("Configuration");
     for (system, fixture) in &systems {
@@ -64,7 +64,11 @@ async fn the_table() {
     table.check();
 }
 
-fn by_itself(store: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
+fn set_in_embedded(
+    store: &AnyStore,
+    key: &str,
+    value: Option<&str>,
+) -> BoxFuture<'static, Result<()>> {
     let change = match value {
         Some(value) => Change::set(key, value),
         None => Change::new(key, Action::Delete),
@@ -76,17 +80,17 @@ fn by_itself(store: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'sta
     })
 }
 
-fn by_redis(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
-    by_cli(Redis::shared().unwrap(), key, value)
+fn set_in_redis(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
+    set_with_cli(Redis::shared().unwrap(), key, value)
 }
 
 static VALKEY: LazyLock<Redis> = LazyLock::new(|| Redis::valkey().unwrap());
 
-fn by_valkey(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
-    by_cli(&VALKEY, key, value)
+fn set_in_valkey(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
+    set_with_cli(&VALKEY, key, value)
 }
 
-fn by_cli(server: &Redis, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
+fn set_with_cli(server: &Redis, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
     let done = match value {
         Some(value) => server.cli(&["-n", "5", "SET", key, &format!("{value}||1")]),
         None => server.cli(&["-n", "5", "DEL", key]),
@@ -94,7 +98,7 @@ fn by_cli(server: &Redis, key: &str, value: Option<&str>) -> BoxFuture<'static, 
     Box::pin(std::future::ready(done.map(drop)))
 }
 
-/// Its name and its URL.
+/// The database's name and URL.
 static DATABASE: LazyLock<(String, String)> =
     LazyLock::new(|| Postgres::shared().unwrap().database().unwrap());
 const TABLE: &str = "
@@ -104,7 +108,7 @@ const TABLE: &str = "
     end $$;
     create trigger changed after insert or update or delete on settings for each row execute function changed()";
 
-fn by_postgres(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
+fn set_in_postgres(_: &AnyStore, key: &str, value: Option<&str>) -> BoxFuture<'static, Result<()>> {
     let sql = match value {
         Some(value) => format!(
             "insert into settings values ('{key}', '{value}', '1') on conflict (key) do update set value = '{value}'"

@@ -1,4 +1,4 @@
-//! The key space in PostgreSQL: what every engine has to pass, and what becomes of it when the server or its holder goes.
+//! The key space in PostgreSQL: the conformance tests, and the failure of the server or the holder.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU32, Ordering},
 };
 
-/// Connections to a schema of its own.
+/// Connections to a new schema.
 fn schema(server: &Postgres) -> Result<Connect> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let name = format!("exam{}", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -46,16 +46,16 @@ async fn every_exercise() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_behaves_as_the_model() {
+async fn behaves_as_the_model() {
     suite().property(6).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_is_strictly_serializable() {
+async fn is_strictly_serializable() {
     suite().histories(2).await;
 }
 
-/// What an earlier version has written opens whole.
+/// Data written by an earlier version opens completely.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_layout_opens() -> Result<()> {
     let server = Postgres::shared()?;
@@ -71,7 +71,7 @@ async fn the_first_layout_opens() -> Result<()> {
         found.iter().map(|value| value.as_ref().map(|value| &value.bytes[..])).collect();
     let number = 42_i64.to_le_bytes();
     ensure!(found == [Some(&b"first"[..]), None, Some(&number), Some(b"long")], "{found:?}");
-    // The last commit, sent again, is answered as it was.
+    // The last commit, when resent, gets its original result.
     let writes = vec![Write::Add { key: "n".into(), delta: 42 }];
     let id = Some(CommitId(std::array::from_fn(|at| u8::try_from(at + 1).unwrap_or(0))));
     let again = engine.commit(Transaction { writes, id, ..Transaction::default() }).await?;
@@ -79,7 +79,7 @@ async fn the_first_layout_opens() -> Result<()> {
     Ok(())
 }
 
-/// Adds one to a counter, and answers the revision.
+/// Adds one to a counter, and returns the revision.
 async fn add(engine: &Engine) -> Result<u64> {
     let writes = vec![Write::Add { key: "n".into(), delta: 1 }];
     Ok(engine.commit(Transaction { writes, ..Transaction::default() }).await?.revision)
@@ -124,7 +124,7 @@ fn at(ports: &[u16]) -> Result<Connect> {
     to(&format!("postgres://postgres@{}/postgres?sslmode=disable", hosts.join(",")))
 }
 
-/// Runs `sql` until it answers true.
+/// Runs `sql` until it returns true.
 fn until(server: &Postgres, sql: &str) {
     eventually(sql, || server.sql("postgres", sql).ok().filter(|answer| answer == "t"));
 }
@@ -146,7 +146,7 @@ async fn a_killed_server_loses_nothing_directly_or_behind_pgbouncer() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_is_strictly_serializable_behind_pgbouncer() -> Result<()> {
+async fn is_strictly_serializable_behind_pgbouncer() -> Result<()> {
     let server = Postgres::shared()?;
     let (_pgbouncer, port) = server.pgbouncer()?;
     let suite = Suite::new(TokioWorld::new(), move |world: Arc<dyn World>| async move {
@@ -158,7 +158,7 @@ async fn it_is_strictly_serializable_behind_pgbouncer() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_counter_is_added_to_when_its_connection_is_gone() -> Result<()> {
+async fn an_add_succeeds_after_a_lost_connection() -> Result<()> {
     let server = Postgres::shared()?;
     let (name, url) = server.database()?;
     let engine = open(&to(&url)?, "one").await?;
@@ -183,7 +183,7 @@ async fn idle_snapshots_do_not_starve_reads() -> Result<()> {
         kept.push((snapshot.get(b"n").await?, snapshot));
     }
     assert_eq!(try_join_all((0..200).map(|_| counter(&engine))).await?, [52; 200]);
-    // One that lost its connection fails; it never shows a later state.
+    // A snapshot that lost its connection fails; it never shows a later state.
     let mut alive = 0;
     for (first, snapshot) in kept {
         if let Ok(again) = snapshot.get(b"n").await {
@@ -238,7 +238,7 @@ async fn a_failover_to_a_synchronous_standby_loses_nothing() -> Result<()> {
         .launch()?;
     eventually("a warning", || node.log().contains("is not connected").then_some(()));
     node.stop()?;
-    node.assert_calm();
+    node.assert_no_panic();
 
     // A commit whose wait for the standby is cancelled is not acknowledged before the standby has it.
     let mut waiting = Box::pin(add(&engine));
@@ -263,12 +263,12 @@ async fn a_failover_to_a_synchronous_standby_loses_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_asynchronous_standby_lost_is_counted() -> Result<()> {
+async fn commits_lost_by_an_asynchronous_standby_are_counted() -> Result<()> {
     let mut primary = Postgres::start()?;
     let earlier = open(&at(&[primary.port])?, "earlier").await?;
     add(&earlier).await?;
     earlier.close().await;
-    // It misses the claim of the next holder, too.
+    // The standby misses the claim of the next holder, too.
     let mut standby = primary.standby()?;
     until(&primary, "select count(*) = 1 from pg_stat_replication");
     standby.kill();

@@ -58,20 +58,25 @@ fn tls_with_a_password_and_a_warning_without_a_standby() -> Result<()> {
         "select bool_and(ssl) from pg_stat_ssl join pg_stat_activity using (pid) where usename = '{name}'"
     );
     assert_eq!(server.sql("postgres", &encrypted)?, "t");
-    for told in [node.log(), doctor(&url("localhost"))?] {
-        ensure!(told.contains("no synchronous standby") && !told.contains("sesame"), "{told}");
+    for report in [node.log(), doctor(&url("localhost"))?] {
+        ensure!(
+            report.contains("no synchronous standby") && !report.contains("sesame"),
+            "{report}"
+        );
     }
     // The certificate is for the name only.
-    for told in [start(&url("127.0.0.1")).unwrap_err().to_string(), doctor(&url("127.0.0.1"))?] {
+    for report in [start(&url("127.0.0.1")).unwrap_err().to_string(), doctor(&url("127.0.0.1"))?] {
         ensure!(
-            told.contains("OUTR-0036") && told.contains("certificate") && !told.contains("sesame"),
-            "{told}"
+            report.contains("OUTR-0036")
+                && report.contains("certificate")
+                && !report.contains("sesame"),
+            "{report}"
         );
     }
     Ok(())
 }
 
-/// Paused until it is replaced, and for `HOLDER_PAUSE_SECONDS` more.
+/// The holder is paused until it is replaced, and for `HOLDER_PAUSE_SECONDS` more.
 #[test]
 fn a_paused_holder_is_replaced_and_writes_nothing_more() -> Result<()> {
     let (_, url) = Postgres::shared()?.database()?;
@@ -118,8 +123,8 @@ fn a_backup_is_restored_into_an_empty_database() -> Result<()> {
         ensure!(done.status.success(), "{done:?}");
     }
     for (verb, why) in [("restore", "has data already"), ("backup", "pg_dump")] {
-        let told = String::from_utf8(outrigger(&url, &[verb, &backup])?.stderr)?;
-        ensure!(told.contains("OUTR-0031") && told.contains(why), "{told}");
+        let report = String::from_utf8(outrigger(&url, &[verb, &backup])?.stderr)?;
+        ensure!(report.contains("OUTR-0031") && report.contains(why), "{report}");
     }
     let node = start(&url)?;
     for key in ["a", "b", &long] {

@@ -49,14 +49,14 @@ fn message(text: impl Into<Bytes>, metadata: &[(&str, &str)]) -> NewMessage {
     NewMessage { data: text.into(), metadata: metadata.collect(), ..NewMessage::default() }
 }
 
-/// What comes within a minute.
+/// Waits up to a minute for `work`.
 async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
     let deadline = Deadline::after(&*world(), Duration::from_secs(60));
     let answer = within(&*world(), deadline, work).await;
     answer.unwrap_or_else(|_| panic!("waited in vain for {what}"))
 }
 
-/// Publishes a message, as often as it takes.
+/// Publishes a message, and retries until it succeeds.
 async fn publishes_soon(broker: &KafkaBroker, topic: &str) {
     soon("a publish", async {
         while broker.publish(topic, vec![message("probe", &[])], due()).await.is_err() {
@@ -77,7 +77,7 @@ async fn read(reader: &dyn Reader, count: usize) -> Vec<Received> {
     all
 }
 
-/// What a client of another program sees.
+/// The records as another Kafka client sees them.
 async fn seen(server: &Kafka, topic: &str, count: usize) -> Vec<ConsumerRecord> {
     let client = krafka::Kafka::builder(server.addresses(Listener::Open)).connect().await.unwrap();
     let consumer = client.consumer_without_group().auto_offset_reset(AutoOffsetReset::Earliest);
@@ -113,16 +113,19 @@ async fn keys_and_headers_match_dapr() {
     let got = read(&*reader, 3).await;
     let one = got.iter().find(|one| &*one.data == b"one").unwrap();
     let expected = of("one");
-    let said = |name: &str| one.metadata.get(name).cloned().unwrap_or_default();
-    assert_eq!([said("__key"), said("color"), said("__topic")], ["a", "blue", "headers"]);
-    assert_eq!(said("__partition"), expected.partition.to_string());
-    assert_eq!(said("__offset"), expected.offset.to_string());
-    assert_eq!(said("__timestamp"), expected.timestamp.to_string());
+    let metadata_of = |name: &str| one.metadata.get(name).cloned().unwrap_or_default();
+    assert_eq!(
+        [metadata_of("__key"), metadata_of("color"), metadata_of("__topic")],
+        ["a", "blue", "headers"]
+    );
+    assert_eq!(metadata_of("__partition"), expected.partition.to_string());
+    assert_eq!(metadata_of("__offset"), expected.offset.to_string());
+    assert_eq!(metadata_of("__timestamp"), expected.timestamp.to_string());
     assert_eq!(one.lane, Some(u64::from(expected.partition.unsigned_abs())));
 }
 
 #[tokio::test]
-async fn a_group_goes_on_with_the_oldest_message_that_is_not_done() {
+async fn a_group_resumes_at_the_oldest_unacknowledged_message() {
     let server = server();
     server.topic("gaps", 1).await.unwrap();
     let broker = open_broker(server);
@@ -142,12 +145,12 @@ async fn a_group_goes_on_with_the_oldest_message_that_is_not_done() {
     assert_eq!(texts, ["2", "3", "4"]);
 }
 
-/// Members of one group read until nothing is missing; what they have read.
+/// The messages that the members of one group have read.
 #[derive(Clone, Default)]
 struct Group(Arc<Mutex<BTreeSet<Bytes>>>);
 
 impl Group {
-    /// Reads until told to stop, and leaves in order.
+    /// Reads until `stop` is set, and leaves the group gracefully.
     async fn member(&self, broker: &KafkaBroker, topic: &str, stop: &AtomicBool) {
         let reader = soon("a reader", broker.read(topic, "shop", "m")).await.unwrap();
         while !stop.load(Relaxed) {
@@ -173,7 +176,7 @@ impl Group {
 }
 
 #[tokio::test]
-async fn members_that_come_and_go_leave_nothing_out() {
+async fn no_message_is_lost_while_members_join_and_leave() {
     let server = server();
     server.topic("rolling", 6).await.unwrap();
     let broker = open_broker(server);
@@ -201,12 +204,12 @@ async fn members_that_come_and_go_leave_nothing_out() {
             tokio::join!(group.member(&broker, "rolling", &stop), staying);
         }
     };
-    // The first one is there before anything is published: a new group begins with what comes next.
+    // The group exists before anything is published: a new group starts at the next message.
     drop(broker.read("rolling", "shop", "m").await.unwrap());
     tokio::join!(publishing, rolling, group.member(&broker, "rolling", &last));
 }
 
-/// Publishes and reads while a broker is killed. A single one comes back; of several, the others take its place.
+/// Publishes and reads while a broker is killed. A single broker is restarted; in a cluster the others take over.
 async fn outage(brokers: usize) {
     let mut server = Kafka::start(brokers).unwrap();
     server.topic("outage", 3).await.unwrap();
@@ -259,18 +262,18 @@ async fn outage(brokers: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_outlives_the_broker() {
+async fn acknowledged_messages_survive_a_broker_restart() {
     outage(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "three brokers take a minute on a small machine"]
-async fn one_broker_of_three_may_go() {
+async fn one_broker_of_three_may_fail() {
     outage(3).await;
 }
 
 #[tokio::test]
-async fn every_login_and_certificate_is_served() {
+async fn every_login_and_tls_mode_works() {
     let server = server();
     server.topic("logins", 1).await.unwrap();
     let trusted = server.certificate().unwrap();

@@ -1,7 +1,7 @@
 //! The chart, the plain manifests and `outrigger k8s inject`, against the API server of Kubernetes.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Start, http, ports, servers::Kubernetes, tools};
+use outrigger_tests::{App, Folder, Reply, Start, http, ports, servers::Kubernetes, tools};
 use serde_json::{Value, json};
 use std::{
     fs,
@@ -92,7 +92,7 @@ fn the_api_server_accepts_all_of_it_under_the_restricted_policy() -> Result<()> 
         objects(WORKLOADS)[2]["data"]
     );
 
-    // No controller runs, so the pods are made here.
+    // No controller runs, so the test creates the pods.
     let spec = |path: &str| {
         anyhow::Ok(cluster.get(&format!("/apis/apps/v1/namespaces/shop/{path}"))?["spec"]["template"]["spec"].take())
     };
@@ -151,7 +151,7 @@ fn annotations_configure_the_sidecar() -> Result<()> {
 #[test]
 fn the_injected_flags_start_a_sidecar_that_answers_its_probes() -> Result<()> {
     let (app, resources, health) =
-        (App::start(|_| Answer::json(&json!([])))?, Folder::new("resources")?, ports::free());
+        (App::start(|_| Reply::json(&json!([])))?, Folder::new("resources")?, ports::free());
     let annotations =
         format!("dapr.io/app-port: {}, dapr.io/enable-app-health-check: yes", app.port);
     let sidecar = &objects(&inject(&pod(&annotations, "{containers: [{name: a}]}"))?)[0]["spec"]["containers"]
@@ -172,7 +172,7 @@ fn the_injected_flags_start_a_sidecar_that_answers_its_probes() -> Result<()> {
 }
 
 #[test]
-fn any_encoding_and_a_second_run_give_the_same() -> Result<()> {
+fn injection_is_idempotent_in_any_encoding() -> Result<()> {
     let once = inject(WORKLOADS)?;
     let windows = format!("\u{feff}{}", WORKLOADS.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -188,7 +188,7 @@ fn any_encoding_and_a_second_run_give_the_same() -> Result<()> {
 #[test]
 fn bad_input_is_refused_and_nothing_is_printed() -> Result<()> {
     let one = "{containers: [{name: a}]}";
-    for (input, told) in [
+    for (input, expected) in [
         (pod("dapr.io/app-port: http", one), "dapr.io/app-port"),
         (pod("dapr.io/app-port: 9090", one), "used twice"),
         (pod("dapr.io/app-id: a b", one), "cannot be an app id"),
@@ -206,8 +206,11 @@ fn bad_input_is_refused_and_nothing_is_printed() -> Result<()> {
     ] {
         let output = inject_from("app.yaml", format!("{}---\n{input}", pod("", one)))?;
         let report = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.code() == Some(2) && output.stdout.is_empty(), "{told}: {report}");
-        ensure!(report.contains("OUTR-") && report.contains(told), "{told}: {report}");
+        ensure!(
+            output.status.code() == Some(2) && output.stdout.is_empty(),
+            "{expected}: {report}"
+        );
+        ensure!(report.contains("OUTR-") && report.contains(expected), "{expected}: {report}");
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ const CASES: &[(&str, Case)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_table() {
+async fn conformance_table() {
     let embedded = Locks::new(Space::new(Memory::new(world()), world()), "locks");
     let valkey = Redis::valkey().unwrap();
     let redis = |server: &Redis| {
@@ -51,8 +51,8 @@ async fn the_table() {
 }
 
 async fn take(locks: &AnyLocks, resource: &str, owner: &str, ttl: u64) -> Result<bool> {
-    let ask = LockRequest::exclusive(resource, owner, Duration::from_millis(ttl));
-    Ok(locks.try_acquire(&ask, due()).await?.is_some())
+    let request = LockRequest::exclusive(resource, owner, Duration::from_millis(ttl));
+    Ok(locks.try_acquire(&request, due()).await?.is_some())
 }
 
 async fn one_owner(locks: &AnyLocks) -> Result<()> {
@@ -89,25 +89,25 @@ async fn renewing(locks: &AnyLocks) -> Result<()> {
 
 async fn waiting(locks: &AnyLocks) -> Result<()> {
     ensure!(take(locks, "awaited", "a", 400).await?, "a free lock is refused");
-    let ask = LockRequest::exclusive("awaited", "b", Duration::from_secs(60));
+    let request = LockRequest::exclusive("awaited", "b", Duration::from_secs(60));
     let soon = Deadline::after(&*world(), Duration::from_millis(50));
-    ensure!(locks.acquire(&ask, soon).await.is_err(), "it was had while it was held");
-    locks.acquire(&ask, due()).await?;
+    ensure!(locks.acquire(&request, soon).await.is_err(), "it was had while it was held");
+    locks.acquire(&request, due()).await?;
     Ok(())
 }
 
 async fn tokens(locks: &AnyLocks) -> Result<()> {
-    let ask = LockRequest::exclusive("fenced", "a", Duration::from_secs(60));
-    let held = locks.try_acquire(&ask, due()).await?.context("a free lock is refused")?;
+    let request = LockRequest::exclusive("fenced", "a", Duration::from_secs(60));
+    let held = locks.try_acquire(&request, due()).await?.context("a free lock is refused")?;
     ensure!(held.token > 0, "there is none");
     Ok(())
 }
 
 async fn shared(locks: &AnyLocks) -> Result<()> {
     for owner in ["a", "b"] {
-        let ask = LockRequest::exclusive("shared", owner, Duration::from_secs(60));
-        let ask = LockRequest { mode: Mode::Shared, ..ask };
-        locks.try_acquire(&ask, due()).await?.context("it is not shared")?;
+        let request = LockRequest::exclusive("shared", owner, Duration::from_secs(60));
+        let request = LockRequest { mode: Mode::Shared, ..request };
+        locks.try_acquire(&request, due()).await?.context("it is not shared")?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 const LOGGED_IN: &str = "nats stream add";
 const REFUSED: &str = "refuses the login";
 
-/// What publishing to a topic without a stream fails with.
+/// The error of a publish to a topic without a stream.
 async fn failure(entries: &[(&str, &str)]) -> String {
     let broker = open("pubsub.jetstream", entries);
     broker.publish("nowhere", vec![NewMessage::default()], due()).await.unwrap_err().to_string()

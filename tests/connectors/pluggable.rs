@@ -3,7 +3,7 @@
 mod program;
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, wait::Stopwatch};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, wait::Stopwatch};
 use program::Program;
 use serde_json::{Value, json};
 use std::{io::Write, os::unix::net::UnixListener, thread::Builder};
@@ -58,14 +58,14 @@ fn state() -> Result<()> {
     ensure!(node.get("/v1.0/state/store/b")?.status == 200, "a transaction happened by half");
     let removed = node.send("DELETE", "/v1.0/state/store/b", &[], b"")?;
     ensure!(removed.status == 204 && node.get("/v1.0/state/store/b")?.status == 204);
-    let told = value(&node, "/v1.0/metadata")?["components"][0]["capabilities"].to_string();
-    ensure!(told.contains("ETAG") && told.contains("TRANSACTIONAL"), "{told}");
-    ensure!(program.said("StateStore store place=here") == 1, "{:?}", program.heard());
+    let text = value(&node, "/v1.0/metadata")?["components"][0]["capabilities"].to_string();
+    ensure!(text.contains("ETAG") && text.contains("TRANSACTIONAL"), "{text}");
+    ensure!(program.count("StateStore store place=here") == 1, "{:?}", program.calls());
     Ok(())
 }
 
 #[test]
-fn secrets_also_for_the_settings_of_others() -> Result<()> {
+fn secrets_are_served_and_resolve_other_components_settings() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;
     let store = component("state.mine", "store", "auth:\n  secretStore: safe\n")
@@ -79,17 +79,17 @@ fn secrets_also_for_the_settings_of_others() -> Result<()> {
     ensure!(version == json!({ "inner": "i2", "outer": "o" }), "{version}");
     ensure!(value(&node, "/v1.0/secrets/safe/bulk")?["login"]["outer"] == "o");
     ensure!(node.get("/v1.0/secrets/safe/none")?.status == 500);
-    ensure!(program.said("StateStore store place=i") == 1, "{:?}", program.heard());
+    ensure!(program.count("StateStore store place=i") == 1, "{:?}", program.calls());
     Ok(())
 }
 
 #[test]
-fn bindings_both_ways() -> Result<()> {
+fn input_and_output_bindings() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/bell" => Answer::json(&json!("come in")),
-        _ => Answer::status(404),
+        "/bell" => Reply::json(&json!("come in")),
+        _ => Reply::status(404),
     })?;
     let node = start(&sockets)
         .app_port(app.port)
@@ -98,9 +98,9 @@ fn bindings_both_ways() -> Result<()> {
     let asked = json!({ "operation": "ring", "data": "ding", "metadata": { "times": "2" } });
     let answer = node.post("/v1.0/bindings/bell", &asked)?;
     ensure!(answer.text() == "\"ding\" 2 times", "{} {}", answer.status, answer.text());
-    // The runtime also asks the app whether it wants these events at all.
+    // The runtime also probes whether the app wants these events at all.
     eventually("the ring", || app.bodies("/bell").contains(&json!("ring")).then_some(()));
-    eventually("the app's answer", || (program.said("answered \"come in\"") > 0).then_some(()));
+    eventually("the app's answer", || (program.count("answered \"come in\"") > 0).then_some(()));
     Ok(())
 }
 
@@ -113,18 +113,18 @@ fn events() -> Result<()> {
         .app_port(app.port)
         .resource("c.yaml", &component("pubsub.mine", "bus", ""))
         .ready()?;
-    eventually("a subscription", || (program.said("pulls news") > 0).then_some(()));
+    eventually("a subscription", || (program.count("pulls news") > 0).then_some(()));
     let published = node.post("/v1.0/publish/bus/news", &json!({ "id": 7 }))?;
     ensure!(published.status == 204, "{}", published.text());
     let seen = app.wait_for("/on/news", 1);
     ensure!(seen[0]["data"]["id"] == 7, "{seen:?}");
-    eventually("an acknowledgement", || (program.said("done") > 0).then_some(()));
-    ensure!(program.said("PubSub bus consumerID=plugged") == 1, "{:?}", program.heard());
+    eventually("an acknowledgement", || (program.count("done") > 0).then_some(()));
+    ensure!(program.count("PubSub bus consumerID=plugged") == 1, "{:?}", program.calls());
     Ok(())
 }
 
 #[test]
-fn one_that_comes_late_or_again_is_used() -> Result<()> {
+fn a_late_or_restarted_component_is_used() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let node = start(&sockets).resource("c.yaml", &component("state.mine", "store", "")).ready()?;
     let status = || node.get("/v1.0/state/store/a").map_or(0, |answer| answer.status);
@@ -138,8 +138,8 @@ fn one_that_comes_late_or_again_is_used() -> Result<()> {
     ensure!(began.elapsed().as_secs() < 5, "it took {:?}", began.elapsed());
     let second = Program::start(&sockets.join("mine.sock"))?;
     eventually("the component again", || (status() == 204).then_some(()));
-    ensure!(second.said("StateStore store place=here") > 0, "{:?}", second.heard());
-    node.assert_calm();
+    ensure!(second.count("StateStore store place=here") > 0, "{:?}", second.calls());
+    node.assert_no_panic();
     Ok(())
 }
 
@@ -161,24 +161,24 @@ fn a_silent_or_broken_component_is_reported() -> Result<()> {
         .resource("d.yaml", &component("state.mine", "store", ""))
         .ready()?;
     let log = node.log();
-    for told in ["silent.sock does not answer", "odd.sock does not", "lock (lock.mine) is left out"]
+    for text in ["silent.sock does not answer", "odd.sock does not", "lock (lock.mine) is left out"]
     {
-        ensure!(log.contains(told), "nothing of {told:?} in\n{log}");
+        ensure!(log.contains(text), "nothing of {text:?} in\n{log}");
     }
     ensure!(node.get("/v1.0/state/store/a")?.status == 204, "the others are served");
-    node.assert_calm();
+    node.assert_no_panic();
     drop((silent, program));
     Ok(())
 }
 
 #[test]
-fn one_that_refuses_its_settings_ends_the_start() -> Result<()> {
+fn a_component_that_rejects_its_settings_fails_the_start() -> Result<()> {
     let sockets = Folder::new("plugged")?;
     let program = Program::start(&sockets.join("mine.sock"))?;
     let wrong = component("state.mine", "store", "").replace("here", "nowhere");
     let failed = start(&sockets).resource("c.yaml", &wrong).ready();
-    let said = failed.err().context("it started")?.to_string();
-    ensure!(said.contains("there is no place nowhere") && said.contains("c.yaml"), "{said}");
+    let error = failed.err().context("it started")?.to_string();
+    ensure!(error.contains("there is no place nowhere") && error.contains("c.yaml"), "{error}");
     drop(program);
     Ok(())
 }

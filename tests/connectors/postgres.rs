@@ -28,7 +28,7 @@ async fn get(store: &StateStore, key: &str) -> Option<Item> {
     store.get_many(&[key.to_owned()]).await.unwrap().remove(0)
 }
 
-/// What a failed call says.
+/// The error message of a failed call.
 async fn failure(store: &StateStore) -> String {
     let started = outrigger_tests::wait::Stopwatch::start();
     let error: GetError = store.get_many(&["a".to_owned()]).await.unwrap_err();
@@ -37,7 +37,7 @@ async fn failure(store: &StateStore) -> String {
 }
 
 #[tokio::test]
-async fn both_layouts_keep_what_they_are_given() {
+async fn both_layouts_round_trip_values() {
     let (_, url) = server().database().unwrap();
     for version in ["v1", "v2"] {
         let prefix = format!("{version}_");
@@ -53,7 +53,7 @@ async fn both_layouts_keep_what_they_are_given() {
         assert_eq!((&*bytes.data, bytes.content_type), (&[0, 255, 10][..], None));
         assert!(bytes.expires_at.is_some());
 
-        // Etags: a stale one changes nothing, not even beside a change that could be made.
+        // Etags: a stale etag fails the whole request, including its valid changes.
         set(&store, json("a", "2").if_match(&first.etag)).await.unwrap();
         let changes =
             vec![Change::Set(json("c", "1")), Change::Set(json("a", "3").if_match(&first.etag))];
@@ -62,7 +62,7 @@ async fn both_layouts_keep_what_they_are_given() {
         assert_eq!(get(&store, "c").await, None);
         assert_eq!(get(&store, "a").await.unwrap().data, "2");
 
-        // The first write wins, also over what has expired.
+        // The first write wins, and an expired key counts as absent.
         assert!(set(&store, json("a", "4").first_write()).await.is_err());
         set(&store, json("d", "1").expiring(Ttl::After(Duration::from_millis(1)))).await.unwrap();
         world().sleep(Duration::from_millis(20)).await;
@@ -88,7 +88,7 @@ async fn both_layouts_keep_what_they_are_given() {
 }
 
 #[tokio::test]
-async fn many_writers_and_transactions_in_each_others_way() {
+async fn concurrent_writers_and_conflicting_transactions() {
     let (_, url) = server().database().unwrap();
     let store = Arc::new(opened("v2", &[("connectionString", &url)]).unwrap());
     let tasks = (0..16).map(|task| {
@@ -142,7 +142,7 @@ async fn errors_name_cause_and_remedy() {
         assert!(failure.contains(words) && failure.contains("tried.yaml:1"), "{words}: {failure}");
         assert!(!failure.contains("wrongpw") && !failure.contains("s3cret"), "{failure}");
     }
-    // By its name, the certificate is good; and tables that are there need no right to make some.
+    // The certificate is valid for the host name; and existing tables need no CREATE privilege.
     let owner = opened("v2", &[("connectionString", &url)]).unwrap();
     set(&owner, json("a", "1")).await.unwrap();
     sql(&format!("grant select on state, dapr_metadata to ann{name}"));
@@ -163,7 +163,7 @@ async fn errors_name_cause_and_remedy() {
 }
 
 #[test]
-fn settings_that_cannot_be_used_are_refused_at_once() {
+fn invalid_settings_are_rejected_on_open() {
     for (entries, words) in [
         (&[("connectionString", "localhost")][..], "connectionString of the component tried"),
         (&[("host", "a"), ("tablePrefix", "x; drop")], "letters, digits"),

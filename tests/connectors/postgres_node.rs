@@ -1,4 +1,4 @@
-//! PostgreSQL behind the binary: the outbox, moving state, a server that goes and comes back.
+//! PostgreSQL behind the binary: the outbox, moving state, and a server restart.
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
@@ -51,7 +51,7 @@ fn an_outbox_is_published_once_and_in_order() -> Result<()> {
     let empty =
         || server.sql(&database, "select count(*) from outbox").ok().filter(|count| count == "0");
     eventually("all is published", empty);
-    // The one that goes leaves its work to the other one.
+    // When one runtime stops, the other takes over its work.
     first.stop()?;
     write(301, 310)?;
     let events = app.wait_for("/on/paid", 310);
@@ -59,7 +59,7 @@ fn an_outbox_is_published_once_and_in_order() -> Result<()> {
         events.iter().filter_map(|event| event["data"]["n"].as_i64()).collect();
     numbers.sort_unstable();
     ensure!(numbers == (1..=310).collect::<Vec<_>>(), "{numbers:?}");
-    second.assert_calm();
+    second.assert_no_panic();
     Ok(())
 }
 
@@ -80,8 +80,8 @@ fn state_moves_between_stores() -> Result<()> {
         command.args(["state", "copy", "--json", "--resources-path"]);
         command.arg(node.home.join("resources")).arg("--data-dir").arg(&node.data).args(words);
         let output = command.output()?;
-        let told = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{told}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{stderr}");
         serde_json::from_slice(&output.stdout).context("no JSON")
     };
     let counts =
@@ -93,7 +93,7 @@ fn state_moves_between_stores() -> Result<()> {
     let moved = node.get("/v1.0/state/new/k7")?;
     ensure!(moved.json() == json!({ "n": 7 }), "{moved:?}");
     ensure!(moved.header("metadata.ttlexpiretime").is_some(), "{moved:?}");
-    // What an app changes meanwhile is brought by the next run, and nothing else.
+    // The next run copies only the keys that the app has changed meanwhile.
     node.post("/v1.0/state/old", &json!([{ "key": "k1", "value": "changed" }]))?;
     ensure!(counts(copy(&["old", "new"])?) == some([500, 1, 499]));
     // And back, into the embedded store under another name.
@@ -103,7 +103,7 @@ fn state_moves_between_stores() -> Result<()> {
 }
 
 #[test]
-fn a_server_that_is_killed_and_comes_back() -> Result<()> {
+fn the_runtime_recovers_after_a_server_restart() -> Result<()> {
     let mut server = Postgres::start()?;
     let (database, url) = server.database()?;
     let store = component("state", "state.postgresql", &[("connectionString", &url)]);
@@ -131,6 +131,6 @@ fn a_server_that_is_killed_and_comes_back() -> Result<()> {
     ensure!(probe()?.status == 204);
     let kept = server.sql(&database, "select count(*) from state")?;
     ensure!(kept == acknowledged.len().to_string(), "{kept} of {}", acknowledged.len());
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }

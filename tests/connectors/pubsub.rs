@@ -46,7 +46,7 @@ const CASES: &[(&str, Case)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_table() {
+async fn conformance_table() {
     let embedded = Space::new(Memory::new(world()), world());
     let embedded = Broker::open(embedded, "broker", BrokerSettings::default());
     let nats = Nats::shared().unwrap();
@@ -124,7 +124,7 @@ impl Fixture {
         Ok(self.broker.publish(&self.topic, messages, due()).await?)
     }
 
-    /// Two retries, soon after one another.
+    /// Two retries with short delays.
     fn options(&self, group: &str, max_in_flight: u32) -> SubscribeOptions {
         let backoff = Backoff::Constant { delay: Duration::from_millis(50) };
         let retry = Retry { backoff, max_retries: Some(2), ..Retry::default() };
@@ -156,23 +156,26 @@ fn sorted(texts: impl IntoIterator<Item = String>) -> Vec<usize> {
     numbers
 }
 
-type Judge = dyn Fn(&Delivery) -> Verdict + Send + Sync;
+type Handler = dyn Fn(&Delivery) -> Verdict + Send + Sync;
 
 /// A consumer that records deliveries, sleeps, and returns a verdict.
 struct Recorder {
     seen: watch::Sender<Vec<Delivery>>,
     takes: Duration,
-    judge: Box<Judge>,
+    handler: Box<Handler>,
     /// Deliveries in flight, and their maximum.
     busy: (AtomicUsize, AtomicUsize),
 }
 
 impl Recorder {
-    fn new(takes: u64, judge: impl Fn(&Delivery) -> Verdict + Send + Sync + 'static) -> Arc<Self> {
+    fn new(
+        takes: u64,
+        handler: impl Fn(&Delivery) -> Verdict + Send + Sync + 'static,
+    ) -> Arc<Self> {
         Arc::new(Self {
             seen: watch::channel(Vec::new()).0,
             takes: Duration::from_millis(takes),
-            judge: Box::new(judge),
+            handler: Box::new(handler),
             busy: (AtomicUsize::new(0), AtomicUsize::new(0)),
         })
     }
@@ -211,7 +214,7 @@ impl Consumer for Recorder {
                 world().sleep(self.takes).await;
             }
             self.busy.0.fetch_sub(batch.len(), Ordering::Relaxed);
-            batch.iter().map(|delivery| (self.judge)(delivery)).collect()
+            batch.iter().map(|delivery| (self.handler)(delivery)).collect()
         })
     }
 }
@@ -294,8 +297,8 @@ async fn dead_letters(fixture: &Fixture) -> Result<()> {
     ensure!(letters.received(1).await? == ["bad"], "another letter");
     let notes = letters.seen.borrow()[0].metadata.clone();
     let note = |name: &str| notes.get(name).map(String::as_str).unwrap_or_default();
-    let told = [dead_letter::CAUSE, dead_letter::REASON, dead_letter::ATTEMPTS].map(note);
-    ensure!(told == ["exhausted", "it is bad", "3"], "{notes:?}");
+    let values = [dead_letter::CAUSE, dead_letter::REASON, dead_letter::ATTEMPTS].map(note);
+    ensure!(values == ["exhausted", "it is bad", "3"], "{notes:?}");
     Ok(())
 }
 
@@ -376,7 +379,7 @@ async fn redrive(fixture: &Fixture) -> Result<()> {
         SubscribeOptions { dead_letter_topic: Some(dead.clone()), ..fixture.options("g", 1) };
     let _failing = fixture.subscribe(options, &failing).await?;
     let _other = fixture.subscribe(fixture.options("other", 1), &other).await?;
-    // With an id, by which JetStream would take the redrive for a duplicate.
+    // With an id, for which JetStream would treat the redrive as a duplicate.
     fixture.publish([r#"{"id":"1"}"#.to_owned()]).await?;
     let again = Fate::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
     for fate in [again, Fate::Discard] {
@@ -401,7 +404,7 @@ async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> 
     Ok(())
 }
 
-/// Publishes while the server is killed and comes back. What was acknowledged arrives.
+/// Publishes while the server is killed and restarted. Every acknowledged message arrives.
 async fn survives_a_kill(
     fixture: Fixture,
     kill: impl FnOnce(),
@@ -466,7 +469,7 @@ async fn redis_events_follow_a_failover() {
         while fixture.publish(["after".to_owned()]).await.is_err() {
             world().sleep(Duration::from_millis(20)).await;
         }
-        // The replica may not know yet what was acknowledged, so earlier ones may come again.
+        // The replica may lack recent acknowledgements, so earlier messages may be redelivered.
         let mut seen = recorder.seen.subscribe();
         seen.wait_for(|seen| seen.iter().any(|one| text(one) == "after")).await.unwrap();
     };
@@ -485,7 +488,7 @@ async fn jetstream_may_be_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_without_a_stream_says_what_is_missing() {
+async fn a_topic_without_a_stream_reports_the_missing_stream() {
     let broker = jetstream(Nats::shared().unwrap());
     let refused = broker.publish("nowhere", vec![message("x")], due()).await.unwrap_err();
     assert!(refused.to_string().contains("nats stream add"), "{refused}");

@@ -2,7 +2,7 @@
 
 use crate::{
     component::{component, due, unknown_host, world},
-    state::{dapr, open, set, there},
+    state::{dapr, existing, open, set},
 };
 use futures_util::future::{join, join_all};
 use outrigger_bindings::{BindingError, Request};
@@ -33,20 +33,20 @@ async fn values_are_stored_as_by_dapr() {
 
     server.cli(&["HSET", "app||theirs", "data", "\"x\"", "version", "7"]).unwrap();
     server.cli(&["EXPIRE", "app||theirs", "60"]).unwrap();
-    let theirs = there(&store, "app||theirs").await.unwrap();
+    let theirs = existing(&store, "app||theirs").await.unwrap();
     assert_eq!((&*theirs.data, &*theirs.etag), (&b"\"x\""[..], "7"));
     assert!(theirs.expires_at.is_some());
     set(&store, Set::new("app||theirs", "y").if_match("7")).await.unwrap();
     assert_eq!(server.cli(&["HGET", "app||theirs", "version"]).unwrap(), "8");
-    // What old releases wrote, and what people set by hand.
+    // Values written by old releases, or set by hand.
     server.cli(&["SET", "app||plain", "text"]).unwrap();
-    assert_eq!(there(&store, "app||plain").await.unwrap().data, "text");
+    assert_eq!(existing(&store, "app||plain").await.unwrap().data, "text");
     set(&store, Set::new("app||plain", "hash")).await.unwrap();
-    assert_eq!(there(&store, "app||plain").await.unwrap().data, "hash");
+    assert_eq!(existing(&store, "app||plain").await.unwrap().data, "hash");
 }
 
 #[tokio::test]
-async fn events_on_their_way_to_a_consumer_that_leaves_go_to_others() {
+async fn in_flight_events_of_a_leaving_consumer_go_to_others() {
     let server = Redis::shared().unwrap();
     let broker =
         component("pubsub.redis", &[("redisHost", &server.address())], |settings, means| {
@@ -56,7 +56,7 @@ async fn events_on_their_way_to_a_consumer_that_leaves_go_to_others() {
     let leaves = broker.read("left", "shop", "leaves").await.unwrap();
     let event = NewMessage { data: "x".into(), ..NewMessage::default() };
     broker.publish("left", vec![event.clone(), event], due()).await.unwrap();
-    // The server has sent them, and the consumer was stopped before they came.
+    // The server has sent the events, and the consumer stopped before they arrived.
     server.cli(&["XREADGROUP", "GROUP", "shop", "leaves", "STREAMS", "left", ">"]).unwrap();
     leaves.give_back(Vec::new()).await;
     let stays = broker.read("left", "shop", "stays").await.unwrap();
@@ -68,17 +68,17 @@ async fn events_on_their_way_to_a_consumer_that_leaves_go_to_others() {
 async fn data_is_shared_with_dapr() {
     let (server, store) = shared();
     let theirs = |words: &[&str]| dapr(&server.address(), words);
-    // Ours, read and changed there.
+    // Written here, read and changed by Dapr.
     set(&store, Set::new("app||a", r#"{"n":1}"#).expiring(Ttl::from_seconds(60))).await.unwrap();
     assert_eq!(theirs(&["get", "app||a"]).unwrap(), "1\n{\"n\":1}\n");
     theirs(&["set", "app||a", r#"{"n":2}"#, "1"]).unwrap();
     assert!(theirs(&["set", "app||a", "3", "1"]).unwrap_err().contains("etag"));
-    let changed = there(&store, "app||a").await.unwrap();
+    let changed = existing(&store, "app||a").await.unwrap();
     assert_eq!((&*changed.data, &*changed.etag), (&br#"{"n":2}"#[..], "2"));
     assert!(changed.expires_at.is_some());
-    // Theirs, changed here.
+    // Written by Dapr, changed here.
     theirs(&["set", "app||b", "[7]", "", "60"]).unwrap();
-    let written = there(&store, "app||b").await.unwrap();
+    let written = existing(&store, "app||b").await.unwrap();
     assert_eq!((&*written.data, written.expires_at.is_some()), (&b"[7]"[..], true));
     set(&store, Set::new("app||b", "[8]").if_match(&written.etag)).await.unwrap();
     assert!(set(&store, Set::new("app||b", "[9]").if_match(&written.etag)).await.is_err());
@@ -90,7 +90,7 @@ async fn data_is_shared_with_dapr() {
     assert!(theirs(&["set", "app||c", "2"]).is_err());
 }
 
-/// What reading, or else writing, fails with.
+/// The error of a read, or else of a write.
 async fn failure(store: &AnyStore) -> String {
     let started = Stopwatch::start();
     let error = match store.get("a").await {
@@ -181,7 +181,7 @@ async fn certificates_are_checked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_outlives_a_crash() {
+async fn acknowledged_writes_survive_a_crash() {
     let mut server = Redis::start(&["--appendonly", "yes", "--appendfsync", "always"]).unwrap();
     let store = open("state.redis", &[("redisHost", &server.address())]);
     let writer = async |name: usize| {
@@ -196,7 +196,7 @@ async fn what_was_acknowledged_outlives_a_crash() {
         // A writer's second value shows that its first was acknowledged.
         let waited = Stopwatch::start();
         for name in (0..8).map(|name| name.to_string()) {
-            while !there(&store, &name).await.is_ok_and(|found| found.data != "1") {
+            while !existing(&store, &name).await.is_ok_and(|found| found.data != "1") {
                 assert!(waited.elapsed() < Duration::from_secs(30), "{name} is not written");
                 world().sleep(Duration::from_millis(20)).await;
             }
@@ -212,12 +212,12 @@ async fn what_was_acknowledged_outlives_a_crash() {
     assert!(back.elapsed() < wait::SOON, "{:?}", back.elapsed());
     for (name, acknowledged) in last.into_iter().enumerate() {
         assert!(acknowledged > 0);
-        let found = there(&store, &name.to_string()).await.unwrap();
+        let found = existing(&store, &name.to_string()).await.unwrap();
         let found: i32 = std::str::from_utf8(&found.data).unwrap().parse().unwrap();
-        // The one after it was on its way.
+        // The next write may have been in flight.
         assert!((acknowledged..=acknowledged + 1).contains(&found), "{found} {acknowledged}");
     }
-    // The connection ended while nothing was asked: the next write does not notice.
+    // The connection ended while idle: the next write still succeeds.
     server.kill();
     server.restart().unwrap();
     set(&store, Set::new("next", "1")).await.unwrap();
@@ -251,20 +251,20 @@ async fn the_binding_reads_and_writes_plain_values() {
             outrigger_connectors::bindings::open("bindings.redis", settings, means)
         });
     let binding = opened.unwrap().unwrap().output.unwrap();
-    let ask = |operation: &str, data: &str, metadata: &[(&str, &str)]| {
+    let invoke = |operation: &str, data: &str, metadata: &[(&str, &str)]| {
         let metadata =
             metadata.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let (operation, data) = (operation.to_owned(), data.to_owned().into());
         binding.invoke(Request { operation, data, metadata: metadata.collect() }, due())
     };
     let key = ("key", "bound");
-    ask("create", "7", &[key, ("ttlInSeconds", "60")]).await.unwrap();
+    invoke("create", "7", &[key, ("ttlInSeconds", "60")]).await.unwrap();
     assert_eq!(server.cli(&["TTL", "bound"]).unwrap(), "60");
-    ask("increment", "", &[key]).await.unwrap();
-    let taken = ask("get", "", &[key, ("delete", "true")]).await.unwrap();
+    invoke("increment", "", &[key]).await.unwrap();
+    let taken = invoke("get", "", &[key, ("delete", "true")]).await.unwrap();
     assert_eq!(taken.data.unwrap(), "8");
-    assert_eq!(ask("get", "", &[key]).await.unwrap().data, None);
-    ask("delete", "", &[key]).await.unwrap();
-    assert!(matches!(ask("get", "", &[]).await, Err(BindingError::Invalid(_))));
-    assert!(matches!(ask("list", "", &[key]).await, Err(BindingError::Invalid(_))));
+    assert_eq!(invoke("get", "", &[key]).await.unwrap().data, None);
+    invoke("delete", "", &[key]).await.unwrap();
+    assert!(matches!(invoke("get", "", &[]).await, Err(BindingError::Invalid(_))));
+    assert!(matches!(invoke("list", "", &[key]).await, Err(BindingError::Invalid(_))));
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    Answer, App, Folder, Node, Start,
+    App, Folder, Node, Reply, Start,
     servers::{Kubernetes, Vault},
     wait::Stopwatch,
 };
@@ -24,7 +24,7 @@ spec:
     value: TOKEN
 ";
 
-/// Needs a secret of the store when it is made: the default content of its values.
+/// A component whose setting, the default content of its values, refers to a secret of the store.
 const KEEPER: &str = "\
 apiVersion: dapr.io/v1alpha1
 kind: Component
@@ -72,7 +72,7 @@ fn vault_has_versions_and_folders() -> Result<()> {
         ensure!(missing.text().contains("not found"), "{}", missing.text());
     }
     let log = node.log();
-    // The other component got its setting from there.
+    // The other component got its setting from the store.
     ensure!(!log.contains("OUTR-0125"), "{log}");
     ensure!(!log.contains(Vault::TOKEN), "the token is in the log:\n{log}");
     let node = with_vault(vault.port, "wrong").ready()?;
@@ -84,7 +84,7 @@ fn vault_has_versions_and_folders() -> Result<()> {
 
 #[test]
 fn a_silent_server_times_out() -> Result<()> {
-    // It takes connections, and never answers.
+    // The server accepts connections, and never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
     let began = Stopwatch::start();
     let node = with_vault(silent.local_addr()?.port(), "good").ready()?;
@@ -135,17 +135,17 @@ fn kubernetes_by_a_kubeconfig_file() -> Result<()> {
     Ok(())
 }
 
-/// The real one answers with up to 500 secrets at once, which would take long to make.
+/// The real server returns up to 500 secrets in a page, which would take long to create.
 #[test]
-fn kubernetes_answers_in_pages() -> Result<()> {
+fn kubernetes_secrets_are_listed_in_pages() -> Result<()> {
     let cluster = App::start(|incoming| {
         let one = |name: &str| json!({ "metadata": { "name": name }, "data": { "user": "dQ==" } });
         let (next, item) = match incoming.path.rsplit_once("continue=") {
             Some((_, "")) => ("n=", one("db")),
             Some((_, "n%3D")) => ("", one("more")),
-            _ => return Answer::json(&one("db")),
+            _ => return Reply::json(&one("db")),
         };
-        Answer::json(&json!({ "metadata": { "continue": next }, "items": [item] }))
+        Reply::json(&json!({ "metadata": { "continue": next }, "items": [item] }))
     })?;
     let folder = Folder::new("kubeconfig")?;
     let config = format!(

@@ -30,7 +30,7 @@ const CASES: &[(&str, Case)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_table() {
+async fn conformance_table() {
     let cluster = Redis::cluster().unwrap();
     let valkey = Redis::valkey().unwrap();
     let embedded = Space::new(Memory::new(world()), world());
@@ -74,7 +74,7 @@ pub(crate) async fn set(store: &AnyStore, set: Set) -> Result<(), ApplyError> {
     store.apply(vec![Change::Set(set)], Vec::new(), due()).await
 }
 
-pub(crate) async fn there(store: &AnyStore, key: &str) -> Result<Item> {
+pub(crate) async fn existing(store: &AnyStore, key: &str) -> Result<Item> {
     store.get(key).await?.with_context(|| format!("{key} is not there"))
 }
 
@@ -97,7 +97,7 @@ async fn bytes(store: &AnyStore) -> Result<()> {
     let all: Vec<u8> = (0..=255).cycle().take(2 * 1024 * 1024).collect();
     for data in [Vec::new(), b"{\"n\": 1}".to_vec(), all] {
         set(store, Set::new("bytes", data.clone())).await?;
-        ensure!(there(store, "bytes").await?.data == data, "{} bytes changed", data.len());
+        ensure!(existing(store, "bytes").await?.data == data, "{} bytes changed", data.len());
     }
     ensure!(store.get("bytes-none").await?.is_none(), "a value out of nothing");
     Ok(())
@@ -105,12 +105,12 @@ async fn bytes(store: &AnyStore) -> Result<()> {
 
 async fn old_etags(store: &AnyStore) -> Result<()> {
     set(store, Set::new("etag", "1")).await?;
-    let first = there(store, "etag").await?.etag;
+    let first = existing(store, "etag").await?.etag;
     set(store, Set::new("etag", "2").if_match(&first)).await?;
     refused(set(store, Set::new("etag", "3").if_match(&first)).await)?;
     let delete = |etag: &str| vec![Change::Delete(Delete::new("etag").if_match(etag))];
     refused(store.apply(delete(&first), Vec::new(), due()).await)?;
-    let second = there(store, "etag").await?;
+    let second = existing(store, "etag").await?;
     ensure!(second.data == "2" && second.etag != first, "{second:?}");
     store.apply(delete(&second.etag), Vec::new(), due()).await?;
     refused(set(store, Set::new("etag", "4").if_match(&second.etag)).await)?;
@@ -121,9 +121,9 @@ async fn old_etags(store: &AnyStore) -> Result<()> {
 async fn first_write(store: &AnyStore) -> Result<()> {
     set(store, Set::new("first", "1").first_write()).await?;
     refused(set(store, Set::new("first", "2").first_write()).await)?;
-    let etag = there(store, "first").await?.etag;
+    let etag = existing(store, "first").await?.etag;
     set(store, Set::new("first", "3").first_write().if_match(etag)).await?;
-    ensure!(there(store, "first").await?.data == "3", "it was not changed");
+    ensure!(existing(store, "first").await?.data == "3", "it was not changed");
     Ok(())
 }
 
@@ -135,7 +135,7 @@ async fn after_first(store: &AnyStore) -> Result<()> {
 
 async fn recreated(store: &AnyStore) -> Result<()> {
     set(store, Set::new("reborn", "1")).await?;
-    let old = there(store, "reborn").await?.etag;
+    let old = existing(store, "reborn").await?.etag;
     store.apply(vec![Change::Delete(Delete::new("reborn"))], Vec::new(), due()).await?;
     set(store, Set::new("reborn", "2")).await?;
     refused(set(store, Set::new("reborn", "3").if_match(old)).await)
@@ -144,7 +144,7 @@ async fn recreated(store: &AnyStore) -> Result<()> {
 async fn all_or_none(store: &AnyStore) -> Result<()> {
     set(store, Set::new("all-c", "1")).await?;
     set(store, Set::new("all-b", "1")).await?;
-    let old = there(store, "all-b").await?.etag;
+    let old = existing(store, "all-b").await?.etag;
     set(store, Set::new("all-b", "2")).await?;
     let changes = vec![
         Change::Set(Set::new("all-a", "1")),
@@ -162,13 +162,13 @@ async fn lifetimes(store: &AnyStore) -> Result<()> {
     let short = || Ttl::After(Duration::from_secs(1));
     set(store, Set::new("short", "1").expiring(short())).await?;
     set(store, Set::new("kept", "1").expiring(short())).await?;
-    ensure!(there(store, "short").await?.expires_at.is_some(), "no end is told");
-    // A change without a lifetime ends the old one.
+    ensure!(existing(store, "short").await?.expires_at.is_some(), "no end is told");
+    // A write without a TTL removes the old TTL.
     set(store, Set::new("kept", "2")).await?;
-    ensure!(there(store, "kept").await?.expires_at.is_none(), "it still ends");
+    ensure!(existing(store, "kept").await?.expires_at.is_none(), "it still ends");
     world().sleep(Duration::from_millis(2_100)).await;
     ensure!(store.get("short").await?.is_none(), "it is still there");
-    ensure!(there(store, "kept").await?.data == "2", "it changed");
+    ensure!(existing(store, "kept").await?.data == "2", "it changed");
     Ok(())
 }
 
@@ -188,7 +188,7 @@ async fn competing(store: &AnyStore) -> Result<()> {
     set(store, Set::new("count", "0")).await?;
     let add = async || -> Result<()> {
         loop {
-            let item = there(store, "count").await?;
+            let item = existing(store, "count").await?;
             let next = std::str::from_utf8(&item.data)?.parse::<u32>()? + 1;
             match set(store, Set::new("count", next.to_string()).if_match(item.etag)).await {
                 Err(ApplyError::EtagMismatch { .. }) => {}
@@ -199,7 +199,7 @@ async fn competing(store: &AnyStore) -> Result<()> {
     for outcome in join_all((0..16).map(|_| add())).await {
         outcome?;
     }
-    ensure!(there(store, "count").await?.data == "16", "updates were lost");
+    ensure!(existing(store, "count").await?.data == "16", "updates were lost");
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! A mock app on a thread of the test: answers as the test says and records its requests.
+//! A mock app on a thread of the test: responds through the test's handler, and records its requests.
 
 use crate::{ports, wait};
 use anyhow::{Context, Result};
@@ -13,7 +13,7 @@ use std::{
     thread::Builder,
 };
 
-/// What the app was asked.
+/// A request that the app received.
 #[derive(Clone, Debug)]
 pub struct Incoming {
     /// The method.
@@ -33,16 +33,16 @@ impl Incoming {
         self.headers.iter().find(|(found, _)| found == name).map(|(_, value)| value.as_str())
     }
 
-    /// The body as JSON; null when it is none.
+    /// The body as JSON; null if it is not JSON.
     #[must_use]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or(Value::Null)
     }
 }
 
-/// What the app answers.
+/// A response of the app.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Reply {
     /// The status.
     pub status: u16,
     /// Headers besides the length.
@@ -51,7 +51,7 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl Reply {
     /// A status without a body.
     #[must_use]
     pub fn status(status: u16) -> Self {
@@ -64,14 +64,14 @@ impl Answer {
         Self::status(200).with("content-type", "application/json").body(value.to_string())
     }
 
-    /// The same with a header.
+    /// Adds a header.
     #[must_use]
     pub fn with(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// The same with a body.
+    /// Sets the body.
     #[must_use]
     pub fn body(mut self, body: impl Into<Vec<u8>>) -> Self {
         self.body = body.into();
@@ -87,30 +87,30 @@ impl Answer {
 
 /// The app; it ends when dropped.
 pub struct App {
-    /// Where it listens.
+    /// The port that the app listens on.
     pub port: u16,
     seen: Arc<Mutex<Vec<Incoming>>>,
     ended: Arc<AtomicBool>,
 }
 
-type Handler = dyn Fn(&Incoming) -> Answer + Send + Sync;
+type Handler = dyn Fn(&Incoming) -> Reply + Send + Sync;
 
 impl App {
     /// Starts an app with `handler` on a free port.
     ///
     /// # Errors
     /// When no port can be bound.
-    pub fn start(handler: impl Fn(&Incoming) -> Answer + Send + Sync + 'static) -> Result<Self> {
+    pub fn start(handler: impl Fn(&Incoming) -> Reply + Send + Sync + 'static) -> Result<Self> {
         Self::start_on(ports::free(), handler)
     }
 
-    /// Starts an app on a given port: for apps that come back.
+    /// Starts an app on a given port, to restart an app.
     ///
     /// # Errors
     /// When the port cannot be bound.
     pub fn start_on(
         port: u16,
-        handler: impl Fn(&Incoming) -> Answer + Send + Sync + 'static,
+        handler: impl Fn(&Incoming) -> Reply + Send + Sync + 'static,
     ) -> Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", port))
             .with_context(|| format!("the test's app cannot listen on {port}"))?;
@@ -138,29 +138,29 @@ impl App {
     pub fn subscriber(pubsub: &str, topics: &[&str]) -> Result<Self> {
         let subscriptions = subscriptions(pubsub, topics);
         Self::start(move |incoming| match incoming.path.as_str() {
-            "/dapr/subscribe" => Answer::json(&subscriptions),
-            path if path.starts_with("/on/") => Answer::verdict("SUCCESS"),
-            _ => Answer::status(404),
+            "/dapr/subscribe" => Reply::json(&subscriptions),
+            path if path.starts_with("/on/") => Reply::verdict("SUCCESS"),
+            _ => Reply::status(404),
         })
     }
 
-    /// Everything it was asked so far.
+    /// All requests so far.
     #[must_use]
     pub fn seen(&self) -> Vec<Incoming> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The bodies that came to `path`, as JSON, in order.
+    /// The bodies of the requests to `path`, as JSON, in order.
     #[must_use]
     pub fn bodies(&self, path: &str) -> Vec<Value> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.iter().filter(|incoming| incoming.path == path).map(Incoming::json).collect()
     }
 
-    /// Waits until at least `count` requests came to `path` and answers their bodies.
+    /// Waits for at least `count` requests to `path`, and returns their bodies.
     ///
     /// # Panics
-    /// When they do not come.
+    /// If they do not arrive in time.
     #[must_use]
     pub fn wait_for(&self, path: &str, count: usize) -> Vec<Value> {
         wait::eventually(&format!("{count} requests at {path}"), || {
@@ -178,7 +178,7 @@ impl Drop for App {
     }
 }
 
-/// What an app answers at `/dapr/subscribe` for `topics`, each at `/on/TOPIC`.
+/// The response at `/dapr/subscribe` for `topics`, each routed to `/on/TOPIC`.
 #[must_use]
 pub fn subscriptions(pubsub: &str, topics: &[&str]) -> Value {
     let one = |topic: &&str| json!({ "pubsubname": pubsub, "topic": topic, "route": format!("/on/{topic}") });

@@ -14,19 +14,19 @@ use std::{
 /// The secret of all clusters that are formed from a list.
 pub const SECRET: &str = "a secret of the tests, long enough to be one";
 
-/// What stays of a node when its process ends.
+/// The folder and addresses of a node, which outlive its process.
 #[derive(Debug)]
 pub struct Member {
     /// Its data.
     pub data: Folder,
-    /// Where the others reach it.
+    /// The address at which the other nodes reach it.
     pub address: String,
-    /// Its API.
+    /// Its API ports.
     pub ports: Ports,
 }
 
 impl Member {
-    /// One at a free port.
+    /// A member with free ports.
     ///
     /// # Errors
     /// When no folder can be made.
@@ -39,16 +39,16 @@ impl Member {
         })
     }
 
-    /// `start` as this node.
+    /// Configures `start` to run as this node.
     #[must_use]
     pub fn place(&self, start: Start) -> Start {
         start.data(self.data.path()).ports(self.ports).flag("--cluster", &self.address)
     }
 
-    /// What `outrigger ARGUMENTS` prints for its folder.
+    /// The output of `outrigger ARGUMENTS` for this node's folder.
     ///
     /// # Errors
-    /// When the command fails, with what it said.
+    /// If the command fails, with its output.
     pub fn command(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(tools::binary()?);
         command.env_clear().env("HOME", self.data.path());
@@ -65,13 +65,13 @@ pub fn addresses(members: &[Member]) -> String {
     members.iter().map(|member| member.address.as_str()).collect::<Vec<_>>().join(",")
 }
 
-/// `start` for a node of the cluster that these addresses form by themselves.
+/// Configures `start` for a cluster that forms itself from these addresses.
 #[must_use]
 pub fn listed(start: Start, addresses: &str) -> Start {
     start.flag("--join", addresses).environment("OUTRIGGER_CLUSTER_SECRET", SECRET)
 }
 
-/// Waits until `members` are all the voters and follow one leader; answers which that is.
+/// Waits until `members` are all the voters and follow one leader; returns the leader's index.
 #[must_use]
 pub fn formed(members: &[Member]) -> usize {
     eventually("a cluster in which all are voters", || {
@@ -95,8 +95,8 @@ struct Companions {
     members: [Member; 3],
 }
 
-/// Makes `command` start `data` as the third node of a cluster, whose others run for as long as that folder exists.
-pub(crate) fn accompany(data: &Path, command: &mut Command) -> Result<()> {
+/// Makes `command` start `data` as the third node of a cluster, whose other nodes run as long as that folder exists.
+pub(crate) fn join_test_cluster(data: &Path, command: &mut Command) -> Result<()> {
     static RUNNING: Mutex<Vec<Companions>> = Mutex::new(Vec::new());
     let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     std::fs::create_dir_all(data)?;

@@ -26,7 +26,7 @@ impl Folder {
         Ok(Self(path))
     }
 
-    /// Where it is.
+    /// The folder's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
@@ -38,7 +38,7 @@ impl Folder {
         self.0.join(name)
     }
 
-    /// Writes a file below it and answers its path.
+    /// Writes a file in the folder and returns its path.
     ///
     /// # Errors
     /// When it cannot be written.

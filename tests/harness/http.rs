@@ -13,7 +13,7 @@ use std::{
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     /// The status.
@@ -38,13 +38,13 @@ impl Response {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON; null when it is none.
+    /// The body as JSON; null if it is not JSON.
     #[must_use]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or(Value::Null)
     }
 
-    /// The stable code of an error answer.
+    /// The stable code of an error response.
     #[must_use]
     pub fn code(&self) -> String {
         self.json()["errorCode"].as_str().unwrap_or_default().to_owned()
@@ -71,10 +71,10 @@ impl Connection {
         Ok(Self { stream: BufReader::new(stream) })
     }
 
-    /// Sends a request with a whole body and reads the whole answer.
+    /// Sends a request with a whole body and reads the whole response.
     ///
     /// # Errors
-    /// When the connection breaks or the answer is not HTTP.
+    /// If the connection breaks or the response is not HTTP.
     pub fn request(
         &mut self,
         method: &str,
@@ -93,7 +93,7 @@ impl Connection {
         head.push_str("\r\n");
         let mut bytes = head.into_bytes();
         bytes.extend_from_slice(body);
-        // A server may answer and close before it has read everything; its answer is what counts.
+        // A server may respond and close before it has read everything; then the response counts, not the write error.
         let written = self.stream.get_mut().write_all(&bytes);
         let answer = self.response(method == "HEAD");
         if answer.is_err() {
@@ -110,7 +110,7 @@ impl Connection {
         Ok(self.stream.get_mut().write_all(bytes)?)
     }
 
-    /// Says that nothing more will be sent, and goes on reading.
+    /// Closes the sending direction; reading still works.
     ///
     /// # Errors
     /// When the connection is broken.
@@ -118,10 +118,10 @@ impl Connection {
         Ok(self.stream.get_mut().shutdown(Shutdown::Write)?)
     }
 
-    /// Reads one answer.
+    /// Reads one response.
     ///
     /// # Errors
-    /// When the connection breaks or the answer is not HTTP.
+    /// If the connection breaks or the response is not HTTP.
     pub fn response(&mut self, bodiless: bool) -> Result<Response> {
         loop {
             let line = self.line()?;
@@ -197,7 +197,7 @@ impl Connection {
 /// One request on a connection of its own.
 ///
 /// # Errors
-/// When the connection breaks or the answer is not HTTP.
+/// If the connection breaks or the response is not HTTP.
 pub fn send(
     port: u16,
     method: &str,

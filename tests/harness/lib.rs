@@ -1,7 +1,7 @@
 //! # Harness of the end-to-end tests: the built binary, real clients, real faults
 //!
 //! The harness behind the tests in `it/`. A test starts the binary with [`Start`] on free ports and a folder of its own,
-//! talks to it with [`http`] or with an official client, and loses it by pid when the [`Node`] is dropped.
+//! talks to it with [`http`] or with an official client, and kills it by pid when the [`Node`] is dropped.
 //!
 //! ```text
 //!   Start --> Node (pid, ports, log) <-- http::Connection, curl, apps/python, apps/javascript, apps/rust
@@ -10,9 +10,9 @@
 //!              App (a recorder on a thread of this process)
 //! ```
 //!
-//! Rules: everything listens on 127.0.0.1 on ports below the range that outgoing connections use; waiting is asking
-//! again until a deadline ([`wait`]), never sleeping for a guess; a tool that is missing fails the test that needs
-//! it and says how to get it.
+//! Rules: everything listens on 127.0.0.1 on ports below the range that outgoing connections use; tests poll until a
+//! deadline ([`wait`]), and never sleep for a guessed time; a missing tool fails the test that needs it, with
+//! installation instructions.
 #![forbid(unsafe_code)]
 
 pub mod app;
@@ -29,7 +29,7 @@ pub mod table;
 pub mod tools;
 pub mod wait;
 
-pub use app::{Answer, App};
+pub use app::{App, Reply};
 pub use folder::Folder;
 pub use node::{Node, Start};
 pub use wait::eventually;

@@ -76,7 +76,7 @@ impl<'a> Mutator<'a> {
         self.dictionary[at].as_bytes().to_vec()
     }
 
-    /// Often a byte with a meaning somewhere, sometimes any.
+    /// Often a byte that is special in some format, sometimes a random one.
     fn byte(&mut self) -> u8 {
         const SPECIAL: &[u8] = b"\0\x01\x7f\x80\xff\n\r\t \"'{}[]():,.;-+*&!%/\\?#=|<>0159aAzZ_~";
         let random = self.random();
@@ -114,7 +114,7 @@ mod tests {
     use super::Mutator;
 
     #[test]
-    fn one_seed_makes_one_stream() {
+    fn the_same_seed_gives_the_same_inputs() {
         let corpus = vec![b"abc".to_vec(), Vec::new()];
         let stream = |seed| {
             let mut mutator = Mutator::new(seed, corpus.clone(), &["word"]);

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-/// How to start a node. Everything not said is on free ports and in a folder of its own.
+/// The options for starting a node. By default it gets free ports and a temporary folder.
 #[derive(Debug)]
 pub struct Start {
     verb: &'static str,
@@ -71,7 +71,7 @@ impl Start {
         Self { verb: "run", flags, ..Self::sidecar("") }
     }
 
-    /// Where the app listens.
+    /// The port that the app listens on.
     #[must_use]
     pub fn app_port(self, port: u16) -> Self {
         self.flag("--app-port", &port.to_string())
@@ -111,7 +111,7 @@ impl Start {
         self
     }
 
-    /// Keeps its data here, so that another start can go on with it.
+    /// Uses this data folder, so that a later start can reuse it.
     #[must_use]
     pub fn data(mut self, folder: &Path) -> Self {
         self.data = Some(folder.to_path_buf());
@@ -132,10 +132,10 @@ impl Start {
         self
     }
 
-    /// Starts and waits until the node says it is ready.
+    /// Starts and waits until the node reports that it is ready.
     ///
     /// # Errors
-    /// When it ends before; the error holds its log.
+    /// If the node exits first; the error holds its log.
     pub fn ready(self) -> Result<Node> {
         let mut node = self.launch()?;
         node.wait_ready()?;
@@ -160,7 +160,7 @@ impl Start {
         for (name, text) in &self.resources {
             home.write(&format!("resources/{name}"), text)?;
         }
-        // Without resources of its own a node has what is there by default.
+        // Without resource files a node has the default components.
         if !self.resources.is_empty() {
             command.arg("--resources-path").arg(home.join("resources"));
         }
@@ -177,7 +177,7 @@ impl Start {
             .iter()
             .any(|flag| ["--cluster", "--store", "--ephemeral"].iter().any(|place| flag == place));
         if std::env::var_os("OUTRIGGER_TEST_CLUSTER").is_some() && !has_place {
-            crate::cluster::accompany(&data, &mut command)?;
+            crate::cluster::join_test_cluster(&data, &mut command)?;
         }
         command.current_dir(self.folder.as_deref().unwrap_or(home.path()));
         command.stdin(Stdio::null());
@@ -192,19 +192,19 @@ impl Start {
 #[derive(Debug)]
 pub struct Node {
     child: Child,
-    /// Where it listens.
+    /// The ports that the node listens on.
     pub ports: Ports,
-    /// Its home: resources, log, data unless given.
+    /// Its home folder: resources, log, and data unless a data folder was given.
     pub home: Folder,
-    /// Where its data is.
+    /// Its data folder.
     pub data: PathBuf,
 }
 
 impl Node {
-    /// Waits until the node answers that it is ready.
+    /// Waits until the node reports that it is ready.
     ///
     /// # Errors
-    /// When it ends before, or takes too long; the error holds its log.
+    /// If the node exits first, or takes too long; the error holds its log.
     pub fn wait_ready(&mut self) -> Result<()> {
         let limit = wait::WaitLimit::of(wait::SOON);
         loop {
@@ -270,7 +270,7 @@ impl Node {
         http::send(self.ports.http, method, path, headers, body)
     }
 
-    /// Ends it as a power cut would: SIGKILL, nothing is flushed, no connection is closed in order.
+    /// Kills it with SIGKILL: nothing is flushed, and no connection is closed gracefully.
     ///
     /// # Errors
     /// When it had ended already.
@@ -283,7 +283,7 @@ impl Node {
         Ok(())
     }
 
-    /// Asks it to end (SIGTERM) and waits.
+    /// Sends SIGTERM and waits for the exit.
     ///
     /// # Errors
     /// When it does not end in time.
@@ -300,7 +300,7 @@ impl Node {
         Ok(kill(Pid::from_raw(i32::try_from(self.child.id())?), signal)?)
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     ///
     /// # Errors
     /// When it does not end within `time`.
@@ -319,7 +319,7 @@ impl Node {
     ///
     /// # Panics
     /// When the log holds a panic.
-    pub fn assert_calm(&self) {
+    pub fn assert_no_panic(&self) {
         let log = self.log();
         assert!(!log.contains("panicked"), "the node panicked:\n{log}");
     }
@@ -331,7 +331,7 @@ impl Drop for Node {
             report(&self.log());
         }
         if self.child.try_wait().is_ok_and(|ended| ended.is_none()) {
-            // Asked first, so that it can end its own children; then made to.
+            // SIGTERM first, so that the node can stop its own children; then SIGKILL.
             drop(self.signal(Signal::SIGTERM));
             let limit = wait::WaitLimit::of(Duration::from_secs(10));
             while !limit.is_over() {

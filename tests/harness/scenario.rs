@@ -101,13 +101,13 @@ fn push_line(body: &mut String, line: &str) {
     body.push_str(line);
 }
 
-/// The values of `{names}` during one run.
+/// The values bound to `{names}` during one run.
 pub type Names = BTreeMap<String, String>;
 
 /// Plays an exchange against a target on this machine.
 ///
 /// # Errors
-/// When the answer is not the expected one.
+/// If the response is not the expected one.
 pub fn play(exchange: &Exchange, port: u16, names: &mut Names) -> Result<()> {
     let headers: Vec<(String, String)> =
         exchange.headers.iter().map(|(n, v)| (n.clone(), fill(v, names))).collect();
@@ -116,7 +116,7 @@ pub fn play(exchange: &Exchange, port: u16, names: &mut Names) -> Result<()> {
     let path = fill(&exchange.path, names);
     let body = fill(&exchange.body, names);
     let answer = http::send(port, &exchange.method, &path, &headers, body.as_bytes())?;
-    judge(exchange, &answer, names).with_context(|| {
+    check_response(exchange, &answer, names).with_context(|| {
         let Exchange { line, cites, method, .. } = exchange;
         format!(
             "line {line}: {method} {path} ({cites})\nanswered {} {}",
@@ -126,7 +126,7 @@ pub fn play(exchange: &Exchange, port: u16, names: &mut Names) -> Result<()> {
     })
 }
 
-fn judge(exchange: &Exchange, answer: &http::Response, names: &mut Names) -> Result<()> {
+fn check_response(exchange: &Exchange, answer: &http::Response, names: &mut Names) -> Result<()> {
     let status = answer.status.to_string();
     let fits = match exchange.status.strip_suffix("xx") {
         Some(hundred) => status.starts_with(hundred),
@@ -155,7 +155,7 @@ fn fill(text: &str, names: &Names) -> String {
         .fold(text.to_owned(), |text, (name, value)| text.replace(&format!("{{{name}}}"), value))
 }
 
-/// Whether a text is the expected one; a whole `{name}` without a value takes this one.
+/// Whether `found` equals `expected`; a whole `{name}` without a value is bound to `found`.
 fn same(expected: &str, found: &str, names: &mut Names) -> bool {
     if expected == "*" {
         return true;
@@ -167,7 +167,7 @@ fn same(expected: &str, found: &str, names: &mut Names) -> bool {
     }
 }
 
-/// Whether everything expected is in what was found.
+/// Checks that `found` contains everything in `expected`.
 fn covers(expected: &Value, found: &Value, names: &mut Names, at: &str) -> Result<()> {
     match (expected, found) {
         (Value::Object(expected), Value::Object(found)) => {
@@ -194,12 +194,12 @@ fn covers(expected: &Value, found: &Value, names: &mut Names, at: &str) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use super::{Names, covers, judge, parse, same};
+    use super::{Names, check_response, covers, parse, same};
     use crate::http::Response;
     use serde_json::json;
 
     #[test]
-    fn reads_requests_and_answers() {
+    fn parses_requests_and_responses() {
         let text =
             "//= rule\n> POST /a\n> x: y\n{\"b\": 1}\n< 2xx\n< etag: {tag}\n\n> GET /c\n< 204\n";
         let exchanges = parse(text).unwrap();
@@ -208,9 +208,9 @@ mod tests {
         let answer =
             Response { status: 200, headers: vec![("etag".into(), "7".into())], body: vec![] };
         let mut names = Names::new();
-        judge(&exchanges[0], &answer, &mut names).unwrap();
+        check_response(&exchanges[0], &answer, &mut names).unwrap();
         assert_eq!(names["tag"], "7");
-        assert!(judge(&exchanges[1], &answer, &mut names).is_err());
+        assert!(check_response(&exchanges[1], &answer, &mut names).is_err());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The tables of `docs/reference/connectors.md`: what each system can do, as its tests have seen it.
 //!
-//! A suite tries the same things on every system and notes what came of each. [`Table::check`] compares that with the
+//! A suite runs the same cases on every system and records each result. [`Table::check`] compares that with the
 //! page, so that a difference is either fixed or documented:
 //!
 //! ```text
@@ -23,13 +23,13 @@ use std::{
 const PAGE: &str = "docs/reference/connectors.md";
 const HEAD: &str = "# What each system can do\n\nWritten by the tests in `tests/connectors` with `WRITE_TABLES=1`.\n";
 
-/// One table: systems side by side, below each other what was tried.
+/// One table: a column for each system, and a row for each case.
 #[derive(Debug)]
 pub struct Table {
     block: &'static str,
     systems: Vec<String>,
     rows: Vec<(String, Vec<String>)>,
-    /// Why something did not work, to be shown where the page expects that it does.
+    /// The errors of failed cases, shown if the page expects them to pass.
     reasons: String,
 }
 
@@ -40,7 +40,7 @@ impl Table {
         Self { block, systems: Vec::new(), rows: Vec::new(), reasons: String::new() }
     }
 
-    /// Notes what came of trying `what` on `system`.
+    /// Records the result of the case `what` on `system`.
     pub fn note(&mut self, system: &str, what: &str, outcome: Result<()>) {
         let cell = match outcome {
             Ok(()) => "yes",
@@ -79,7 +79,7 @@ impl Table {
 
     /// Whether the page has this table.
     fn compare(&self) -> Result<bool> {
-        // The tables of one page are checked side by side.
+        // The tables of one page are checked concurrently.
         static PAGE_LOCK: Mutex<()> = Mutex::new(());
         let _alone = PAGE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let path = tools::root().join(PAGE);
@@ -92,7 +92,7 @@ impl Table {
             }
             None => (page.as_str(), ("", "")),
         };
-        // What people wrote under the table stays.
+        // Keep the hand-written text under the table.
         let old = after.0.trim_start_matches('\n');
         let length = old.split_inclusive('\n').take_while(|line| line.starts_with('|'));
         let (old, prose) = old.split_at(length.map(str::len).sum());

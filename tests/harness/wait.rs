@@ -1,6 +1,6 @@
 //! Polling for a condition until it holds or a time limit passes.
 //!
-//! The pause between two questions is not synchronisation: it only keeps the asking from being the load.
+//! The pause between two polls is not synchronisation: it only keeps the polling from loading the machine.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ pub const SOON: Duration = Duration::from_secs(30);
 pub struct WaitLimit(Instant);
 
 impl WaitLimit {
-    /// WaitLimit for `time` from now.
+    /// A limit that expires `time` from now.
     #[must_use]
     #[expect(
         clippy::disallowed_methods,
@@ -34,13 +34,13 @@ impl WaitLimit {
         Instant::now() >= self.0
     }
 
-    /// Lets others work for a moment.
+    /// Sleeps for one poll interval.
     pub fn pause(self) {
         std::thread::sleep(PAUSE);
     }
 }
 
-/// Measures from its making.
+/// Measures elapsed time.
 #[derive(Clone, Copy, Debug)]
 pub struct Stopwatch(Instant);
 
@@ -62,27 +62,27 @@ impl Stopwatch {
     }
 }
 
-/// Asks until the answer is `Some`, at most [`SOON`].
+/// Polls until the result is `Some`, for at most [`SOON`].
 ///
 /// # Panics
 /// When the time limit passes; the message names what was waited for.
-pub fn eventually<T>(what: &str, question: impl FnMut() -> Option<T>) -> T {
-    within(SOON, what, question)
+pub fn eventually<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
+    within(SOON, what, probe)
 }
 
-/// Asks until the answer is `Some`, at most `time`.
+/// Polls until the result is `Some`, for at most `time`.
 ///
 /// # Panics
 /// When the time limit passes; the message names what was waited for.
-pub fn within<T>(time: Duration, what: &str, question: impl FnMut() -> Option<T>) -> T {
-    asked(time, question).unwrap_or_else(|| panic!("waited {time:?} in vain for {what}"))
+pub fn within<T>(time: Duration, what: &str, probe: impl FnMut() -> Option<T>) -> T {
+    poll(time, probe).unwrap_or_else(|| panic!("waited {time:?} in vain for {what}"))
 }
 
-/// Asks until the answer is `Some`, at most `time`; `None` when it never was.
-pub fn asked<T>(time: Duration, mut question: impl FnMut() -> Option<T>) -> Option<T> {
+/// Polls until the result is `Some`, for at most `time`; `None` on timeout.
+pub fn poll<T>(time: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
     let limit = WaitLimit::of(time);
     loop {
-        let answer = question();
+        let answer = probe();
         if answer.is_some() || limit.is_over() {
             return answer;
         }

@@ -13,7 +13,7 @@ fn outrigger(arguments: &[&str]) -> Result<Output> {
     Ok(Command::new(tools::binary()?).args(arguments).output()?)
 }
 
-/// What the command says on stdout, as JSON.
+/// The command's standard output, as JSON.
 fn json_output(arguments: &[&str]) -> Result<Value> {
     let output = outrigger(&[arguments, &["-o", "json"]].concat())?;
     let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -26,7 +26,7 @@ fn refused(arguments: &[&str], exit: i32) -> Result<String> {
     let output = outrigger(arguments)?;
     let report = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.code() == Some(exit), "{arguments:?}: {:?}\n{report}", output.status);
-    // What the command line itself refuses has the exit code for that and no other.
+    // Usage errors have their own exit code, and no error code.
     ensure!(exit == 2 || report.contains("OUTR-"), "no code in\n{report}");
     Ok(report)
 }
@@ -64,7 +64,7 @@ fn a_backup_is_taken_beside_a_running_service_and_restored_to_any_point() -> Res
     ensure!(fs::metadata(folder.join("backup/plans-000002"))?.len() < 1_000, "it is incremental");
     save(&node, "later", 1)?;
 
-    // The data is in use: it is the backup that is verified.
+    // The data folder is in use, so only the backup can be verified.
     let report = refused(&["verify", "--data-dir", &data], 1)?;
     ensure!(report.contains("outrigger backup"), "no remedy in\n{report}");
     let verified = json_output(&["verify", &backup])?;
@@ -87,7 +87,7 @@ fn a_backup_is_taken_beside_a_running_service_and_restored_to_any_point() -> Res
 }
 
 #[test]
-fn what_cannot_be_done_is_told_and_leaves_nothing() -> Result<()> {
+fn failures_are_reported_and_leave_no_files() -> Result<()> {
     let folder = Folder::new("backup-refused")?;
     let path = |name: &str| folder.join(name).to_string_lossy().into_owned();
     let (data, backup, target) = (path("data"), path("backup"), path("target"));

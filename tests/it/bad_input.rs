@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use outrigger_tests::{
-    Answer, App, Node, Start,
+    App, Node, Reply, Start,
     http::{Connection, Response, send},
     wait,
 };
@@ -17,7 +17,7 @@ fn node(app_id: &str) -> Result<Node> {
 fn still_serves(node: &Node) -> Result<()> {
     let answer = node.post("/v1.0/state/statestore", &json!([{ "key": "alive", "value": 1 }]))?;
     ensure!(answer.status == 204, "no longer serves: {}\n{}", answer.status, node.log());
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
@@ -150,7 +150,7 @@ fn an_endless_chunked_body_is_cut_off() -> Result<()> {
 }
 
 #[test]
-fn bytes_that_are_no_http() -> Result<()> {
+fn bytes_that_are_not_http() -> Result<()> {
     let node = node("garbage")?;
     for bytes in [
         &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..],
@@ -187,7 +187,7 @@ fn half_closed_and_abandoned_connections() -> Result<()> {
         "POST /v1.0/state/statestore HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
-    // Complete, then closed for writing: still deserves its answer.
+    // A complete request on a half-closed connection still gets its response.
     let mut connection = Connection::open(node.ports.http)?;
     connection.raw(head.as_bytes())?;
     connection.raw(body)?;
@@ -195,7 +195,7 @@ fn half_closed_and_abandoned_connections() -> Result<()> {
     if let Ok(answer) = connection.response(false) {
         ensure!(answer.status == 204, "answered {}", answer.status);
     }
-    // Half a body, then gone: nothing may be written.
+    // Half a body, then a disconnect: nothing may be written.
     let body = br#"[{"key":"torn","value":1}]"#;
     for cut in [0, 1, body.len() - 1] {
         let mut connection = Connection::open(node.ports.http)?;
@@ -222,7 +222,7 @@ fn slow_clients_do_not_slow_others() -> Result<()> {
     }
     ensure!(watch.elapsed() < Duration::from_secs(10), "twenty writes took {:?}", watch.elapsed());
     for connection in &mut slow {
-        // Cut off by then or not, the server must not mind one more byte.
+        // Whether or not it has closed the connection, the server must tolerate one more byte.
         connection.raw(b"x").ok();
     }
     drop(slow);
@@ -230,10 +230,10 @@ fn slow_clients_do_not_slow_others() -> Result<()> {
 }
 
 #[test]
-fn an_app_that_answers_nonsense() -> Result<()> {
+fn malformed_app_responses() -> Result<()> {
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::status(200).body("[{\"pubsubname\": 7"),
-        _ => Answer::status(200),
+        "/dapr/subscribe" => Reply::status(200).body("[{\"pubsubname\": 7"),
+        _ => Reply::status(200),
     })?;
     let node = Start::sidecar("nonsense").app_port(app.port).components().launch()?;
     wait::eventually("the API", || node.get("/v1.0/healthz/outbound").ok());
@@ -245,7 +245,7 @@ fn an_app_that_answers_nonsense() -> Result<()> {
 
 #[test]
 fn paths_that_try_to_escape() -> Result<()> {
-    let app = App::start(|incoming| Answer::status(200).body(incoming.path.clone()))?;
+    let app = App::start(|incoming| Reply::status(200).body(incoming.path.clone()))?;
     let node = Start::sidecar("escape").app_port(app.port).components().ready()?;
     for path in [
         "/v1.0/invoke/escape/method/admin%2F..%2Fpublic",
@@ -264,7 +264,7 @@ fn paths_that_try_to_escape() -> Result<()> {
 }
 
 #[test]
-fn many_at_once_are_bounded_not_broken() -> Result<()> {
+fn many_concurrent_requests_are_limited_without_breaking() -> Result<()> {
     let node = node("many")?;
     let port = node.ports.http;
     let outcomes: Vec<bool> = thread::scope(|scope| {

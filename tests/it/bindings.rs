@@ -1,8 +1,8 @@
-//! Bindings and cryptography: the app is called by a clock and calls a folder and another service, and documents go in and come
-//! back through keys that it never sees.
+//! Bindings and cryptography: a cron binding calls the app, the app calls a folder and another service, and documents
+//! are encrypted and decrypted with keys that it never sees.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Start, eventually, http, ports, tools};
+use outrigger_tests::{App, Folder, Reply, Start, eventually, http, ports, tools};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -25,17 +25,17 @@ fn components() -> String {
 }
 
 #[test]
-fn a_clock_calls_the_app_and_its_answer_is_carried_out() -> Result<()> {
+fn a_cron_binding_calls_the_app_and_its_response_is_applied() -> Result<()> {
     let app = App::start(|incoming| match (incoming.method.as_str(), incoming.path.as_str()) {
-        ("OPTIONS", "/tick" | "/on/other") => Answer::status(200),
-        ("POST", "/tick") => Answer::json(&json!({
+        ("OPTIONS", "/tick" | "/on/other") => Reply::status(200),
+        ("POST", "/tick") => Reply::json(&json!({
             "storeName": "memory",
             "state": [{ "key": "ticked", "value": { "n": 1 } }],
             "to": ["files"],
             "data": "from the clock!",
         })),
-        ("POST", "/on/other") => Answer::status(200),
-        _ => Answer::status(404),
+        ("POST", "/on/other") => Reply::status(200),
+        _ => Reply::status(404),
     })?;
     let other = "{name: schedule, value: '* * * * * *'}, {name: route, value: /on/other}";
     let unwanted =
@@ -65,16 +65,16 @@ fn a_clock_calls_the_app_and_its_answer_is_carried_out() -> Result<()> {
     ensure!(metrics.contains("dapr_component_input_binding_count{"), "{metrics}");
     ensure!(metrics.contains("dapr_component_output_binding_count{"), "{metrics}");
     ensure!(node.stop()?.success(), "{}", node.log());
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
 fn the_app_calls_a_folder_and_a_service() -> Result<()> {
     let service = App::start(|incoming| match incoming.path.as_str() {
-        "/api/echo?a=b" => Answer::status(201).with("x-kind", "test").body(incoming.body.clone()),
-        "/api/moved" => Answer::status(302).with("location", "/api/echo?a=b"),
-        _ => Answer::status(503).body("busy"),
+        "/api/echo?a=b" => Reply::status(201).with("x-kind", "test").body(incoming.body.clone()),
+        "/api/moved" => Reply::status(302).with("location", "/api/echo?a=b"),
+        _ => Reply::status(503).body("busy"),
     })?;
     let url = format!("{{name: url, value: 'http://127.0.0.1:{}/api'}}", service.port);
     let node = Start::sidecar("calling")
@@ -107,7 +107,7 @@ fn the_app_calls_a_folder_and_a_service() -> Result<()> {
         call("web", &json!({ "operation": "get", "metadata": { "errorIfNot2XX": false } }))?;
     ensure!(reply.status == 200 && reply.text() == "busy", "{reply:?}");
 
-    for (name, asked, said) in [
+    for (name, asked, expected) in [
         ("files", json!({ "operation": "burn" }), "supported operations:create get list delete"),
         ("files", json!({}), "operation field is missing"),
         ("tick", json!({ "operation": "create" }), "couldn't find output binding tick"),
@@ -115,7 +115,7 @@ fn the_app_calls_a_folder_and_a_service() -> Result<()> {
     ] {
         let refused = call(name, &asked)?;
         let is_right =
-            refused.code() == "ERR_INVOKE_OUTPUT_BINDING" && refused.text().contains(said);
+            refused.code() == "ERR_INVOKE_OUTPUT_BINDING" && refused.text().contains(expected);
         ensure!(is_right, "{refused:?}");
     }
     Ok(())
@@ -153,7 +153,7 @@ fn documents_are_encrypted_and_decrypted() -> Result<()> {
     Ok(())
 }
 
-/// The official client: bindings both ways, and documents that it sends in pieces.
+/// The official client: input and output bindings, and documents that it streams in chunks.
 #[test]
 fn python() -> Result<()> {
     let python = tools::python()?;
@@ -170,6 +170,6 @@ fn python() -> Result<()> {
         ensure!(log.contains(&format!("check {name} ok")), "{name} did not hold\n{log}");
     }
     ensure!(status.success(), "ended with {status}\n{log}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }

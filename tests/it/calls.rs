@@ -1,7 +1,7 @@
 //! Calls: headers, statuses, streams, tokens, health, endpoints.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Answer, App, Start, eventually, http::Connection};
+use outrigger_tests::{App, Reply, Start, eventually, http::Connection};
 use std::sync::{
     Arc,
     atomic::{AtomicU16, Ordering},
@@ -9,7 +9,7 @@ use std::sync::{
 
 #[test]
 fn headers_are_forwarded_and_added() -> Result<()> {
-    let app = App::start(|_| Answer::status(200).with("x-answer", "kept").body("ok"))?;
+    let app = App::start(|_| Reply::status(200).with("x-answer", "kept").body("ok"))?;
     let node = Start::sidecar("callee").app_port(app.port).ready()?;
     let headers = [("x-question", "kept"), ("connection", "close, x-hop"), ("x-hop", "dropped")];
     let answer = node.send("GET", "/v1.0/invoke/callee/method/a/b", &headers, b"")?;
@@ -26,7 +26,7 @@ fn headers_are_forwarded_and_added() -> Result<()> {
 
 #[test]
 fn tokens_both_ways() -> Result<()> {
-    let app = App::start(|_| Answer::status(200))?;
+    let app = App::start(|_| Reply::status(200))?;
     let node = Start::sidecar("guarded")
         .app_port(app.port)
         .components()
@@ -49,27 +49,27 @@ fn tokens_both_ways() -> Result<()> {
 }
 
 #[test]
-fn an_app_that_is_away_answers_500_and_comes_back() -> Result<()> {
+fn calls_to_a_down_app_get_500_until_it_restarts() -> Result<()> {
     let port = outrigger_tests::ports::free();
     let node = Start::sidecar("away").app_port(port).launch()?;
     eventually("the API", || node.get("/v1.0/healthz/outbound").ok());
     let gone = node.get("/v1.0/invoke/away/method/x")?;
     ensure!(gone.status == 500 && gone.code() == "ERR_DIRECT_INVOKE", "{gone:?}");
-    let _app = App::start_on(port, |_| Answer::status(200))?;
+    let _app = App::start_on(port, |_| Reply::status(200))?;
     eventually("the app through the runtime", || {
         node.get("/v1.0/invoke/away/method/x").ok().filter(|answer| answer.status == 200)
     });
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn an_unhealthy_app_is_left_alone() -> Result<()> {
+fn an_unhealthy_app_gets_no_calls() -> Result<()> {
     let health = Arc::new(AtomicU16::new(200));
     let shared = Arc::clone(&health);
     let app = App::start(move |incoming| match incoming.path.as_str() {
-        "/healthz" => Answer::status(shared.load(Ordering::Acquire)),
-        _ => Answer::status(200),
+        "/healthz" => Reply::status(shared.load(Ordering::Acquire)),
+        _ => Reply::status(200),
     })?;
     let node = Start::sidecar("fragile")
         .app_port(app.port)
@@ -88,7 +88,7 @@ fn an_unhealthy_app_is_left_alone() -> Result<()> {
 }
 
 #[test]
-fn a_call_without_an_answer_ends() -> Result<()> {
+fn a_call_without_a_response_times_out() -> Result<()> {
     let (keep, kept) = std::sync::mpsc::channel::<()>();
     let kept = std::sync::Mutex::new(kept);
     let app = App::start(move |incoming| {
@@ -96,7 +96,7 @@ fn a_call_without_an_answer_ends() -> Result<()> {
             // Until the test is over.
             drop(kept.lock().map(|kept| kept.recv()));
         }
-        Answer::status(200)
+        Reply::status(200)
     })?;
     let node = Start::sidecar("late").app_port(app.port).flag("--call-timeout", "200ms").ready()?;
     let late = node.get("/v1.0/invoke/late/method/never")?;
@@ -109,7 +109,7 @@ fn a_call_without_an_answer_ends() -> Result<()> {
 
 #[test]
 fn a_body_streams_before_it_is_complete() -> Result<()> {
-    let app = App::start(|incoming| Answer::status(200).body(incoming.body.len().to_string()))?;
+    let app = App::start(|incoming| Reply::status(200).body(incoming.body.len().to_string()))?;
     let node = Start::sidecar("stream").app_port(app.port).ready()?;
     let mut connection = Connection::open(node.ports.http)?;
     connection.raw(
@@ -125,10 +125,10 @@ fn a_body_streams_before_it_is_complete() -> Result<()> {
 }
 
 #[test]
-fn endpoints_outside_are_called_by_name_and_by_address() -> Result<()> {
+fn external_endpoints_are_called_by_name_and_by_address() -> Result<()> {
     let outside = App::start(|incoming| {
         let greeting = incoming.header("x-greeting").unwrap_or("none").to_owned();
-        Answer::status(200).body(format!("{} {greeting}", incoming.path))
+        Reply::status(200).body(format!("{} {greeting}", incoming.path))
     })?;
     let endpoint = format!(
         "apiVersion: dapr.io/v1alpha1\nkind: HTTPEndpoint\nmetadata:\n  name: outside\nspec:\n  \

@@ -29,7 +29,7 @@ fn verify(node: &Node, code: Option<i32>, checks: &[&str]) -> Result<()> {
         ensure!(log.contains(&format!("check {name} ok")), "{name} did not hold\n{log}");
     }
     ensure!(code == Some(0), "ended with {code:?}\n{log}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
@@ -114,11 +114,11 @@ fn javascript_and_go_workflows() -> Result<()> {
     });
     let log = several.log();
     ensure!(!log.contains(" FAILED: "), "a check did not hold\n{log}");
-    several.assert_calm();
+    several.assert_no_panic();
     Ok(())
 }
 
-/// The client of OpenFeature, which asks by a protocol of its own.
+/// The OpenFeature client, which uses its own protocol.
 #[test]
 fn python_openfeature() -> Result<()> {
     let python = tools::python()?;
@@ -186,9 +186,9 @@ fn rust_workflows() -> Result<()> {
     let readme = std::fs::read_to_string(readme)?;
     let promised = readme.split("```").nth(1).unwrap_or_default().lines().skip(2);
     let log = node.log();
-    let mut said = log.lines();
+    let mut logged = log.lines();
     for line in promised {
-        ensure!(said.any(|said| said.ends_with(line)), "{line:?} does not follow in\n{log}");
+        ensure!(logged.any(|logged| logged.ends_with(line)), "{line:?} does not follow in\n{log}");
     }
     verify(&node, status.code(), &[])
 }
@@ -241,6 +241,6 @@ fn languages_call_each_other() -> Result<()> {
     });
     let log = several.log();
     ensure!(!log.contains(" FAILED: "), "a check did not hold\n{log}");
-    several.assert_calm();
+    several.assert_no_panic();
     Ok(())
 }

@@ -38,7 +38,7 @@ fn value(node: &Node, key: &str) -> Result<String> {
     Ok(node.get(&format!("{STATE}/{key}"))?.text())
 }
 
-/// What a start that fails says.
+/// The output of a start that fails.
 fn refusal(start: Start) -> Result<String> {
     let mut node = start.launch()?;
     ensure!(!node.wait(SOON)?.success());
@@ -177,10 +177,10 @@ fn the_first_node_of_a_list_that_lost_its_disk_replaces_itself() -> Result<()> {
     nodes[0].kill()?;
     members[0].data = Member::new()?.data;
     let start = || listed(members[0].place(sidecar("shop")), &addresses(&members));
-    // Data of its own is never replaced.
+    // A folder with its own data is never overwritten.
     set(&sidecar("shop").data(members[0].data.path()).ready()?, "own", &json!(1))?;
-    let said = refusal(start())?;
-    ensure!(said.contains("OUTR-0037") && said.contains("data of its own"), "{said}");
+    let message = refusal(start())?;
+    ensure!(message.contains("OUTR-0037") && message.contains("data of its own"), "{message}");
     members[0].command(&["cluster", "rejoin"])?;
     nodes[0] = start().ready()?;
     let _leader = formed(&members);
@@ -191,7 +191,7 @@ fn the_first_node_of_a_list_that_lost_its_disk_replaces_itself() -> Result<()> {
 
 #[test]
 fn wrong_settings_are_named() -> Result<()> {
-    for (flags, said) in [
+    for (flags, message) in [
         (&["--cluster=0.0.0.0:7"][..], "is not an address"),
         (&["--cluster=127.0.0.1:7", "--ephemeral"], "in its own folder"),
         (&["--cluster-secret=short"], "at least 32 characters"),
@@ -200,7 +200,7 @@ fn wrong_settings_are_named() -> Result<()> {
         (&["--store=outrigger://127.0.0.1:7,127.0.0.1:8"], "with its secret"),
     ] {
         let log = refusal(flags.iter().fold(sidecar("shop"), |start, flag| start.switch(flag)))?;
-        ensure!(log.contains("OUTR-0001") && log.contains(said), "{flags:?}: {log}");
+        ensure!(log.contains("OUTR-0001") && log.contains(message), "{flags:?}: {log}");
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! The first five minutes, command by command, as the documentation tells them.
+//! The commands of the first five minutes, as the documentation shows them.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Answer, App, Node, Start, eventually, tools};
+use outrigger_tests::{App, Node, Reply, Start, eventually, tools};
 use serde_json::Value;
 use std::process::{Command, Output, Stdio};
 
@@ -19,7 +19,7 @@ pub(crate) fn run(node: &Node, arguments: &[&str]) -> Result<Output> {
     Ok(command(node, arguments)?.output()?)
 }
 
-pub(crate) fn said(node: &Node, arguments: &[&str]) -> Result<String> {
+pub(crate) fn stdout_of(node: &Node, arguments: &[&str]) -> Result<String> {
     let output = run(node, arguments)?;
     let complaint = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{arguments:?} ended with {}: {complaint}", output.status);
@@ -28,8 +28,8 @@ pub(crate) fn said(node: &Node, arguments: &[&str]) -> Result<String> {
 
 fn start() -> Result<(App, Node)> {
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/hello" => Answer::status(200).body(format!("n is {}", incoming.json()["n"])),
-        _ => Answer::status(404),
+        "/hello" => Reply::status(200).body(format!("n is {}", incoming.json()["n"])),
+        _ => Reply::status(404),
     })?;
     let node = Start::sidecar("app").app_port(app.port).components().ready()?;
     Ok((app, node))
@@ -38,15 +38,15 @@ fn start() -> Result<(App, Node)> {
 #[test]
 fn invoke_state_and_publish() -> Result<()> {
     let (_app, node) = start()?;
-    let answer = said(&node, &["invoke", "app", "hello", "-d", r#"{"n":1}"#])?;
+    let answer = stdout_of(&node, &["invoke", "app", "hello", "-d", r#"{"n":1}"#])?;
     ensure!(answer.trim() == "n is 1", "invoke printed {answer}");
-    said(&node, &["state", "set", "statestore", "k", r#"{"v":1}"#])?;
-    let value = said(&node, &["state", "get", "statestore", "k"])?;
+    stdout_of(&node, &["state", "set", "statestore", "k", r#"{"v":1}"#])?;
+    let value = stdout_of(&node, &["state", "get", "statestore", "k"])?;
     ensure!(value.trim() == r#"{"v":1}"#, "state get printed {value}");
-    said(&node, &["state", "delete", "statestore", "k"])?;
+    stdout_of(&node, &["state", "delete", "statestore", "k"])?;
     let missing = run(&node, &["state", "get", "statestore", "k"])?;
     ensure!(missing.status.code() == Some(3), "a missing key ended with {}", missing.status);
-    said(&node, &["publish", "pubsub", "orders", r#"{"id":7}"#])?;
+    stdout_of(&node, &["publish", "pubsub", "orders", r#"{"id":7}"#])?;
     let unknown = run(&node, &["publish", "nowhere", "orders", "{}"])?;
     let complaint = String::from_utf8_lossy(&unknown.stderr).into_owned();
     ensure!(!unknown.status.success() && complaint.contains("OUTR-"), "{complaint}");
@@ -75,26 +75,29 @@ fn a_topic_can_be_watched() -> Result<()> {
 }
 
 #[test]
-fn configuration_is_changed_and_taken_back() -> Result<()> {
+fn configuration_is_changed_and_rolled_back() -> Result<()> {
     let (_app, node) = start()?;
     let store = "configstore";
     let value = |key: &str| -> Result<Value> {
-        let printed = said(&node, &["config", "get", store, key, "-o", "json"])?;
+        let printed = stdout_of(&node, &["config", "get", store, key, "-o", "json"])?;
         Ok(serde_json::from_str::<Value>(&printed)?[0]["value"].clone())
     };
-    said(&node, &["config", "set", store, "colour=red", "size=a=b"])?;
-    said(&node, &["config", "set", store, "colour=blue", "--if-version", "1", "--note", "calmer"])?;
+    stdout_of(&node, &["config", "set", store, "colour=red", "size=a=b"])?;
+    stdout_of(
+        &node,
+        &["config", "set", store, "colour=blue", "--if-version", "1", "--note", "calmer"],
+    )?;
     ensure!(value("colour")? == "blue" && value("size")? == "a=b");
     let late = run(&node, &["config", "set", store, "colour=green", "--if-version", "1"])?;
     ensure!(late.status.code() == Some(4), "a late change ended with {}", late.status);
-    let past = said(&node, &["config", "history", store, "colour"])?;
+    let past = stdout_of(&node, &["config", "history", store, "colour"])?;
     ensure!(past.lines().count() == 3 && past.contains("calmer"), "{past}");
-    said(&node, &["config", "rollback", store, "colour"])?;
+    stdout_of(&node, &["config", "rollback", store, "colour"])?;
     ensure!(value("colour")? == "red");
-    said(&node, &["config", "delete", store, "colour"])?;
+    stdout_of(&node, &["config", "delete", store, "colour"])?;
     let missing = run(&node, &["config", "get", store, "colour"])?;
     ensure!(missing.status.code() == Some(3), "a missing key ended with {}", missing.status);
-    said(&node, &["config", "rollback", store, "colour", "--to", "2"])?;
+    stdout_of(&node, &["config", "rollback", store, "colour", "--to", "2"])?;
     ensure!(value("colour")? == "blue");
     Ok(())
 }
@@ -104,27 +107,28 @@ fn a_flag_is_switched_and_rolled_out() -> Result<()> {
     let (_app, node) = start()?;
     let served = |value: bool| {
         eventually(&format!("the flag is {value}"), || {
-            let printed = said(&node, &["flag", "evaluate", "beta", "ann", "-o", "json"]).ok()?;
+            let printed =
+                stdout_of(&node, &["flag", "evaluate", "beta", "ann", "-o", "json"]).ok()?;
             let printed: Value = serde_json::from_str(&printed).ok()?;
             (printed[0]["value"] == value).then_some(())
         });
     };
-    said(&node, &["flag", "on", "beta"])?;
+    stdout_of(&node, &["flag", "on", "beta"])?;
     served(true);
-    said(&node, &["flag", "off", "beta", "--note", "it burns"])?;
+    stdout_of(&node, &["flag", "off", "beta", "--note", "it burns"])?;
     served(false);
-    said(&node, &["flag", "set", "beta", r#"{"owner":"shop"}"#])?;
+    stdout_of(&node, &["flag", "set", "beta", r#"{"owner":"shop"}"#])?;
     let late = run(&node, &["flag", "set", "beta", "{}", "--if-version", "1"])?;
     ensure!(late.status.code() == Some(4), "a late change ended with {}", late.status);
-    said(&node, &["flag", "rollout", "beta", "100%"])?;
+    stdout_of(&node, &["flag", "rollout", "beta", "100%"])?;
     served(true);
-    let list = said(&node, &["flag", "list"])?;
+    let list = stdout_of(&node, &["flag", "list"])?;
     ensure!(list.contains("rolling out on") && list.contains("shop"), "{list}");
-    said(&node, &["flag", "rollout", "beta", "--stop"])?;
+    stdout_of(&node, &["flag", "rollout", "beta", "--stop"])?;
     served(false);
-    let past = said(&node, &["flag", "history", "beta"])?;
+    let past = stdout_of(&node, &["flag", "history", "beta"])?;
     ensure!(past.lines().count() == 6 && past.contains("it burns"), "{past}");
-    said(&node, &["flag", "delete", "beta"])?;
+    stdout_of(&node, &["flag", "delete", "beta"])?;
     eventually("the flag to be gone", || {
         let gone = run(&node, &["flag", "evaluate", "beta"]).ok()?;
         (gone.status.code() == Some(3)).then_some(())
@@ -133,12 +137,12 @@ fn a_flag_is_switched_and_rolled_out() -> Result<()> {
 }
 
 #[test]
-fn reads_speak_json() -> Result<()> {
+fn read_commands_print_json() -> Result<()> {
     let (_app, node) = start()?;
     for arguments in
         [&["metadata", "-o", "json"][..], &["list", "-o", "json"], &["config", "-o", "json"]]
     {
-        let printed = said(&node, arguments)?;
+        let printed = stdout_of(&node, arguments)?;
         let value: Value = serde_json::from_str(&printed)?;
         ensure!(!value.is_null(), "{arguments:?} printed {printed}");
     }
@@ -146,7 +150,7 @@ fn reads_speak_json() -> Result<()> {
 }
 
 #[test]
-fn doctor_says_what_is_wrong() -> Result<()> {
+fn doctor_reports_problems() -> Result<()> {
     let (_app, node) = start()?;
     let output = run(&node, &["doctor"])?;
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -158,10 +162,10 @@ fn doctor_says_what_is_wrong() -> Result<()> {
 #[test]
 fn every_code_has_a_page() -> Result<()> {
     let (_app, node) = start()?;
-    let codes = said(&node, &["explain"])?;
+    let codes = stdout_of(&node, &["explain"])?;
     ensure!(codes.lines().count() > 10, "{codes}");
     for code in codes.lines().filter_map(|line| line.split_whitespace().next()) {
-        let page = said(&node, &["explain", code])?;
+        let page = stdout_of(&node, &["explain", code])?;
         ensure!(page.contains("Remedy"), "{code}: {page}");
     }
     let unknown = run(&node, &["explain", "OUTR-9999"])?;
@@ -170,7 +174,7 @@ fn every_code_has_a_page() -> Result<()> {
 }
 
 #[test]
-fn wrong_usage_ends_with_two() -> Result<()> {
+fn wrong_usage_exits_with_2() -> Result<()> {
     let (_app, node) = start()?;
     for arguments in
         [&["--no-such-flag"][..], &["no-such-verb"], &["sidecar", "--app-port", "many"]]

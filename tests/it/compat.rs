@@ -1,17 +1,17 @@
 //! The compatibility scenarios against the built binary.
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Node, Start, scenario, tools};
+use outrigger_tests::{App, Node, Reply, Start, scenario, tools};
 use std::fs;
 
 fn target() -> Result<(App, Node)> {
     let app = App::start(|incoming| {
         let path = incoming.path.split('?').next().unwrap_or_default();
         match path {
-            "/echo" => Answer::status(201).with("x-echo", "yes").body(incoming.body.clone()),
-            "/teapot" => Answer::status(418).body("short and stout"),
-            "/path" => Answer::status(200).body(incoming.path.clone()),
-            _ => Answer::status(404),
+            "/echo" => Reply::status(201).with("x-echo", "yes").body(incoming.body.clone()),
+            "/teapot" => Reply::status(418).body("short and stout"),
+            "/path" => Reply::status(200).body(incoming.path.clone()),
+            _ => Reply::status(404),
         }
     })?;
     let resources = fs::read_to_string(tools::root().join("tests/compat/resources.yaml"))?;
@@ -36,7 +36,7 @@ fn play(file: &str) -> Result<()> {
             differences.push(format!("{error:#}"));
         }
     }
-    node.assert_calm();
+    node.assert_no_panic();
     ensure!(
         differences.is_empty(),
         "{} of {} exchanges differ:\n\n{}",

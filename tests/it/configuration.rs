@@ -1,7 +1,7 @@
 //! Configuration through the API: changed at one runtime, followed at another one that shares its folder.
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, wait::Stopwatch};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, wait::Stopwatch};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ fn apply(node: &Node, changes: &Value) -> Result<Value> {
 }
 
 #[test]
-fn a_change_at_one_runtime_is_told_to_the_app_beside_another() -> Result<()> {
+fn a_change_at_one_runtime_notifies_the_app_of_another() -> Result<()> {
     let data = Folder::new("configuration")?;
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/configuration/configstore/a%2Fb" => Answer::status(200),
-        _ => Answer::status(404),
+        "/configuration/configstore/a%2Fb" => Reply::status(200),
+        _ => Reply::status(404),
     })?;
     let writer = Start::sidecar("writer").data(data.path()).ready()?;
     let reader = Start::sidecar("reader").app_port(app.port).data(data.path()).ready()?;
@@ -57,13 +57,13 @@ fn a_change_at_one_runtime_is_told_to_the_app_beside_another() -> Result<()> {
         (read.status == 204).then_some(())
     });
     ensure!(app.bodies(path).len() == 10, "told after unsubscribing");
-    writer.assert_calm();
-    reader.assert_calm();
+    writer.assert_no_panic();
+    reader.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn what_is_wrong_changes_nothing_and_says_so() -> Result<()> {
+fn invalid_changes_are_rejected_without_effect() -> Result<()> {
     let node = Start::sidecar("careful").ready()?;
     apply(&node, &json!([{ "key": "a", "value": "1", "metadata": { "unit": "ms" } }]))?;
     for (changes, status, code) in [
@@ -85,17 +85,17 @@ fn what_is_wrong_changes_nothing_and_says_so() -> Result<()> {
     ensure!(unknown.code() == "ERR_CONFIGURATION_STORE_NOT_FOUND", "{unknown:?}");
     let nobody = node.get("/v1.0/configuration/configstore/subscribe")?;
     ensure!(nobody.code() == "ERR_CONFIGURATION_SUBSCRIBE", "{nobody:?}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
-/// The app answers under a variant that fails; no client reports anything.
+/// The app fails under one variant; no client reports anything.
 #[test]
 fn a_roll_out_whose_calls_fail_stops_itself() -> Result<()> {
     let data = Folder::new("flags-outcomes")?;
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/on" => Answer::status(500).with("outrigger-flags", "checkout=on"),
-        _ => Answer::status(200).with("outrigger-flags", "checkout=off, other=on"),
+        "/on" => Reply::status(500).with("outrigger-flags", "checkout=on"),
+        _ => Reply::status(200).with("outrigger-flags", "checkout=off, other=on"),
     })?;
     let shop = Start::sidecar("shop").app_port(app.port).data(data.path()).ready()?;
     let caller = Start::sidecar("caller").data(data.path()).ready()?;
@@ -118,7 +118,7 @@ fn a_roll_out_whose_calls_fail_stops_itself() -> Result<()> {
         flag["flag"]["rollout"]["stopped"].is_object().then_some(flag)
     });
     ensure!(flag["author"] == "roll-out", "{flag}");
-    // As soon as there are enough of them, and however many come in the same second.
+    // The rollout stops as soon as there are enough calls, however many come in the same second.
     let treated = &flag["rollout"]["treated"];
     ensure!(treated["succeeded"] == 0 && treated["failed"].as_u64() >= Some(30), "{flag}");
     Ok(())

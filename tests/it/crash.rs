@@ -1,4 +1,4 @@
-//! `kill -9` in the middle of load, and an audit: what was acknowledged is there, and what was published arrives.
+//! `kill -9` under load, and an audit: acknowledged writes are present, and published events arrive.
 //!
 //! The load runs on threads while the node is killed and started again on the same folder. A write counts as
 //! acknowledged when its answer came back whole; what was in flight may or may not have happened, and both are fine.
@@ -19,7 +19,7 @@ use std::{
 const WRITERS: usize = 4;
 const ROUNDS: usize = 6;
 
-/// What the load was told to be done.
+/// The writes and publishes that were acknowledged to the load.
 #[derive(Default)]
 struct Ledger {
     /// The last acknowledged number per key, and the last one tried.
@@ -81,7 +81,7 @@ fn start(data: &Folder, app: &App, ports: Option<Ports>) -> Result<Node> {
 }
 
 #[test]
-fn what_was_acknowledged_survives_kill_9() -> Result<()> {
+fn acknowledged_writes_survive_kill_9() -> Result<()> {
     let data = Folder::new("audit")?;
     let app = App::subscriber("pubsub", &["audit"])?;
     let ledger = Ledger::default();
@@ -92,19 +92,19 @@ fn what_was_acknowledged_survives_kill_9() -> Result<()> {
             let ledger = &ledger;
             scope.spawn(move || ledger.write(writer, ports.http));
         }
-        let outcome = shoot(&mut node, &data, &app, &ledger);
+        let outcome = kill_and_restart(&mut node, &data, &app, &ledger);
         ledger.over.store(true, Ordering::Release);
         outcome
     });
     outcome?;
     audit_state(&node, &ledger)?;
     audit_events(&app, &ledger);
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 /// Kills and restarts, each time after some more acknowledged work.
-fn shoot(node: &mut Node, data: &Folder, app: &App, ledger: &Ledger) -> Result<()> {
+fn kill_and_restart(node: &mut Node, data: &Folder, app: &App, ledger: &Ledger) -> Result<()> {
     for round in 1..=ROUNDS {
         wait::eventually("acknowledged work", || {
             (ledger.acknowledged.load(Ordering::Acquire) >= round * 50).then_some(())
@@ -141,7 +141,7 @@ fn audit_events(app: &App, ledger: &Ledger) {
 }
 
 #[test]
-fn a_restart_goes_on_where_it_was_acknowledged() -> Result<()> {
+fn delivery_resumes_after_the_last_acknowledgement() -> Result<()> {
     let data = Folder::new("resume")?;
     let app = App::subscriber("pubsub", &["resume"])?;
     let mut node = start_resume(&data, app.port)?;
@@ -153,7 +153,7 @@ fn a_restart_goes_on_where_it_was_acknowledged() -> Result<()> {
     // An acknowledgement may still be on its way to the disk; a clean end waits for it.
     ensure!(node.stop()?.success(), "did not end well\n{}", node.log());
 
-    // Published while the app's runtime is away, through another runtime on the same folder.
+    // Published while the app's runtime is down, through another runtime on the same folder.
     let mut other = Start::sidecar("other").components().data(data.path()).ready()?;
     for id in 10..20 {
         let answer = other.post("/v1.0/publish/pubsub/resume", &json!({ "id": id }))?;
@@ -166,7 +166,7 @@ fn a_restart_goes_on_where_it_was_acknowledged() -> Result<()> {
     let mut ids: Vec<i64> = bodies.iter().filter_map(|body| body["data"]["id"].as_i64()).collect();
     ids.sort_unstable();
     ensure!(ids == (0..20).collect::<Vec<_>>(), "delivered {ids:?}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Plain `curl`: state, publish, subscribe and invoke without any client library.
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Start, app::subscriptions};
+use outrigger_tests::{App, Reply, Start, app::subscriptions};
 use serde_json::json;
 use std::process::Command;
 
@@ -11,19 +11,19 @@ pub(crate) fn curl(arguments: &[&str]) -> Result<String> {
         .args(arguments)
         .output()
         .context("curl is missing; run `cargo xtask tools`")?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.success(), "curl failed: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(said)
+    Ok(stdout)
 }
 
 #[test]
 fn state_publish_subscribe_invoke() -> Result<()> {
     let topics = subscriptions("pubsub", &["curl"]);
     let app = App::start(move |incoming| match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::json(&topics),
-        "/hello" => Answer::status(200).body(format!("hello, {}", incoming.json()["name"])),
-        "/on/curl" => Answer::verdict("SUCCESS"),
-        _ => Answer::status(404),
+        "/dapr/subscribe" => Reply::json(&topics),
+        "/hello" => Reply::status(200).body(format!("hello, {}", incoming.json()["name"])),
+        "/on/curl" => Reply::verdict("SUCCESS"),
+        _ => Reply::status(404),
     })?;
     let node = Start::sidecar("curl").app_port(app.port).components().ready()?;
     let at = |path: &str| format!("http://127.0.0.1:{}{path}", node.ports.http);
@@ -59,12 +59,12 @@ fn state_publish_subscribe_invoke() -> Result<()> {
     // HTTP/2 without TLS, as Dapr serves it.
     let prior = curl(&["--http2-prior-knowledge", &at("/v1.0/state/statestore/k")])?;
     ensure!(prior == r#"{"v":1}"#, "over HTTP/2 read {prior}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn a_call_that_is_refused_while_its_message_is_on_its_way_is_answered() -> Result<()> {
+fn a_call_rejected_before_its_body_arrives_gets_a_response() -> Result<()> {
     let node = Start::sidecar("curl").components().ready()?;
     let message = node.home.write("message", "\0\0\0\0\0")?;
     let (sent, url) =
@@ -74,11 +74,11 @@ fn a_call_that_is_refused_while_its_message_is_on_its_way_is_answered() -> Resul
     let mut words = vec!["--http2-prior-knowledge", "--include", "--data-binary", &sent];
     words.extend(headers.iter().flat_map(|header| ["-H", header]));
     words.push(&url);
-    // It used to be a matter of who was faster: one in twenty failed.
+    // This used to be a race: one call in twenty failed.
     for _ in 0..100 {
         let refused = curl(&words)?;
         ensure!(refused.contains("grpc-status: 5"), "{refused}");
     }
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Delivery: acknowledgement, retry, drop, dead letters, routes, competing consumers, fan-out, envelopes.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Answer, App, Start, app::subscriptions, eventually};
+use outrigger_tests::{App, Reply, Start, app::subscriptions, eventually};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
@@ -50,7 +50,7 @@ fn the_envelope_is_a_cloud_event() -> Result<()> {
 }
 
 #[test]
-fn an_event_whose_time_is_over_does_not_reach_the_app() -> Result<()> {
+fn an_expired_event_does_not_reach_the_app() -> Result<()> {
     let app = App::subscriber("pubsub", &["timely"])?;
     let node = Start::sidecar("timely").app_port(app.port).components().ready()?;
     let headers = [("content-type", "application/cloudevents+json")];
@@ -102,18 +102,18 @@ fn retry_is_delivered_again_and_drop_is_not() -> Result<()> {
     let topics = subscriptions("pubsub", &["verdicts"]);
     let app = App::start(move |incoming| {
         if incoming.path == "/dapr/subscribe" {
-            return Answer::json(&topics);
+            return Reply::json(&topics);
         }
         let id = incoming.json()["data"]["id"].as_i64().unwrap_or(0);
         let mut attempts = attempts.lock().unwrap_or_else(PoisonError::into_inner);
         let attempt = attempts.entry(id).or_default();
         *attempt += 1;
         match (id, *attempt) {
-            (1, 1) => Answer::verdict("RETRY"),
-            (2, 1) => Answer::status(500),
-            (3, _) => Answer::verdict("DROP"),
-            (4, _) => Answer::status(404),
-            _ => Answer::verdict("SUCCESS"),
+            (1, 1) => Reply::verdict("RETRY"),
+            (2, 1) => Reply::status(500),
+            (3, _) => Reply::verdict("DROP"),
+            (4, _) => Reply::status(404),
+            _ => Reply::verdict("SUCCESS"),
         }
     })?;
     let node = Start::sidecar("verdicts").app_port(app.port).components().ready()?;
@@ -133,18 +133,18 @@ fn retry_is_delivered_again_and_drop_is_not() -> Result<()> {
 }
 
 #[test]
-fn what_fails_for_good_goes_to_the_dead_letter_topic() -> Result<()> {
+fn permanent_failures_go_to_the_dead_letter_topic() -> Result<()> {
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::json(&json!([
+        "/dapr/subscribe" => Reply::json(&json!([
             { "pubsubname": "pubsub", "topic": "work", "route": "/on/work", "deadLetterTopic": "dead" },
             { "pubsubname": "pubsub", "topic": "dead", "route": "/on/dead" },
         ])),
         "/on/work" => match incoming.json()["data"]["id"].as_i64() {
-            Some(1) => Answer::verdict("DROP"),
-            Some(2) => Answer::status(500),
-            _ => Answer::verdict("SUCCESS"),
+            Some(1) => Reply::verdict("DROP"),
+            Some(2) => Reply::status(500),
+            _ => Reply::verdict("SUCCESS"),
         },
-        _ => Answer::verdict("SUCCESS"),
+        _ => Reply::verdict("SUCCESS"),
     })?;
     let node = Start::sidecar("dead").app_port(app.port).components().ready()?;
     for id in 1..=3 {
@@ -193,7 +193,7 @@ fn every_app_id_gets_every_event() -> Result<()> {
 #[test]
 fn rules_choose_the_route() -> Result<()> {
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::json(&json!([{
+        "/dapr/subscribe" => Reply::json(&json!([{
             "pubsubname": "pubsub",
             "topic": "routed",
             "routes": {
@@ -204,7 +204,7 @@ fn rules_choose_the_route() -> Result<()> {
                 "default": "/on/rest",
             },
         }])),
-        _ => Answer::verdict("SUCCESS"),
+        _ => Reply::verdict("SUCCESS"),
     })?;
     let node = Start::sidecar("routed").app_port(app.port).components().ready()?;
     let publish = |query: &str, id: i64| {
@@ -223,8 +223,8 @@ fn rules_choose_the_route() -> Result<()> {
 #[test]
 fn declared_subscriptions_need_no_code() -> Result<()> {
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/on/declared" => Answer::verdict("SUCCESS"),
-        _ => Answer::status(404),
+        "/on/declared" => Reply::verdict("SUCCESS"),
+        _ => Reply::status(404),
     })?;
     let declared = "\
 apiVersion: dapr.io/v2alpha1
@@ -253,7 +253,7 @@ scopes:
 fn bulk_subscribers_answer_per_entry() -> Result<()> {
     static FIRST: AtomicUsize = AtomicUsize::new(0);
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::json(&json!([{
+        "/dapr/subscribe" => Reply::json(&json!([{
             "pubsubname": "pubsub", "topic": "bulk", "route": "/on/bulk",
             "bulkSubscribe": { "enabled": true, "maxMessagesCount": 10, "maxAwaitDurationMs": 200 },
         }])),
@@ -268,7 +268,7 @@ fn bulk_subscribers_answer_per_entry() -> Result<()> {
                     json!({ "entryId": entry["entryId"], "status": if retry { "RETRY" } else { "SUCCESS" } })
                 })
                 .collect();
-            Answer::json(&json!({ "statuses": statuses }))
+            Reply::json(&json!({ "statuses": statuses }))
         }
     })?;
     let node = Start::sidecar("bulk").app_port(app.port).components().ready()?;

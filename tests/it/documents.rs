@@ -1,4 +1,4 @@
-//! What the documentation shows is run as it stands.
+//! Runs the documentation's examples unchanged.
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{Folder, Start, eventually, ports, tools};
@@ -21,7 +21,7 @@ fn the_app_of_the_first_page_works() -> Result<()> {
     folder.write("app.py", &block("docs/start.md", "python")?)?;
     let python = tools::python()?;
     let command = [python.as_os_str(), OsStr::new("app.py")];
-    // Without components of its own: with those that are there by default.
+    // Without component files, so with the default components.
     let node =
         Start::run("shop", &command).app_port(ports::free()).within(folder.path()).ready()?;
     let published = node.post("/v1.0/publish/pubsub/orders", &json!({ "id": 7 }))?;

@@ -62,7 +62,7 @@ fn slot_of(node: &Node, member: &str) -> Result<Value> {
 }
 
 #[test]
-fn the_killed_and_the_paused_lose_their_slots_and_write_no_more() -> Result<()> {
+fn killed_and_paused_workers_lose_their_slots_and_are_fenced() -> Result<()> {
     let node = Start::sidecar("shop").ready()?;
     let ann = Worker::start(&node, "ann")?;
     let bob = Worker::start(&node, "bob")?;
@@ -85,14 +85,14 @@ fn the_killed_and_the_paused_lose_their_slots_and_write_no_more() -> Result<()> 
     ensure!(late.status == 412 && late.code() == "ERR_STATE_FENCED", "{late:?}");
     ensure!(node.get("/v1.0/state/statestore/k")?.json() == "in time");
 
-    // It wakes up, is told, and is a member again, in another epoch.
+    // The worker resumes, learns of its loss, and joins again with a new epoch.
     bob.signal(Signal::SIGCONT)?;
     wait_for(&node, &[("bob", 6), ("cid", 6)]);
     let after = slot_of(&node, "bob")?;
     ensure!(after["epoch"].as_u64() > before["epoch"].as_u64(), "{after}");
     ensure!(write(&before, "late")?.status == 412);
     ensure!(write(&after, "again")?.status == 204);
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
@@ -119,7 +119,7 @@ fn members_of_two_runtimes_share_and_hand_over() -> Result<()> {
     };
     let a = join(&one, json!({ "member": "a" }))?.json();
     ensure!(a["start"].as_array().map(Vec::len) == Some(2) && a["slots"] == 2, "{a}");
-    // Another one comes; the first finishes one slot, and says so by not naming it any more.
+    // A second member joins; the first finishes one slot, and releases it by no longer listing it.
     let second = std::thread::scope(|scope| -> Result<Value> {
         let coming = scope.spawn(|| join(&other, json!({ "member": "b" })));
         let asked = json!({ "member": "a", "session": a["session"], "running": a["start"] });
@@ -141,7 +141,7 @@ fn members_of_two_runtimes_share_and_hand_over() -> Result<()> {
     ensure!(cli(&one, &["group", "resize", "orders", "4", "-o", "name"])?.lines().count() == 4);
     ensure!(cli(&one, &["group", "members", "orders", "-o", "name"])? == "a\nb\n");
 
-    // A name is one worker's: a new one takes it over, and the one before is told.
+    // A name belongs to one worker: a new worker takes it over, and the previous one is notified.
     ensure!(join(&other, json!({ "member": "a" }))?.json()["start"].is_array());
     let replaced = join(&one, json!({ "member": "a", "session": a["session"] }))?;
     ensure!(
@@ -169,7 +169,7 @@ fn members_of_two_runtimes_share_and_hand_over() -> Result<()> {
         ensure!(answer.code() == "ERR_MALFORMED_REQUEST", "{odd}: {answer:?}");
     }
     ensure!(one.get("/v1.0-alpha1/groups/lockstore/nobody")?.status == 404);
-    one.assert_calm();
-    other.assert_calm();
+    one.assert_no_panic();
+    other.assert_no_panic();
     Ok(())
 }

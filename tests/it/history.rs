@@ -1,13 +1,14 @@
-//! What became of every event, while the runtimes of an app are killed again and again.
+//! The fate of every event, while the runtimes of an app are killed repeatedly.
 //!
-//! Two runtimes with one data folder serve instances of one app. Publishers send again what was not answered, and now and then
-//! what was. The app changes its state in a transaction with the event's id, so each event has to have its effect once, and
-//! those of a key in order: a number that grows by one each time. `cargo xtask torture` runs the long form.
+//! Two runtimes with one data folder serve instances of one app. Publishers resend unacknowledged events, and sometimes
+//! acknowledged ones. The app changes its state in a transaction with the event's id, so each event must take effect
+//! once, and the events of a key in order: a number that grows by one each time. `cargo xtask torture` runs the long
+//! form.
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     Folder, Node, Start,
-    app::{Answer, App, Incoming, subscriptions},
+    app::{App, Incoming, Reply, subscriptions},
     http, wait,
 };
 use serde_json::json;
@@ -29,20 +30,20 @@ struct Instance {
     node: Node,
 }
 
-/// What was not as it should be.
-type Wrong = Arc<Mutex<Vec<String>>>;
+/// The violations found.
+type Violations = Arc<Mutex<Vec<String>>>;
 
 impl Instance {
-    fn start(data: &Folder, wrong: &Wrong) -> Result<Self> {
-        let (port, wrong) = (Arc::new(AtomicU16::new(0)), Arc::clone(wrong));
+    fn start(data: &Folder, violations: &Violations) -> Result<Self> {
+        let (port, violations) = (Arc::new(AtomicU16::new(0)), Arc::clone(violations));
         let (runtime, listed) = (Arc::clone(&port), subscriptions("pubsub", &["history"]));
         let app = App::start(move |incoming| match incoming.path.as_str() {
-            "/dapr/subscribe" => Answer::json(&listed),
+            "/dapr/subscribe" => Reply::json(&listed),
             "/on/history" => {
-                let handled = handle(incoming, runtime.load(Ordering::Acquire), &wrong);
-                Answer::verdict(if handled.is_ok() { "SUCCESS" } else { "RETRY" })
+                let handled = handle(incoming, runtime.load(Ordering::Acquire), &violations);
+                Reply::verdict(if handled.is_ok() { "SUCCESS" } else { "RETRY" })
             }
-            _ => Answer::status(404),
+            _ => Reply::status(404),
         })?;
         let node = sidecar(data, &app).launch()?;
         port.store(node.ports.http, Ordering::Release);
@@ -54,8 +55,8 @@ fn sidecar(data: &Folder, app: &App) -> Start {
     Start::sidecar("history").app_port(app.port).components().data(data.path())
 }
 
-/// The number of the event becomes the last one of its key, if it was not that before.
-fn handle(incoming: &Incoming, port: u16, wrong: &Wrong) -> Result<()> {
+/// Stores the event's number as the last one of its key, unless it is a duplicate.
+fn handle(incoming: &Incoming, port: u16, violations: &Violations) -> Result<()> {
     let event = incoming.json();
     let key = event["data"]["key"].as_str().context("no key")?;
     let number = event["data"]["number"].as_u64().context("no number")?;
@@ -76,12 +77,12 @@ fn handle(incoming: &Incoming, port: u16, wrong: &Wrong) -> Result<()> {
     let expected = last.json().as_u64().map_or(0, |last| last + 1);
     if done.header("outrigger-already-done").is_none() && number != expected {
         let text = format!("{key}: {number} where {expected} was next");
-        wrong.lock().unwrap_or_else(PoisonError::into_inner).push(text);
+        violations.lock().unwrap_or_else(PoisonError::into_inner).push(text);
     }
     Ok(())
 }
 
-/// Publishes one event after the other until it is `over`; answers how many.
+/// Publishes events until `over` is set; returns their number.
 fn publish(key: &str, ports: [u16; 2], over: &AtomicBool) -> u64 {
     let send = |number: u64, port| {
         let path = format!(
@@ -99,7 +100,7 @@ fn publish(key: &str, ports: [u16; 2], over: &AtomicBool) -> u64 {
             thread::sleep(Duration::from_millis(5));
         }
         if number % 5 == 4 {
-            // Whether it is answered or not: the topic has it.
+            // Resend an earlier event. The response does not matter: the topic already has it.
             send(number - number % 4, ports[1 - turn]);
         }
         number += 1;
@@ -107,9 +108,11 @@ fn publish(key: &str, ports: [u16; 2], over: &AtomicBool) -> u64 {
     number
 }
 
-fn kill_again_and_again(rounds: usize) -> Result<()> {
-    let (data, wrong, over) = (Folder::new("history")?, Wrong::default(), AtomicBool::new(false));
-    let mut instances = [Instance::start(&data, &wrong)?, Instance::start(&data, &wrong)?];
+fn kill_repeatedly(rounds: usize) -> Result<()> {
+    let (data, violations, over) =
+        (Folder::new("history")?, Violations::default(), AtomicBool::new(false));
+    let mut instances =
+        [Instance::start(&data, &violations)?, Instance::start(&data, &violations)?];
     for instance in &mut instances {
         instance.node.wait_ready()?;
     }
@@ -135,20 +138,20 @@ fn kill_again_and_again(rounds: usize) -> Result<()> {
             (last() == Some(count - 1)).then_some(())
         });
     }
-    let wrong = wrong.lock().unwrap_or_else(PoisonError::into_inner);
-    ensure!(wrong.is_empty(), "{wrong:?}; the folder: {}", data.path().display());
-    instances.iter().for_each(|instance| instance.node.assert_calm());
+    let violations = violations.lock().unwrap_or_else(PoisonError::into_inner);
+    ensure!(violations.is_empty(), "{violations:?}; the folder: {}", data.path().display());
+    instances.iter().for_each(|instance| instance.node.assert_no_panic());
     Ok(())
 }
 
 #[test]
 fn each_event_has_its_effect_once_and_in_order() -> Result<()> {
-    kill_again_and_again(4)
+    kill_repeatedly(4)
 }
 
 #[test]
 #[ignore = "a minute: `cargo xtask torture`"]
 fn fifty_kills_change_no_history() -> Result<()> {
     let rounds = std::env::var("OUTRIGGER_ROUNDS").ok().and_then(|rounds| rounds.parse().ok());
-    kill_again_and_again(rounds.unwrap_or(50))
+    kill_repeatedly(rounds.unwrap_or(50))
 }

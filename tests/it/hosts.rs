@@ -2,7 +2,7 @@
 //! others join it with tokens.
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, http::Response, ports, tools};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http::Response, ports, tools};
 use serde_json::{Value, json};
 use std::{
     ffi::OsStr,
@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-/// A host that is told apart by its data folder.
+/// A simulated host, identified by its data folder.
 pub(super) struct Host {
     pub(super) data: Folder,
     pub(super) port: u16,
@@ -72,7 +72,7 @@ impl Host {
 
 fn app(name: &'static str) -> Result<App> {
     App::start(move |incoming| {
-        Answer::json(&json!({
+        Reply::json(&json!({
             "app": name,
             "path": incoming.path,
             "caller": incoming.header("dapr-caller-app-id"),
@@ -81,8 +81,8 @@ fn app(name: &'static str) -> Result<App> {
     })
 }
 
-/// What others asked of it.
-fn asked(app: &App) -> Vec<String> {
+/// The paths that the app was called at.
+fn requested_paths(app: &App) -> Vec<String> {
     let paths = app.seen().into_iter().map(|incoming| incoming.path);
     paths.filter(|path| path != "/dapr/subscribe").collect()
 }
@@ -112,7 +112,7 @@ spec:
             action: allow
 ";
 
-/// Calls `b` until it answers: another host may be busy with its start.
+/// Calls `b` until it responds: another host may still be starting.
 fn gets_through(node: &Node) {
     eventually("a call that gets through", || {
         let answer = call(node, "/v1.0/invoke/b/method/x").ok()?;
@@ -121,7 +121,7 @@ fn gets_through(node: &Node) {
 }
 
 #[test]
-fn apps_of_two_hosts_call_each_other_and_an_access_list_knows_who_calls() -> Result<()> {
+fn apps_of_two_hosts_call_each_other_under_an_access_list() -> Result<()> {
     let (north, south, east) = (Host::new("north")?, Host::new("south")?, Host::new("east")?);
     let served = app("b")?;
     let b = north.configured("b", ACCESS)?.app_port(served.port).switch("--enable-mtls").ready()?;
@@ -137,7 +137,7 @@ fn apps_of_two_hosts_call_each_other_and_an_access_list_knows_who_calls() -> Res
         answer.json() == json!({ "app": "b", "path": "/open", "caller": "a", "inner": 0 }),
         "{answer:?}"
     );
-    // They run on one machine, so their clocks agree as closely as that can be said.
+    // The hosts run on one machine, so their clocks agree within the precision of the measurement.
     let known = a.get("/v1.0-alpha1/registry")?.json()["hosts"].take();
     let millis = |name: &str| known[0][name].as_i64().map(i64::abs).context("no number");
     ensure!(known[0]["host"] == format!("127.0.0.1:{}", north.port), "{known}");
@@ -153,17 +153,17 @@ fn apps_of_two_hosts_call_each_other_and_an_access_list_knows_who_calls() -> Res
         b"",
     )?;
     ensure!(spoofed.status == 403, "{}", spoofed.text());
-    ensure!(asked(&served) == ["/open"], "{:?}", served.seen());
+    ensure!(requested_paths(&served) == ["/open"], "{:?}", served.seen());
     // A token is for one use; a host that has joined needs none.
     drop(a);
     let again = south.start("a", &[("b", &north)])?.flag("--ca", &north.address()).ready()?;
     ensure!(call(&again, "/v1.0/invoke/b/method/open")?.status == 200, "{}", again.log());
-    [&again, &b, &c].into_iter().for_each(Node::assert_calm);
+    [&again, &b, &c].into_iter().for_each(Node::assert_no_panic);
     Ok(())
 }
 
 #[test]
-fn what_does_not_prove_itself_does_not_get_in() -> Result<()> {
+fn unauthenticated_hosts_are_rejected() -> Result<()> {
     let (north, south, west) =
         (Host::new("proof-n")?, Host::new("proof-s")?, Host::new("proof-w")?);
     let served = app("b")?;
@@ -188,7 +188,7 @@ fn what_does_not_prove_itself_does_not_get_in() -> Result<()> {
     refused(&west, &[("--ca", &ca)], "has not joined")?;
     let other = north.ca_output(&["token", "--app-id", "other", "-o", "name"])?;
     refused(&west, &[("--ca", &ca), ("--join-token", &other)], "ERR_IDENTITY_TOKEN_FOR_ANOTHER")?;
-    // Another authority with the same name is another one.
+    // A different authority with the same name is not trusted.
     west.ca_output(&["init"])?;
     let foreign = west.ca_output(&["token", "--app-id", "a", "-o", "name"])?;
     refused(
@@ -199,18 +199,18 @@ fn what_does_not_prove_itself_does_not_get_in() -> Result<()> {
     let stranger = west.start("a", &[("b", &north)])?.flag("--ca", "local").ready()?;
     let answer = call(&stranger, "/v1.0/invoke/b/method/x")?;
     ensure!(answer.status >= 500, "{}", answer.text());
-    // Without any identity there is no way at all, and the answer says so.
+    // Without an identity no call is possible, and the error says so.
     drop(stranger);
     let nobody = west.start("a", &[("b", &north)])?.ready()?;
     let answer = call(&nobody, "/v1.0/invoke/b/method/x")?;
     ensure!(answer.status >= 400, "{}", answer.text());
-    ensure!(asked(&served).is_empty(), "{:?}", served.seen());
-    b.assert_calm();
+    ensure!(requested_paths(&served).is_empty(), "{:?}", served.seen());
+    b.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn files_of_another_authority_are_taken_and_followed() -> Result<()> {
+fn certificate_files_of_an_external_authority_are_loaded_and_reloaded() -> Result<()> {
     let (north, south) = (Host::new("files-n")?, Host::new("files-s")?);
     let served = app("b")?;
     north.ca_output(&["init", "--trust-domain", "prod.example.com"])?;
@@ -227,7 +227,7 @@ fn files_of_another_authority_are_taken_and_followed() -> Result<()> {
     gets_through(&a);
     let mode = fs::metadata(folders[0].join("tls.key"))?;
     ensure!(std::os::unix::fs::PermissionsExt::mode(&mode.permissions()) & 0o077 == 0, "{mode:?}");
-    // New ones of a new root; the root before is retired, so only who has followed is believed.
+    // New certificates from a new root; the old root is retired, so only a host that has reloaded them is trusted.
     let before = north.ca_output(&["show", "-o", "name"])?;
     north.ca_output(&["rotate"])?;
     north.ca_output(&["retire", &before])?;
@@ -295,7 +295,7 @@ fn nothing_fails_while_certificates_and_roots_change() -> Result<()> {
     Ok(())
 }
 
-/// What is done after a theft of keys, and what for a host that was away meanwhile.
+/// The procedure after a theft of keys, and for a host that was offline meanwhile.
 #[test]
 fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
     let (north, south) = (Host::new("theft-n")?, Host::new("theft-s")?);
@@ -329,7 +329,7 @@ fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
     drop(a);
     let a = start(None)?;
     gets_through(&a);
-    // Away while the only root that it knows is retired.
+    // Offline while the only root that it knows is retired.
     drop(a);
     let stolen = signing()?;
     north.ca_output(&["rotate"])?;
@@ -343,7 +343,7 @@ fn a_root_is_retired_and_hosts_come_back() -> Result<()> {
     let a = start(Some(&token()?))?;
     gets_through(&a);
     ensure!(!south.ca_output(&["show", "-o", "json"])?.contains(&stolen));
-    [&a, &b].into_iter().for_each(Node::assert_calm);
+    [&a, &b].into_iter().for_each(Node::assert_no_panic);
     Ok(())
 }
 
@@ -389,7 +389,7 @@ fn grpc_goes_from_host_to_host() -> Result<()> {
 }
 
 #[test]
-fn the_authority_is_kept_from_the_command_line() -> Result<()> {
+fn the_authority_is_managed_from_the_command_line() -> Result<()> {
     let north = Host::new("ca")?;
     let missing = north.ca(&["show"])?;
     let printed = String::from_utf8_lossy(&missing.stderr).into_owned();

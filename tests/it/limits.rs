@@ -1,8 +1,8 @@
-//! A rate limit that is one for all runtimes of a data folder.
+//! A rate limit that all runtimes of a data folder share.
 
 use anyhow::{Result, ensure};
 use outrigger_tests::{
-    Answer, App, Folder, Node, Start, eventually,
+    App, Folder, Node, Reply, Start, eventually,
     wait::{Stopwatch, WaitLimit},
 };
 use std::{thread, time::Duration};
@@ -27,7 +27,7 @@ fn sidecar(app_id: &str, data: &Folder) -> Start {
     Start::sidecar(app_id).resource("limits.yaml", RESILIENCY).data(data.path())
 }
 
-/// Calls without a pause for `time`; answers how many calls were let through.
+/// Calls continuously for `time`; returns how many calls were admitted.
 fn call(node: &Node, time: Duration) -> Result<u32> {
     let (begun, mut passed) = (Stopwatch::start(), 0);
     while begun.elapsed() < time {
@@ -44,7 +44,7 @@ fn call(node: &Node, time: Duration) -> Result<u32> {
 #[test]
 fn a_shared_limit_holds_for_all_runtimes_together() -> Result<()> {
     let data = Folder::new("shared limit")?;
-    let partner = App::start(|_| Answer::status(200))?;
+    let partner = App::start(|_| Reply::status(200))?;
     let first = sidecar("partner", &data).app_port(partner.port).ready()?;
     let mut second = sidecar("second", &data).ready()?;
     eventually("the app, from the second", || {

@@ -1,6 +1,7 @@
-//! Locks through the API and the command line: of one runtime, of two that share a folder, and of those that die.
+//! Locks through the API and the command line: with one runtime, with two that share a folder, and with runtimes that
+//! die.
 
-use crate::commands::{command, run, said};
+use crate::commands::{command, run, stdout_of};
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{Folder, Node, Start, eventually, http, wait::Stopwatch};
 use serde_json::{Value, json};
@@ -97,17 +98,17 @@ fn a_lock_passes_from_one_runtime_to_the_next_in_line() -> Result<()> {
     let renewed = one.post("/v1.0-alpha1/lock/locks/renew", &renew)?.json();
     ensure!(renewed["fencingToken"] == second["fencingToken"], "{renewed}");
     ensure!(renewed["expiresAt"].as_str() > second["expiresAt"].as_str(), "{renewed}");
-    // An operator takes it away, and its owner learns that.
+    // An operator force-releases the lock, and its owner finds out.
     let forced = one.send("DELETE", "/v1.0-alpha1/lock/locks/job", &[], b"")?.json();
     ensure!(forced["released"] == 1, "{forced}");
     ensure!(release(&other, "b")? == 1);
-    one.assert_calm();
-    other.assert_calm();
+    one.assert_no_panic();
+    other.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn who_has_lost_a_lock_writes_nothing_under_it() -> Result<()> {
+fn a_former_holder_is_fenced() -> Result<()> {
     let node = sidecar("fenced", &Folder::new("locks-fenced")?)?;
     let write = |store: &str, value: u32, fence: &str| {
         let body = serde_json::to_vec(&json!([{ "key": "k", "value": value }]))?;
@@ -117,7 +118,7 @@ fn who_has_lost_a_lock_writes_nothing_under_it() -> Result<()> {
     let fence = |held: &Value| format!("locks/job; token={}", held["fencingToken"]);
     let late = fence(&take(&node, "late", &json!({ "expiryInSeconds": 0.3 }))?);
     ensure!(write("statestore", 1, &late)?.status == 204);
-    // Paused past its end; another one takes over.
+    // The holder is paused past the expiry; another takes over.
     let next = take(&node, "next", &json!({ "waitInSeconds": 10 }))?;
     ensure!(next["success"] == true, "{next}");
     ensure!(write("statestore", 2, &fence(&next))?.status == 204);
@@ -138,7 +139,7 @@ fn who_has_lost_a_lock_writes_nothing_under_it() -> Result<()> {
     let unknown = write("statestore", 4, "nowhere/job; token=1")?;
     ensure!(unknown.code() == "ERR_LOCK_STORE_NOT_FOUND", "{unknown:?}");
     ensure!(node.get("/v1.0/state/statestore/k")?.json() == 2);
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
@@ -192,8 +193,8 @@ fn a_session_kept_by_heartbeats_holds_many_locks() -> Result<()> {
     }
     let both = json!({ "resourceId": "c", "lockOwner": "w", "session": id, "expiryInSeconds": 1 });
     ensure!(one.post("/v1.0-alpha1/lock/locks", &both)?.code() == "ERR_MALFORMED_REQUEST");
-    one.assert_calm();
-    other.assert_calm();
+    one.assert_no_panic();
+    other.assert_no_panic();
     Ok(())
 }
 
@@ -222,8 +223,8 @@ fn a_barrier_opens_for_all_at_once() -> Result<()> {
         }
         Ok(())
     })?;
-    one.assert_calm();
-    other.assert_calm();
+    one.assert_no_panic();
+    other.assert_no_panic();
     Ok(())
 }
 
@@ -231,22 +232,23 @@ fn a_barrier_opens_for_all_at_once() -> Result<()> {
 fn a_command_runs_under_a_lock_and_ends_with_it() -> Result<()> {
     let node = sidecar("commands", &Folder::new("locks-commands")?)?;
     let which = ["locks", "job"];
-    let printed = said(&node, &["lock", "take", "locks", "job", "--owner", "a", "--ttl", "60"])?;
+    let printed =
+        stdout_of(&node, &["lock", "take", "locks", "job", "--owner", "a", "--ttl", "60"])?;
     let first: u64 = printed.trim().parse().context(printed)?;
     let refused = run(&node, &["lock", "take", "locks", "job", "--owner", "b"])?;
     ensure!(refused.status.code() == Some(4), "ended with {}", refused.status);
-    let status = said(&node, &["lock", "status", "locks", "job"])?;
+    let status = stdout_of(&node, &["lock", "status", "locks", "job"])?;
     ensure!(status.contains("holds exclusive") && status.contains(&first.to_string()), "{status}");
-    said(&node, &["lock", "release", "locks", "job", "--owner", "a"])?;
+    stdout_of(&node, &["lock", "release", "locks", "job", "--owner", "a"])?;
 
-    // The command has its token, and its exit code is that of the whole.
+    // The command gets the fencing token, and its exit code is passed through.
     let script = "echo $OUTRIGGER_FENCING_TOKEN; exit 9";
     let ran = run(&node, &["lock", "run", "locks", "job", "--", "/bin/sh", "-c", script])?;
     let token: u64 = String::from_utf8_lossy(&ran.stdout).trim().parse()?;
     ensure!(ran.status.code() == Some(9) && token > first, "{ran:?}");
     ensure!(holder(&node)?.is_null(), "the lock is kept after its command");
 
-    // Two stand for an election; the leader's lock is forced away, and the other one leads.
+    // Two candidates run an election; the leader's lock is force-released, and the other leads.
     let lead = |name: &str| {
         let script = format!("echo {name} $OUTRIGGER_FENCING_TOKEN >> led; exec sleep 60");
         let owner = ["--owner", name, "--ttl", "3"];
@@ -262,10 +264,10 @@ fn a_command_runs_under_a_lock_and_ends_with_it() -> Result<()> {
     eventually("the first leader", || (led() == ["one"]).then_some(()));
     let mut two = lead("two")?;
     eventually("the other one in line", || (waiting(&node) == ["two"]).then_some(()));
-    said(&node, &["lock", "release", "locks", "job", "--force"])?;
+    stdout_of(&node, &["lock", "release", "locks", "job", "--force"])?;
     eventually("the second leader", || (led() == ["one", "two"]).then_some(()));
     eventually("the first one in line", || (waiting(&node) == ["one"]).then_some(()));
-    // The second one ends as it is asked to, and hands over at once.
+    // The second leader is stopped gracefully, and hands over at once.
     let stop = |child: &std::process::Child| -> Result<()> {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id())?);
         Ok(nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM)?)
@@ -275,20 +277,20 @@ fn a_command_runs_under_a_lock_and_ends_with_it() -> Result<()> {
     stop(&one)?;
     ensure!(one.wait()?.code() == Some(143) && two.wait()?.code() == Some(143));
     ensure!(holder(&node)?.is_null());
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn the_dead_neither_keep_a_lock_nor_their_place_in_line() -> Result<()> {
+fn dead_processes_lose_their_locks_and_queue_positions() -> Result<()> {
     let data = Folder::new("locks-dead")?;
     let one = sidecar("one", &data)?;
-    // The process that holds the folder, a holder and one in line die; the rest goes on.
+    // The process that holds the folder, a lock holder and a waiter die; the rest continues.
     let dies = sidecar("dies", &data)?;
     ensure!(take(&dies, "a", &json!({ "expiryInSeconds": 2 }))?["success"] == true);
     let (clock, port) = (Stopwatch::start(), dies.ports.http);
     thread::scope(|scope| -> Result<()> {
-        let lost = scope.spawn(|| dies_in_line(port));
+        let lost = scope.spawn(|| wait_at_dying_runtime(port));
         eventually("the first in line", || (waiting(&one) == ["lost"]).then_some(()));
         let in_line = scope.spawn(|| take(&one, "b", &json!({ "waitInSeconds": 60 })));
         eventually("the second in line", || (waiting(&one).len() == 2).then_some(()));
@@ -299,14 +301,14 @@ fn the_dead_neither_keep_a_lock_nor_their_place_in_line() -> Result<()> {
         Ok(())
     })?;
     ensure!(holder(&one)?["lockOwner"] == "b", "{}", holder(&one)?);
-    // The holder's lifetime, and that of the lock which the dead one in line was given.
+    // The holder's lifetime, plus that of the lock granted to the dead waiter.
     ensure!(clock.elapsed() < Duration::from_secs(20), "took {:?}", clock.elapsed());
-    one.assert_calm();
+    one.assert_no_panic();
     Ok(())
 }
 
-/// Stands in line at a runtime that is about to die.
-fn dies_in_line(port: u16) -> Result<()> {
+/// Waits for the lock at a runtime that is about to die.
+fn wait_at_dying_runtime(port: u16) -> Result<()> {
     let asked = json!({
         "resourceId": "job", "lockOwner": "lost", "expiryInSeconds": 2, "waitInSeconds": 10,
     });

@@ -1,4 +1,4 @@
-//! The end-to-end tests, one binary for fast linking. What each file is about is its head.
+//! The end-to-end tests, in one binary for fast linking. Each file's head describes its subject.
 
 mod backup;
 mod bad_input;

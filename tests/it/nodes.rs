@@ -1,17 +1,17 @@
-//! Processes that share a data folder hear of each other: one that is silent gets no calls, one that says how much it takes
-//! gets that much, and every process can see it.
+//! Processes that share a data folder track each other: a silent process gets no calls, one that announces a weight
+//! gets that share, and every process sees the registry.
 
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, wait::Stopwatch};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, wait::Stopwatch};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
-/// An app that says who it is.
+/// An app that responds with its name.
 fn named(name: &'static str) -> Result<App> {
     App::start(move |incoming| match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::json(&json!([])),
-        _ => Answer::json(&json!(name)),
+        "/dapr/subscribe" => Reply::json(&json!([])),
+        _ => Reply::json(&json!(name)),
     })
 }
 
@@ -20,7 +20,7 @@ fn twin(data: &Folder, app: &App, zone: &str) -> Result<Node> {
     start.flag("--app-zone", zone).flag("--app-version", "7").ready()
 }
 
-/// Who answers how many of so many calls through `node`.
+/// How many of `calls` calls through `node` each instance handles.
 fn answers(node: &Node, calls: u32) -> Result<BTreeMap<String, u32>> {
     answers_to(node, calls, &[])
 }
@@ -35,7 +35,7 @@ fn answers_to(node: &Node, calls: u32, headers: &[(&str, &str)]) -> Result<BTree
     Ok(answers)
 }
 
-/// What `node` reads in the registry of the twin of process `of`.
+/// The registry entry of the twin of process `of`, as `node` reads it.
 fn registered(node: &Node, of: &Node) -> Value {
     let all = node.get("/v1.0-alpha1/registry/twin").map(|answer| answer.json());
     let all = all.unwrap_or_default()["instances"].take();
@@ -43,7 +43,7 @@ fn registered(node: &Node, of: &Node) -> Value {
     found.cloned().unwrap_or_default()
 }
 
-fn say(node: &Node, entry: &str, value: &str) -> Result<u16> {
+fn announce(node: &Node, entry: &str, value: &str) -> Result<u16> {
     Ok(node.send("PUT", &format!("/v1.0/metadata/{entry}"), &[], value.as_bytes())?.status)
 }
 
@@ -54,7 +54,7 @@ fn a_stopped_process_gets_no_calls_and_comes_back_by_itself() -> Result<()> {
     let (left, right) = (named("left")?, named("right")?);
     let (one, other) = (twin(&data, &left, "")?, twin(&data, &right, "")?);
     eventually("both to be called", || (answers(&caller, 4).ok()?.len() == 2).then_some(()));
-    // Heard at least once, so that it has a rhythm to fall out of.
+    // Wait for a heartbeat, so that the failure detector has an interval to compare with.
     eventually("the twin to be heard", || {
         registered(&caller, &one)["clockSkewMs"].is_number().then_some(())
     });
@@ -90,38 +90,38 @@ fn weights_zones_and_readiness_hold() -> Result<()> {
     });
     ensure!(answers(&caller, 10)? == BTreeMap::from([("near".to_owned(), 10)]));
 
-    // What it says itself holds from then on; waiting clients are notified.
+    // A value that the instance announces itself holds from then on; waiting clients are notified.
     let before = caller.get("/v1.0-alpha1/registry")?.json()["revision"].clone();
-    ensure!(say(&one, "outrigger.ready", "false")? == 204);
+    ensure!(announce(&one, "outrigger.ready", "false")? == 204);
     let change = caller.get(&format!("/v1.0-alpha1/registry?after={before}&waitInSeconds=10"))?;
     ensure!(change.json()["revision"] != before);
     eventually("the far one to take over", || {
         (answers(&caller, 4).ok()? == BTreeMap::from([("far".to_owned(), 4)])).then_some(())
     });
     ensure!(registered(&caller, &one)["health"] == "unready");
-    ensure!(say(&one, "outrigger.ready", "true")? == 204);
+    ensure!(announce(&one, "outrigger.ready", "true")? == 204);
     ensure!(
-        say(&other, "outrigger.zone", "west")? == 204
-            && say(&other, "outrigger.weight", "4")? == 204
+        announce(&other, "outrigger.zone", "west")? == 204
+            && announce(&other, "outrigger.weight", "4")? == 204
     );
     eventually("four of five calls to go to the heavier one", || {
         let answers = answers(&caller, 20).ok()?;
         (15..=17).contains(answers.get("far")?).then_some(())
     });
 
-    // It says that it does not do one thing: calls that need it go elsewhere, all others do not.
-    ensure!(say(&other, "outrigger.ready.pay", "false")? == 204);
+    // The instance announces that one capability is not ready: only calls that need it go elsewhere.
+    ensure!(announce(&other, "outrigger.ready.pay", "false")? == 204);
     eventually("the other one to be paid", || {
         let paid = answers_to(&caller, 4, &[("outrigger-needs", "pay")]).ok()?;
         (paid == BTreeMap::from([("near".to_owned(), 4)])).then_some(())
     });
     ensure!(answers(&caller, 20)?.contains_key("far"));
 
-    // What is refused changes nothing.
+    // A rejected announcement changes nothing.
     let before = registered(&other, &other);
-    ensure!(say(&other, "outrigger.weight", "heavy")? == 400);
-    ensure!(say(&other, "outrigger.colour", "red")? == 400);
-    ensure!(say(&other, "much", &"x".repeat(20_000))? == 413);
+    ensure!(announce(&other, "outrigger.weight", "heavy")? == 400);
+    ensure!(announce(&other, "outrigger.colour", "red")? == 400);
+    ensure!(announce(&other, "much", &"x".repeat(20_000))? == 413);
     ensure!(registered(&other, &other) == before);
     Ok(())
 }

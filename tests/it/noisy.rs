@@ -1,8 +1,7 @@
-//! Many callers and many instances, in the real binary: what others notice of one who asks for too much, and who stays with
-//! whom.
+//! Many callers and many instances, in the real binary: isolation from a noisy caller, and session affinity.
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Node, Start, eventually, http};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -54,7 +53,7 @@ fn lost(node: &Node, app: &App, target: &str) -> Result<f64> {
     let noisy = noisy.collect::<std::io::Result<Vec<_>>>()?;
     let hanging = |path: &str| app.seen().iter().filter(|seen| seen.path == path).count();
     let path = format!("/hang/{target}");
-    // Those that got no permit were answered at once.
+    // The calls that got no permit were rejected at once.
     eventually("all calls of the noisy one", || {
         let refused = noisy.iter().filter(|call| call.is_finished()).count();
         (refused + hanging(&path) == 20).then_some(())
@@ -70,14 +69,14 @@ fn lost(node: &Node, app: &App, target: &str) -> Result<f64> {
 }
 
 #[test]
-fn who_hangs_in_its_own_shards_leaves_the_others_theirs() -> Result<()> {
+fn a_hanging_tenant_blocks_only_its_own_shards() -> Result<()> {
     let gate = Arc::new(AtomicBool::new(false));
     let opened = Arc::clone(&gate);
     let app = App::start(move |incoming| {
         if incoming.path.starts_with("/hang") {
             eventually("the gate", || opened.load(Ordering::Acquire).then_some(()));
         }
-        Answer::status(200)
+        Reply::status(200)
     })?;
     let node = Start::sidecar("front")
         .resource("rules.yaml", FILE)
@@ -88,14 +87,14 @@ fn who_hangs_in_its_own_shards_leaves_the_others_theirs() -> Result<()> {
     let (dealt, common) = (dealt?, common?);
     ensure!(dealt < 0.01, "{dealt} of the others' calls failed");
     ensure!(common > 0.99, "the experiment proves nothing: without shards {common} failed");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
 fn an_app_limits_each_of_its_callers_whatever_process_they_are_in() -> Result<()> {
     let data = Folder::new("noisy")?;
-    let app = App::start(|_| Answer::status(200))?;
+    let app = App::start(|_| Reply::status(200))?;
     let start = |id: &str| Start::sidecar(id).resource("rules.yaml", FILE).data(data.path());
     let shop = start("shop").app_port(app.port).ready()?;
     let (noisy, quiet) = (start("noisy").ready()?, start("quiet").ready()?);
@@ -113,7 +112,7 @@ fn an_app_limits_each_of_its_callers_whatever_process_they_are_in() -> Result<()
     ensure!((1_000..=1_200).contains(&wait), "{over:?}");
     ensure!(call(&quiet)?.status == 200 && call(&shop)?.status == 200, "others were refused");
     for node in [shop, noisy, quiet] {
-        node.assert_calm();
+        node.assert_no_panic();
     }
     Ok(())
 }
@@ -123,20 +122,21 @@ fn a_session_stays_with_its_instance_and_moves_only_when_that_is_gone() -> Resul
     const NAMES: [&str; 3] = ["one", "two", "three"];
     let data = Folder::new("sticky")?;
     let start = |id: &str| Start::sidecar(id).resource("rules.yaml", FILE).data(data.path());
-    let apps = NAMES.map(|name| App::start(move |_| Answer::status(200).body(name)));
+    let apps = NAMES.map(|name| App::start(move |_| Reply::status(200).body(name)));
     let apps = apps.into_iter().collect::<Result<Vec<_>>>()?;
     let front = start("front").ready()?;
     let mut carts = Vec::new();
     for app in &apps {
         carts.push(start("carts").app_port(app.port).ready()?);
     }
-    let ask = |user: usize| {
+    let instance_of = |user: usize| {
         let headers = [("x-user", format!("user-{user}"))];
         let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
         let answer = front.send("GET", "/v1.0/invoke/carts/method/x", &headers, b"").ok()?;
         (answer.status == 200).then(|| answer.text())
     };
-    let homes = || (0..30).map(|user| Some((user, ask(user)?))).collect::<Option<BTreeMap<_, _>>>();
+    let homes =
+        || (0..30).map(|user| Some((user, instance_of(user)?))).collect::<Option<BTreeMap<_, _>>>();
     // Until all three are known.
     let before = eventually("all instances", || {
         let homes = homes()?;
@@ -149,7 +149,7 @@ fn a_session_stays_with_its_instance_and_moves_only_when_that_is_gone() -> Resul
         let now = after.get(user).context("a user is gone")?;
         ensure!((home == "one") != (home == now), "user {user} went from {home} to {now}");
     }
-    front.assert_calm();
+    front.assert_no_panic();
     Ok(())
 }
 
@@ -171,7 +171,7 @@ spec:
         if incoming.path == "/slow" {
             eventually("the gate", || opened.load(Ordering::Acquire).then_some(()));
         }
-        Answer::status(200)
+        Reply::status(200)
     })?;
     let node = Start::sidecar("front").app_port(app.port).resource("one.yaml", ONE).ready()?;
     let port = node.ports.http;
@@ -188,6 +188,6 @@ spec:
     let slow = slow.join().map_err(|_| anyhow::anyhow!("the caller panicked"))??;
     ensure!(slow.status == 200 && call("after", "10000")?.status == 200, "{slow:?}");
     ensure!(!seen("/late"), "the app was asked for what no caller waits for");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }

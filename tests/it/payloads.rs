@@ -3,7 +3,7 @@
 use anyhow::Result;
 use outrigger_tests::{
     Folder, Node, Start,
-    app::{Answer, App},
+    app::{App, Reply},
     wait::eventually,
 };
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ fn post(node: &Node, path: &str, body: &Value) -> Result<Value> {
     Ok(answer.json())
 }
 
-/// A large payload is stored, outlives a kill, is delivered and deleted. `blobs` counts what the store holds.
+/// A large payload is stored, survives a kill, and is delivered and deleted. `blobs` counts the stored blobs.
 fn round_trip(settings: &[(&str, &str)], blobs: impl Fn() -> usize) -> Result<()> {
     let data = Folder::new("claim-data")?;
     let start = || sidecar("pubsub.outrigger", settings).data(data.path());
@@ -68,14 +68,14 @@ fn large_payloads_are_kept_in_a_bucket() -> Result<()> {
         let (mut objects, path) = (stored.lock().unwrap(), request.path.clone());
         let signed = request.header("authorization").is_some_and(|text| text.contains("=id/"));
         match &*request.method {
-            _ if !signed || !path.starts_with("/bucket/events/") => return Answer::status(403),
+            _ if !signed || !path.starts_with("/bucket/events/") => return Reply::status(403),
             "GET" => {
-                return Answer::status(200).body(objects.get(&path).cloned().unwrap_or_default());
+                return Reply::status(200).body(objects.get(&path).cloned().unwrap_or_default());
             }
             "PUT" => objects.insert(path, request.body.clone()),
             _ => objects.remove(&path),
         };
-        Answer::status(200)
+        Reply::status(200)
     })?;
     let url = format!("http://127.0.0.1:{}/bucket/events", server.port);
     let settings =

@@ -1,9 +1,9 @@
-//! What stands between a call and its target, in the real binary: one resiliency file, one app behind several names.
+//! Resiliency policies in the real binary: one resiliency file, and one app behind several names.
 
 use crate::curl::curl;
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    Answer, App, Node, Start, eventually,
+    App, Node, Reply, Start, eventually,
     http::{self, Connection, Response},
     tools,
 };
@@ -97,7 +97,7 @@ fn decided(node: &Node, reason: &str, target: &str) -> Result<u64> {
     Ok(count.parse()?)
 }
 
-/// The binary's answer to a command about the policies of `node`.
+/// The binary's output for a command about the policies of `node`.
 fn policy(node: &Node, words: &[&str]) -> Result<Value> {
     let mut command = Command::new(tools::binary()?);
     command.arg("policy").args(words).args(["-o", "json"]);
@@ -114,11 +114,11 @@ fn retries_limits_and_breakers() -> Result<()> {
     let says = Arc::clone(&status);
     let app = App::start(move |incoming| match incoming.header("outrigger-attempt") {
         // The second attempt succeeds, if there is one.
-        Some("2") => Answer::status(200).body("again"),
-        _ => Answer::status(says.load(Ordering::Acquire)).with("retry-after", "0"),
+        Some("2") => Reply::status(200).body("again"),
+        _ => Reply::status(says.load(Ordering::Acquire)).with("retry-after", "0"),
     })?;
     let node = start(&app)?;
-    // Nothing of ours goes outside, so that the attempt is not told: the status changes instead.
+    // No runtime header goes to an external endpoint, so the app cannot see the attempt: the status changes instead.
     let calls = || app.seen().iter().filter(|seen| seen.path == "/x").count();
     let failed = call(&node, "flaky", &[])?;
     ensure!(failed.status == 503 && failed.header("outrigger-retry") == Some("no"), "{failed:?}");
@@ -136,7 +136,7 @@ fn retries_limits_and_breakers() -> Result<()> {
     status.store(200, Ordering::Release);
     eventually("the probe", || call(&node, "dead", &[]).ok().filter(|answer| answer.status == 200));
 
-    // Held open by an operator, then left to itself.
+    // Held open by an operator, then released.
     let held = policy(&node, &["open", "dead"])?;
     ensure!(held[0]["stands"] == "open", "{held}");
     ensure!(call(&node, "dead", &[])?.text().contains("held open by an operator"));
@@ -150,19 +150,19 @@ fn retries_limits_and_breakers() -> Result<()> {
     ensure!(over.status == 429 && over.header("retry-after").is_some(), "{over:?}");
     ensure!(over.header("ratelimit-policy") == Some("\"limited\";q=2;w=3600"), "{over:?}");
     ensure!(over.header("ratelimit").is_some_and(|value| value.contains("r=0")), "{over:?}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn one_call_for_all_who_ask_and_what_is_kept_serves_when_the_target_is_down() -> Result<()> {
+fn the_cache_coalesces_calls_and_serves_while_the_target_is_down() -> Result<()> {
     let (gate, status) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU16::new(200)));
     let (opened, says) = (Arc::clone(&gate), Arc::clone(&status));
     let app = App::start(move |incoming| {
         if incoming.path == "/x" {
             eventually("the gate", || opened.load(Ordering::Acquire).then_some(()));
         }
-        Answer::status(says.load(Ordering::Acquire)).body("kept")
+        Reply::status(says.load(Ordering::Acquire)).body("kept")
     })?;
     let node = start(&app)?;
     let port = node.ports.http;
@@ -172,21 +172,21 @@ fn one_call_for_all_who_ask_and_what_is_kept_serves_when_the_target_is_down() ->
             Builder::new().spawn(move || http::send(port, "GET", path, &[], b""))
         })
         .collect::<std::io::Result<_>>()?;
-    let asked = || app.seen().iter().filter(|seen| seen.path == "/x").count();
-    eventually("the one call", || (asked() == 1).then_some(()));
+    let app_calls = || app.seen().iter().filter(|seen| seen.path == "/x").count();
+    eventually("the one call", || (app_calls() == 1).then_some(()));
     gate.store(true, Ordering::Release);
     for reader in readers {
         let answer = reader.join().map_err(|_| anyhow::anyhow!("a reader panicked"))??;
         ensure!(answer.status == 200 && answer.text() == "kept", "{answer:?}");
         ensure!(answer.header("cache-status").is_some(), "{answer:?}");
     }
-    ensure!(asked() == 1, "{} calls for fifty readers", asked());
+    ensure!(app_calls() == 1, "{} calls for fifty readers", app_calls());
     let hit = call(&node, "cached", &[])?;
     ensure!(
         hit.header("cache-status").is_some_and(|value| value.starts_with("outrigger; hit")),
         "{hit:?}"
     );
-    ensure!(hit.header("age").is_some() && asked() == 1, "{hit:?}");
+    ensure!(hit.header("age").is_some() && app_calls() == 1, "{hit:?}");
     ensure!(decided(&node, "cache.hit", "cached")? >= 1);
     status.store(503, Ordering::Release);
     let stale = call(&node, "cached", &[("cache-control", "no-cache")])?;
@@ -196,23 +196,23 @@ fn one_call_for_all_who_ask_and_what_is_kept_serves_when_the_target_is_down() ->
     );
     policy(&node, &["clear-cache", "cached"])?;
     ensure!(call(&node, "cached", &[])?.status == 503);
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn fallbacks_faults_and_who_goes_without() -> Result<()> {
+fn fallbacks_fault_injection_and_load_shedding() -> Result<()> {
     let (status, gate) = (Arc::new(AtomicU16::new(503)), Arc::new(AtomicBool::new(false)));
     let (says, opened) = (Arc::clone(&status), Arc::clone(&gate));
     let app = App::start(move |incoming| match incoming.path.as_str() {
         "/slow" => {
             eventually("the gate", || opened.load(Ordering::Acquire).then_some(()));
-            Answer::status(200)
+            Reply::status(200)
         }
-        _ => Answer::status(says.load(Ordering::Acquire)).body("own"),
+        _ => Reply::status(says.load(Ordering::Acquire)).body("own"),
     })?;
     let node = start(&app)?;
-    // Both are down, so that only the constant is left; once well, the answer is kept.
+    // Both targets are down, so only the constant is left; once one recovers, its response is kept.
     let fixed = call(&node, "softened", &[])?;
     ensure!(
         fixed.text() == "[]" && fixed.header("outrigger-degraded") == Some("static"),
@@ -229,7 +229,7 @@ fn fallbacks_faults_and_who_goes_without() -> Result<()> {
     ensure!(call(&node, "softened", &[])?.status == 403, "a refusal was papered over");
     ensure!(decided(&node, "fallback.last_good", "softened")? == 1);
 
-    // A caller that asks for it meets the fault, until it ends by itself.
+    // A caller that opts in gets the injected fault, until it expires.
     status.store(200, Ordering::Release);
     let chaos = [("x-chaos", "1")];
     ensure!(call(&node, "stormy", &[])?.status == 200);
@@ -239,7 +239,7 @@ fn fallbacks_faults_and_who_goes_without() -> Result<()> {
     let ended = policy(&node, &["status", "stormy"])?;
     ensure!(ended[0]["stands"] == "off", "{ended}");
 
-    // One permit at the app itself: the second call is told when to come back, and probes do not need one.
+    // One permit at the app itself: the second call is told when to retry, and probes need no permit.
     let port = node.ports.http;
     let slow = Builder::new()
         .spawn(move || http::send(port, "GET", "/v1.0/invoke/front/method/slow", &[], b""))?;
@@ -252,11 +252,11 @@ fn fallbacks_faults_and_who_goes_without() -> Result<()> {
     gate.store(true, Ordering::Release);
     let slow = slow.join().map_err(|_| anyhow::anyhow!("the caller panicked"))??;
     ensure!(slow.status == 200 && call(&node, "front", &[])?.status == 200, "{slow:?}");
-    // Work whose time is over does not reach the app.
+    // A call whose deadline has passed does not reach the app.
     let before = app.seen().len();
     let late = call(&node, "front", &[("outrigger-timeout-ms", "0")])?;
     ensure!(late.status == 504 && app.seen().len() == before, "{late:?}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
@@ -265,7 +265,7 @@ fn a_flag_pauses_a_target_and_grpc_has_fallbacks_too() -> Result<()> {
     let status = Arc::new(AtomicU16::new(200));
     let says = Arc::clone(&status);
     let app = App::start(move |_| {
-        let answer = Answer::status(says.load(Ordering::Acquire)).body("\0\0\0\0\u{5}\n\u{3}own");
+        let answer = Reply::status(says.load(Ordering::Acquire)).body("\0\0\0\0\u{5}\n\u{3}own");
         answer.with("content-type", "application/grpc")
     })?;
     let node = start(&app)?;
@@ -286,11 +286,11 @@ fn a_flag_pauses_a_target_and_grpc_has_fallbacks_too() -> Result<()> {
     switch("off")?;
     eventually("the target", || is_marked(None));
 
-    // An app that is not there, called as gRPC clients do: another target answers, or the constant.
+    // A missing app, called as gRPC clients do: another target responds, or the constant.
     let message = node.home.write("message", "\0\0\0\0\0")?;
     let (sent, url) =
         (format!("@{}", message.display()), format!("http://127.0.0.1:{}", node.ports.grpc));
-    let ask = |method: &str| {
+    let grpc_call = |method: &str| {
         let headers = ["content-type: application/grpc", "te: trailers", "dapr-app-id: absent"];
         let mut words = vec!["--http2-prior-knowledge", "--include", "--data-binary", &sent];
         words.extend(headers.iter().flat_map(|header| ["-H", header]));
@@ -298,23 +298,23 @@ fn a_flag_pauses_a_target_and_grpc_has_fallbacks_too() -> Result<()> {
         words.push(&url);
         curl(&words)
     };
-    let spare = ask("Catalogue/List")?;
+    let spare = grpc_call("Catalogue/List")?;
     ensure!(
         spare.contains("outrigger-degraded: alternate; target=\"spare\"") && spare.contains("own"),
         "{spare}"
     );
     status.store(503, Ordering::Release);
-    let fixed = ask("Catalogue/List")?;
+    let fixed = grpc_call("Catalogue/List")?;
     ensure!(fixed.contains("outrigger-degraded: static") && fixed.contains("sorry"), "{fixed}");
-    let other = ask("Cart/Pay")?;
+    let other = grpc_call("Cart/Pay")?;
     ensure!(other.contains("grpc-status: 5") && !other.contains("outrigger-degraded"), "{other}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
 fn an_edited_file_drops_no_call_and_is_explained() -> Result<()> {
-    let app = App::start(|_| Answer::status(200).body("ok"))?;
+    let app = App::start(|_| Reply::status(200).body("ok"))?;
     let node = start(&app)?;
     let (over, port) = (Arc::new(AtomicBool::new(false)), node.ports.http);
     let made = Arc::new(AtomicUsize::new(0));
@@ -332,7 +332,7 @@ fn an_edited_file_drops_no_call_and_is_explained() -> Result<()> {
         Ok(())
     })?;
     eventually("some calls", || (made.load(Ordering::Acquire) > 10).then_some(()));
-    // The limit is raised under way; the cache, which is as it was, goes on.
+    // The limit is raised under load; the unchanged cache keeps its entries.
     node.home.write(
         "resources/rules.yaml",
         &FILE.replace("{calls: 2, period: 1h}", "{calls: 5, period: 1h}"),
@@ -370,6 +370,6 @@ fn an_edited_file_drops_no_call_and_is_explained() -> Result<()> {
             found.with_context(|| format!("{target} has no {part}: {parts:?}"))?;
         ensure!(does.contains(says) && origin.contains(from), "{target}: {does} [{origin}]");
     }
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }

@@ -54,7 +54,7 @@ fn a_port_in_use_is_named() -> Result<()> {
 }
 
 #[test]
-fn under_the_references_name_it_is_a_sidecar() -> Result<()> {
+fn under_the_name_daprd_it_is_a_sidecar() -> Result<()> {
     let node = Start::sidecar("named").ready()?;
     let name = node.home.join("daprd");
     symlink(tools::binary()?, &name)?;
@@ -70,7 +70,7 @@ fn under_the_references_name_it_is_a_sidecar() -> Result<()> {
         .stderr(Stdio::null())
         .spawn()?;
     let healthy = || outrigger_tests::http::send(http, "GET", "/v1.0/healthz", &[], b"").ok();
-    let ready = wait::asked(wait::SOON, || healthy().filter(|answer| answer.status == 204));
+    let ready = wait::poll(wait::SOON, || healthy().filter(|answer| answer.status == 204));
     if ready.is_none() {
         child.kill()?;
         child.wait()?;
@@ -78,7 +78,7 @@ fn under_the_references_name_it_is_a_sidecar() -> Result<()> {
     ensure!(ready.is_some(), "the sidecar did not start");
     let log = || std::fs::read_to_string(node.home.join("daprd.log")).unwrap_or_default();
     let logged = || log().contains("dapr initialized. Status: Running").then_some(());
-    let logged = wait::asked(wait::SOON, logged);
+    let logged = wait::poll(wait::SOON, logged);
     child.kill()?;
     child.wait()?;
     ensure!(logged.is_some(), "tools wait for a line that is not in\n{}", log());
@@ -97,13 +97,13 @@ fn shutdown_by_the_api_and_by_signal_is_clean() -> Result<()> {
 }
 
 #[test]
-fn work_in_flight_is_finished_before_the_end() -> Result<()> {
+fn work_in_flight_is_finished_before_shutdown() -> Result<()> {
     let app = App::start(|incoming| {
         if incoming.path == "/slow" {
             // The time the work itself takes.
             std::thread::sleep(std::time::Duration::from_millis(700));
         }
-        outrigger_tests::Answer::status(200).body("done")
+        outrigger_tests::Reply::status(200).body("done")
     })?;
     let mut node = Start::sidecar("drain").app_port(app.port).ready()?;
     let port = node.ports.http;
@@ -125,7 +125,7 @@ fn work_in_flight_is_finished_before_the_end() -> Result<()> {
 }
 
 #[test]
-fn metrics_carry_the_references_names() -> Result<()> {
+fn metrics_have_the_names_of_dapr() -> Result<()> {
     let node = Start::sidecar("metered").components().ready()?;
     node.get("/v1.0/state/statestore/k")?;
     let page = outrigger_tests::http::send(node.ports.metrics, "GET", "/metrics", &[], b"")?;
@@ -146,9 +146,9 @@ fn settings_show_where_they_come_from() -> Result<()> {
         .env("HOME", "/nonexistent")
         .env("OUTRIGGER__HTTP__PORT", "4711")
         .output()?;
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    ensure!(said.contains("flagged") && said.contains("4711"), "{said}");
+    ensure!(stdout.contains("flagged") && stdout.contains("4711"), "{stdout}");
     Ok(())
 }
 
@@ -156,14 +156,14 @@ fn settings_show_where_they_come_from() -> Result<()> {
 fn completions_are_written() -> Result<()> {
     for shell in ["bash", "zsh", "fish"] {
         let output = Command::new(tools::binary()?).args(["completion", shell]).output()?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        ensure!(output.status.success() && said.contains("outrigger"), "{shell}: {said}");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        ensure!(output.status.success() && stdout.contains("outrigger"), "{shell}: {stdout}");
     }
     Ok(())
 }
 
 #[test]
-fn the_demo_keeps_its_promises_under_fire() -> Result<()> {
+fn the_demo_loses_and_duplicates_nothing_under_kills() -> Result<()> {
     let node = Start::sidecar("beside-the-demo").ready()?;
     let output = Command::new(tools::binary()?)
         .args(["demo", "--chaos", "--seconds", "12"])
@@ -172,14 +172,14 @@ fn the_demo_keeps_its_promises_under_fire() -> Result<()> {
         .env("PATH", "/usr/bin:/bin")
         .stdin(Stdio::null())
         .output()?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let complaint = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "ended with {}\n{said}{complaint}", output.status);
+    ensure!(output.status.success(), "ended with {}\n{stdout}{complaint}", output.status);
     ensure!(
-        said.contains("killed") || complaint.contains("killed"),
-        "no process was killed\n{said}"
+        stdout.contains("killed") || complaint.contains("killed"),
+        "no process was killed\n{stdout}"
     );
-    ensure!(said.contains("orders lost: 0") && said.contains("charged twice: 0"), "{said}");
+    ensure!(stdout.contains("orders lost: 0") && stdout.contains("charged twice: 0"), "{stdout}");
     Ok(())
 }
 
@@ -196,7 +196,7 @@ fn traces_are_exported_where_a_collector_is_named() -> Result<()> {
     let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     node.send("GET", "/v1.0/state/statestore/k", &[("traceparent", trace)], b"")?;
     let mut stream = eventually("the exporter to connect", || collector.accept().ok()).0;
-    // Enough of the protocol to be spoken to: our settings. What comes is looked at as bytes.
+    // Just enough HTTP/2 for the client to send: a SETTINGS frame. The request is inspected as raw bytes.
     stream.set_nonblocking(false)?;
     stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0])?;
     stream.set_read_timeout(Some(std::time::Duration::from_millis(50)))?;

@@ -2,7 +2,7 @@
 //! `tests/released/stored/README.md` says what is in them and how they were made.
 
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Answer, App, Folder, Start, tools};
+use outrigger_tests::{App, Folder, Reply, Start, tools};
 use serde_json::{Value, json};
 use std::{
     fs,
@@ -35,13 +35,13 @@ fn json_output(arguments: &[&str], folder: &Path) -> Result<Value> {
 /// An app that takes up where the one had stopped that the first release knew.
 fn reader() -> Result<App> {
     App::start(|incoming| match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::json(&json!([
+        "/dapr/subscribe" => Reply::json(&json!([
             { "pubsubname": "pubsub", "topic": "work", "route": "/on/work", "deadLetterTopic": "dead" },
             { "pubsubname": "pubsub", "topic": "dead", "route": "/on/dead" },
             { "pubsubname": "pubsub", "topic": "news", "route": "/on/news" },
         ])),
-        path if path.starts_with("/on/") => Answer::verdict("SUCCESS"),
-        _ => Answer::status(404),
+        path if path.starts_with("/on/") => Reply::verdict("SUCCESS"),
+        _ => Reply::status(404),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
-    Answer, App, Folder, Start, eventually,
+    App, Folder, Reply, Start, eventually,
     http::{self, Connection},
 };
 use serde_json::json;
@@ -33,7 +33,7 @@ fn components_come_and_go() -> Result<()> {
     ensure!(status("statestore") == 204, "the old store is gone");
     std::fs::remove_file(file)?;
     eventually("the end of the store", || (status("late") == 400).then_some(()));
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
@@ -47,15 +47,15 @@ fn a_broken_file_changes_nothing_and_is_reported() -> Result<()> {
     });
     let answer = node.get("/v1.0/state/statestore/k")?;
     ensure!(answer.status == 200, "the store answered {}", answer.status);
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }
 
 #[test]
 fn subscriptions_come_and_go() -> Result<()> {
     let app = App::start(|incoming| match incoming.path.as_str() {
-        "/on/late" => Answer::verdict("SUCCESS"),
-        _ => Answer::status(404),
+        "/on/late" => Reply::verdict("SUCCESS"),
+        _ => Reply::status(404),
     })?;
     let node = Start::sidecar("reload-sub").app_port(app.port).components().ready()?;
     node.home.write(
@@ -81,14 +81,14 @@ fn rules(denied: &str) -> String {
 }
 
 #[test]
-fn access_rules_change_under_calls_that_go_on() -> Result<()> {
+fn access_rules_change_without_dropping_calls() -> Result<()> {
     let gate = Arc::new(AtomicBool::new(false));
     let opened = Arc::clone(&gate);
     let app = App::start(move |incoming| {
         if incoming.path == "/slow" {
             eventually("the gate", || opened.load(Ordering::Acquire).then_some(()));
         }
-        Answer::status(200).body("done")
+        Reply::status(200).body("done")
     })?;
     let folder = Folder::new("rules")?;
     let file = folder.write("rules.yaml", &rules("/nothing"))?;
@@ -101,7 +101,7 @@ fn access_rules_change_under_calls_that_go_on() -> Result<()> {
     };
     ensure!(call("secret")? == 200, "denied before there is a rule");
 
-    // One call that is under way through all of it, and others one after the other on one connection.
+    // One call stays in flight throughout, and others run in sequence on one connection.
     let slow = Builder::new().spawn(move || call("slow"))?;
     eventually("the slow call", || {
         app.seen().iter().any(|seen| seen.path == "/slow").then_some(())
@@ -134,6 +134,6 @@ fn access_rules_change_under_calls_that_go_on() -> Result<()> {
     gate.store(true, Ordering::Release);
     let status = slow.join().map_err(|_| anyhow::anyhow!("the slow caller panicked"))??;
     ensure!(status == 200, "the call that was under way was answered {status}");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::hosts::Host;
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{Answer, App, Node, Start, app::subscriptions, eventually, wait::within};
+use outrigger_tests::{App, Node, Reply, Start, app::subscriptions, eventually, wait::within};
 use serde_json::{Value, json};
 use std::{fs, path::Path, time::Duration};
 
@@ -31,12 +31,12 @@ spec:
       value: both
 ";
 
-/// An app that says who it is, and takes the events of `t`.
+/// An app that responds with its name, and subscribes to `t`.
 pub(super) fn app(name: &'static str) -> Result<App> {
     App::start(move |incoming| match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::json(&subscriptions("pubsub", &["t"])),
-        "/on/t" => Answer::verdict("SUCCESS"),
-        _ => Answer::json(&json!(name)),
+        "/dapr/subscribe" => Reply::json(&subscriptions("pubsub", &["t"])),
+        "/on/t" => Reply::verdict("SUCCESS"),
+        _ => Reply::json(&json!(name)),
     })
 }
 
@@ -94,7 +94,7 @@ fn two_hosts_with_one_store_are_one_system() -> Result<()> {
     eventually("all events", || (taken() >= 40).then_some(()));
     ensure!(taken() == 40, "{} events were taken", taken());
 
-    // The host of the store is killed: its user waits for it, and nothing that was answered is lost.
+    // The host of the store is killed: its user waits for it, and no acknowledged write is lost.
     lends.kill()?;
     let again = std::thread::scope(|scope| {
         let writing = scope.spawn(|| set(&uses, "c", &json!(3)));
@@ -109,7 +109,7 @@ fn two_hosts_with_one_store_are_one_system() -> Result<()> {
         invoked(&uses, "north").and_then(|_| invoked(&again, "south"))
     });
 
-    // One that was away for long counts as gone there, and is back as soon as it goes on.
+    // A runtime that was paused for long counts as gone on the store's host, and is back as soon as it resumes.
     let sockets = || fs::read_dir(north.data.join("peers")).map_or(0, Iterator::count);
     uses.signal(Signal::SIGSTOP)?;
     within(Duration::from_secs(20), "it counts as gone", || (sockets() == 2).then_some(()));
@@ -117,7 +117,7 @@ fn two_hosts_with_one_store_are_one_system() -> Result<()> {
     within(Duration::from_secs(20), "it is back", || (sockets() == 4).then_some(()));
     eventually("calls go to it again", || invoked(&again, "south"));
 
-    // One that is killed is gone there at once.
+    // A killed runtime is removed there at once.
     ensure!(sockets() == 4, "{} sockets", sockets());
     uses.kill()?;
     within(Duration::from_secs(5), "its sockets are closed", || (sockets() == 2).then_some(()));

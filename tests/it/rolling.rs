@@ -1,11 +1,9 @@
-//! Restarting one of two instances under load loses no call: the one that leaves says so before it stops answering, and
-//! what is under way is let to its end.
+//! Restarting one of two instances under load loses no call: the leaving instance deregisters before it stops
+//! responding, and finishes its calls in flight.
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use outrigger_tests::{
-    Answer, App, Folder, Node, Start, eventually, http::Connection, ports, wait,
-};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http::Connection, ports, wait};
 use serde_json::json;
 use std::{
     collections::BTreeMap,
@@ -18,18 +16,18 @@ use std::{
     time::Duration,
 };
 
-/// An app whose every answer takes a while, so that there always are calls under way.
+/// An app with slow responses, so that there always are calls in flight.
 fn slow(name: &'static str) -> Result<App> {
     App::start(move |incoming| {
         if incoming.path.starts_with("/dapr/") {
-            return Answer::json(&json!([]));
+            return Reply::json(&json!([]));
         }
         thread::sleep(Duration::from_millis(20));
-        Answer::json(&json!({ "app": name }))
+        Reply::json(&json!({ "app": name }))
     })
 }
 
-/// What callers saw.
+/// The results that the callers saw.
 #[derive(Default)]
 struct Tally {
     over: AtomicBool,
@@ -39,7 +37,7 @@ struct Tally {
 }
 
 impl Tally {
-    /// Calls without a pause, by a method that is never repeated unasked.
+    /// Calls continuously, with a method that is not retried by default.
     fn call(&self, port: u16) -> Result<()> {
         let mut connection = Connection::open(port)?;
         while !self.over.load(Ordering::Acquire) {
@@ -68,7 +66,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Calls `cart` from eight threads by way of `front` while `change` goes on; answers what they saw.
+/// Calls `cart` from eight threads through `front` while `change` runs; returns their results.
 fn under_load(front: &Node, change: impl FnOnce(&Tally) -> Result<()>) -> Result<Tally> {
     let tally = Tally::default();
     let port = front.ports.http;
@@ -116,7 +114,7 @@ fn a_rolling_restart_under_load_loses_no_call() -> Result<()> {
     Ok(())
 }
 
-/// An app that ends at once when it is asked to, whatever it is doing.
+/// An app that exits immediately when it is asked to, even with calls in flight.
 const HASTY: &str = "\
 import http.server, os, sys, time
 class H(http.server.BaseHTTPRequestHandler):
@@ -135,7 +133,7 @@ http.server.ThreadingHTTPServer(('127.0.0.1', int(os.environ['APP_PORT'])), H).s
 ";
 
 #[test]
-fn an_app_that_ends_at_once_is_asked_to_when_nothing_is_under_way() -> Result<()> {
+fn an_app_is_stopped_only_after_its_calls_have_drained() -> Result<()> {
     let data = Folder::new("rolling-hasty")?;
     let start = |name: &str| {
         let command = ["python3", "-c", HASTY, name].map(OsStr::new);
@@ -178,12 +176,12 @@ spec:
       cart: {retry: forEver}
 ";
 
-/// How many callers there are, and how often each has a call to make: 200 a second, whether those before were answered or
-/// not.
+/// The number of callers, and the interval of each one's calls: 200 calls a second, whether or not earlier ones have
+/// completed.
 const CALLERS: u32 = 100;
 const EACH: Duration = Duration::from_millis(500);
 
-/// Makes calls at their time until `over`, each with a name of its own. Answers how many, and those that went wrong.
+/// Makes calls on schedule until `over`, each with a unique name. Returns their number, and the failed ones.
 fn order(port: u16, caller: u32, over: &AtomicBool) -> Result<(usize, Vec<String>)> {
     let (began, mut connection) = (wait::Stopwatch::start(), Connection::open(port)?);
     let (mut made, mut failed) = (0, Vec::new());
@@ -205,10 +203,10 @@ fn the_only_instance_restarts_under_load_and_a_retry_policy_gets_every_call_thro
 -> Result<()> {
     let data = Folder::new("rolling-alone")?;
     let app = App::start(|incoming| match incoming.path.starts_with("/dapr/") {
-        true => Answer::json(&json!([])),
+        true => Reply::json(&json!([])),
         false => {
             thread::sleep(Duration::from_millis(5));
-            Answer::json(&json!({}))
+            Reply::json(&json!({}))
         }
     })?;
     let start = || Start::sidecar("cart").data(data.path()).app_port(app.port).ready();
@@ -232,7 +230,7 @@ fn the_only_instance_restarts_under_load_and_a_retry_policy_gets_every_call_thro
             thread::sleep(Duration::from_secs(1));
             let ended = cart.stop()?;
             ensure!(ended.success(), "{ended:?}");
-            // What is asked for meanwhile waits.
+            // Calls made meanwhile wait.
             thread::sleep(Duration::from_secs(1));
             cart = start()?;
             Ok(())

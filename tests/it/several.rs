@@ -75,7 +75,7 @@ fn apps_call_each_other_by_name() -> Result<()> {
 }
 
 #[test]
-fn consumers_of_one_group_share_what_there_is() -> Result<()> {
+fn consumers_of_one_group_share_the_events() -> Result<()> {
     const EVENTS: u64 = 200;
     let folder = Folder::new("sharing")?;
     folder.write(
@@ -126,7 +126,7 @@ fn consumers_of_one_group_share_what_there_is() -> Result<()> {
 }
 
 #[test]
-fn an_interrupt_ends_everything_in_order() -> Result<()> {
+fn an_interrupt_stops_everything_gracefully() -> Result<()> {
     let folder = Folder::new("interrupt")?;
     let mut node = start(&folder)?;
     eventually("the right app", || {
@@ -140,7 +140,7 @@ fn an_interrupt_ends_everything_in_order() -> Result<()> {
 }
 
 #[test]
-fn every_mistake_of_a_file_is_told_at_once() -> Result<()> {
+fn all_errors_of_a_file_are_reported_together() -> Result<()> {
     let folder = Folder::new("mistakes")?;
     let file = folder.write(
         "dapr.yaml",

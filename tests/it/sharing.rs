@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_tests::{
-    Answer, App, Folder, Node, Start, eventually,
+    App, Folder, Node, Reply, Start, eventually,
     http::Connection,
     ports, tools,
     wait::{self, Stopwatch},
@@ -54,15 +54,15 @@ spec:
   metadata: []
 ";
 
-/// An app that says who it is and what it was asked.
+/// An app that responds with its name and the request.
 fn named(name: &'static str) -> Result<App> {
     App::start(move |incoming| {
         match incoming.path.as_str() {
-        "/dapr/subscribe" => Answer::json(&json!([])),
+        "/dapr/subscribe" => Reply::json(&json!([])),
         path if path.starts_with("/status/") => {
-            Answer::status(path["/status/".len()..].parse().unwrap_or(500))
+            Reply::status(path["/status/".len()..].parse().unwrap_or(500))
         }
-        path => Answer::json(&json!({
+        path => Reply::json(&json!({
             "app": name,
             "path": path,
             "method": incoming.method,
@@ -86,7 +86,7 @@ fn read(node: &Node, key: &str) -> Result<Value> {
     Ok(node.get(&format!("/v1.0/state/statestore/{key}"))?.json())
 }
 
-/// Waits until `app` is callable through `node`, and answers its answer.
+/// Waits until `app` is callable through `node`, and returns its response.
 fn calls(node: &Node, app: &str) -> Value {
     eventually(&format!("the app {app}"), || {
         let answer = node.get(&format!("/v1.0/invoke/{app}/method/ping")).ok()?;
@@ -117,7 +117,7 @@ fn apps_of_two_processes_are_one_system() -> Result<()> {
     }
     ensure!(clock.elapsed() < Duration::from_secs(10), "10 events took {:?}", clock.elapsed());
 
-    // Calls: the whole request, and who calls; nothing of what the two processes tell each other.
+    // Calls: the app gets the whole request and the caller's id, but no internal headers of the two processes.
     calls(&other, "left");
     let headers = [("content-type", "text/plain"), ("outrigger-peer-caller", "a/b/c")];
     let answer = other.send("PUT", "/v1.0/invoke/left/method/a/b?x=1", &headers, b"hello")?;
@@ -135,28 +135,29 @@ fn apps_of_two_processes_are_one_system() -> Result<()> {
     let answer = other.send("POST", "/v1.0/invoke/left/method/large", &[], &large)?;
     ensure!(answer.json()["body"].as_str().map(str::len) == Some(large.len()));
 
-    one.assert_calm();
-    other.assert_calm();
+    one.assert_no_panic();
+    other.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn instances_in_two_processes_take_turns_and_the_dead_are_passed_over() -> Result<()> {
+fn calls_are_balanced_across_processes_and_skip_dead_ones() -> Result<()> {
     let data = Folder::new("sharing-turns")?;
     let (first, second, front) = (named("first")?, named("second")?, named("front")?);
     let caller = sidecar("front", &data).app_port(front.port).ready()?;
     let mut one = sidecar("twin", &data).app_port(first.port).ready()?;
     let _other = sidecar("twin", &data).app_port(second.port).ready()?;
     eventually("both twins", || {
-        let asked = (0..4).map(|_| calls(&caller, "twin")["app"].as_str().map(ToOwned::to_owned));
-        (asked.collect::<BTreeSet<_>>().len() == 2).then_some(())
+        let response_of =
+            (0..4).map(|_| calls(&caller, "twin")["app"].as_str().map(ToOwned::to_owned));
+        (response_of.collect::<BTreeSet<_>>().len() == 2).then_some(())
     });
     let mut shares: BTreeMap<String, usize> = BTreeMap::new();
     for _ in 0..20 {
         let app = calls(&caller, "twin")["app"].as_str().unwrap_or_default().to_owned();
         *shares.entry(app).or_default() += 1;
     }
-    // Give or take one: an instance that comes or goes meanwhile begins the round anew.
+    // Give or take one: an instance that joins or leaves meanwhile restarts the round robin.
     ensure!(shares.values().all(|share| *share >= 8), "they do not take turns: {shares:?}");
     one.kill()?;
     for _ in 0..20 {
@@ -173,7 +174,7 @@ fn socket_files(data: &Folder) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_socket_that_was_removed_is_put_back() -> Result<()> {
+fn a_removed_socket_is_recreated() -> Result<()> {
     let data = Folder::new("sharing-sockets")?;
     let (app, front) = (named("app")?, named("front")?);
     let _owner = sidecar("app", &data).app_port(app.port).ready()?;
@@ -193,7 +194,7 @@ fn a_socket_that_was_removed_is_put_back() -> Result<()> {
     Ok(())
 }
 
-/// No process calls the dead one, and none joins: that the folder was left is reason enough to look who it was.
+/// No process calls the dead one, and none joins: its disconnect from the folder alone triggers the check.
 #[test]
 fn a_killed_process_is_forgotten_without_any_call() -> Result<()> {
     let data = Folder::new("sharing-forgotten")?;
@@ -213,7 +214,7 @@ fn a_killed_process_is_forgotten_without_any_call() -> Result<()> {
 }
 
 #[test]
-fn the_owner_keeps_its_rules() -> Result<()> {
+fn the_hosting_process_applies_its_own_rules() -> Result<()> {
     let data = Folder::new("sharing-rules")?;
     let (guarded, front) = (named("guarded")?, named("front")?);
     let configuration = "\
@@ -258,7 +259,7 @@ spec:
 }
 
 #[test]
-fn each_event_of_a_group_goes_to_one_process_and_a_dead_ones_go_to_the_other() -> Result<()> {
+fn events_of_a_group_go_to_one_process_and_fail_over() -> Result<()> {
     const EVENTS: usize = 200;
     let data = Folder::new("sharing-group")?;
     let ids = |app: &App| -> Vec<u64> {
@@ -284,25 +285,25 @@ fn each_event_of_a_group_goes_to_one_process_and_a_dead_ones_go_to_the_other() -
     let each_once = all.iter().map(|id| usize::try_from(*id).unwrap_or(usize::MAX)).eq(0..EVENTS);
     ensure!(each_once, "not each event once: {shares:?}");
     ensure!(shares.iter().all(|share| !share.is_empty()), "one had nothing to do: {shares:?}");
-    // Whichever of them dispatches: the other goes on, and what was in flight comes again.
+    // Whichever process dispatches, the other continues, and events in flight are redelivered.
     one.kill()?;
     publish(EVENTS, 2 * EVENTS)?;
     eventually("every event at the survivor", || {
         let seen: BTreeSet<u64> = workers.each_ref().map(ids).concat().into_iter().collect();
         (seen.len() == 2 * EVENTS).then_some(())
     });
-    other.assert_calm();
+    other.assert_no_panic();
     Ok(())
 }
 
-/// An app that keeps the events it gets waiting.
+/// The app never finishes the events that it gets.
 #[test]
 fn events_that_a_killed_process_held_are_delivered_again() -> Result<()> {
     let data = Folder::new("sharing-held")?;
     let (hangs, works) = (
         App::start(|incoming| match incoming.path.as_str() {
             "/dapr/subscribe" => {
-                Answer::json(&outrigger_tests::app::subscriptions("pubsub", &["held"]))
+                Reply::json(&outrigger_tests::app::subscriptions("pubsub", &["held"]))
             }
             // Longer than the test.
             path if path.starts_with("/on/") => {
@@ -310,9 +311,9 @@ fn events_that_a_killed_process_held_are_delivered_again() -> Result<()> {
                 while !limit.is_over() {
                     limit.pause();
                 }
-                Answer::status(500)
+                Reply::status(500)
             }
-            _ => Answer::status(404),
+            _ => Reply::status(404),
         })?,
         App::subscriber("pubsub", &["held"])?,
     );
@@ -331,13 +332,13 @@ fn events_that_a_killed_process_held_are_delivered_again() -> Result<()> {
     Ok(())
 }
 
-/// What the load was told to be done.
+/// The writes that were acknowledged to the load.
 #[derive(Default)]
 struct Ledger {
     /// The last acknowledged number per key, and the last one tried.
     state: Mutex<BTreeMap<String, (u64, u64)>>,
     events: Mutex<BTreeSet<String>>,
-    /// The longest time from asking to a good answer, failed attempts in between included.
+    /// The longest time from a request to its success, including failed attempts.
     longest: Mutex<Duration>,
     over: AtomicBool,
 }
@@ -387,7 +388,7 @@ impl Ledger {
 }
 
 #[test]
-fn when_the_holder_dies_under_load_everything_goes_on() -> Result<()> {
+fn service_continues_when_the_holder_dies_under_load() -> Result<()> {
     let data = Folder::new("sharing-kill")?;
     let listener = App::subscriber("pubsub", &["audit"])?;
     // The one that is killed hosts nothing and gets no load: only the store is lost with it.
@@ -404,7 +405,7 @@ fn when_the_holder_dies_under_load_everything_goes_on() -> Result<()> {
                 scope.spawn(move || ledger.write(writer, port))
             })
             .collect();
-        let shoot = || -> Result<()> {
+        let kill_holders = || -> Result<()> {
             for round in 1..=4 {
                 wait::eventually("acknowledged work", || {
                     (ledger.acknowledged() >= round * 40).then_some(())
@@ -424,8 +425,8 @@ fn when_the_holder_dies_under_load_everything_goes_on() -> Result<()> {
             }
             Ok(())
         };
-        let mut shoot = shoot;
-        let outcome = shoot();
+        let mut kill_holders = kill_holders;
+        let outcome = kill_holders();
         ledger.over.store(true, Ordering::Release);
         for writer in writers {
             writer.join().map_err(|_| anyhow::anyhow!("a writer panicked"))??;
@@ -450,8 +451,8 @@ fn when_the_holder_dies_under_load_everything_goes_on() -> Result<()> {
         let ids = bodies.iter().filter_map(|event| Some(event["data"]["id"].as_str()?.to_owned()));
         published.is_subset(&ids.collect()).then_some(())
     });
-    first.assert_calm();
-    second.assert_calm();
+    first.assert_no_panic();
+    second.assert_no_panic();
     Ok(())
 }
 
@@ -466,7 +467,7 @@ fn many_start_at_once_and_leave_in_any_order() -> Result<()> {
         node.wait_ready()?;
     }
     set(&nodes[0], "k", &json!(0))?;
-    // Each leaves in order; the one that is left has everything and can write.
+    // Each leaves gracefully; the remaining process has all data and can write.
     for id in 1..=4_u64 {
         let mut leaver = nodes.remove(0);
         let status = leaver.stop()?;
@@ -514,7 +515,7 @@ fn closed_to_others(path: &Path, sockets: &mut usize) -> Result<()> {
 }
 
 #[test]
-fn the_banner_says_who_holds_the_folder() -> Result<()> {
+fn the_banner_names_the_holder_of_the_folder() -> Result<()> {
     let data = Folder::new("sharing-banner")?;
     let sleep = ["sleep".as_ref(), "600".as_ref()];
     let holder = Start::run("one", &sleep).data(data.path()).ready()?;
@@ -547,8 +548,8 @@ fn a_paused_holder_keeps_the_folder() -> Result<()> {
     Ok(())
 }
 
-/// Has the disk of a running process fail: from now on it may not write beyond the first bytes of any file, which leaves
-/// its log its room.
+/// Makes the disk of a running process fail: from now on it may not write beyond the first bytes of any file, which
+/// leaves room for its log.
 fn break_disk(node: &Node) -> Result<()> {
     let limited = Command::new("prlimit")
         .args(["--pid", &node.pid().to_string(), "--fsize=200000:200000"])
@@ -558,20 +559,20 @@ fn break_disk(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Writes through `node` until `failing`, whose disk is broken, has ended; answers how.
+/// Writes through `node` until `failing`, whose disk is broken, has exited; returns its exit status.
 fn write_until_it_ends(node: &Node, failing: &mut Node) -> Result<ExitStatus> {
     let large = json!("x".repeat(100_000));
     let mut number = 0;
     Ok(eventually("the end of the process whose disk failed", || {
         number += 1;
-        // The process that writes finds out; the answer is not a success, or it comes from the next holder.
+        // The holder hits the error; the write fails, or is handled by the next holder.
         drop(set(node, &format!("lost-{number}"), &large));
         failing.wait(Duration::from_millis(1)).ok()
     }))
 }
 
 #[test]
-fn a_failed_store_ends_its_process_aloud_and_the_others_go_on() -> Result<()> {
+fn a_failed_store_exits_with_an_error_and_the_others_continue() -> Result<()> {
     let data = Folder::new("sharing-failed")?;
     let mut holder = sidecar("holder", &data).ready()?;
     let other = sidecar("other", &data).ready()?;
@@ -591,7 +592,7 @@ fn a_failed_store_ends_its_process_aloud_and_the_others_go_on() -> Result<()> {
 }
 
 #[test]
-fn a_relaxed_store_says_so_everywhere() -> Result<()> {
+fn relaxed_durability_is_reported_everywhere() -> Result<()> {
     let store = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: cache\nspec:\n  \
                  type: state.outrigger\n  version: v1\n  metadata:\n    - name: durability\n      value: relaxed\n";
     let data = Folder::new("relaxed")?;
@@ -612,7 +613,7 @@ fn a_relaxed_store_says_so_everywhere() -> Result<()> {
         );
         ensure!(metrics.contains(&line), "no {line} in\n{metrics}");
     }
-    // It survives the end of the process all the same.
+    // The write still survives the end of the process.
     let body = json!([{ "key": "k", "value": 7 }]);
     ensure!(node.post("/v1.0/state/cache", &body)?.status == 204);
     node.kill()?;
@@ -653,12 +654,12 @@ fn grpc_goes_from_process_to_process() -> Result<()> {
         ensure!(log.contains(&format!("check {check} ok")), "{check} did not hold\n{log}");
     }
     ensure!(status.success(), "ended with {status}\n{log}");
-    peer.assert_calm();
+    peer.assert_no_panic();
     Ok(())
 }
 
 #[test]
-fn a_run_file_and_daprd_are_part_of_it() -> Result<()> {
+fn a_run_file_and_daprd_share_the_folder_too() -> Result<()> {
     let data = Folder::new("sharing-kinds")?;
     let (of_file, of_daprd) = (named("of-file")?, named("of-daprd")?);
     let http = ports::free();
@@ -690,15 +691,15 @@ fn a_run_file_and_daprd_are_part_of_it() -> Result<()> {
         .stderr(Stdio::null())
         .spawn()?;
     let daprd = Killed(daprd);
-    let asked = |port: u16, app: &str| {
+    let response_of = |port: u16, app: &str| {
         eventually(&format!("the app {app}"), || {
             let path = format!("/v1.0/invoke/{app}/method/ping");
             let answer = outrigger_tests::http::send(port, "GET", &path, &[], b"").ok()?;
             (answer.status == 200).then(|| answer.json()["app"].clone())
         })
     };
-    ensure!(asked(http, "linked") == "of-daprd");
-    ensure!(asked(port, "filed") == "of-file");
+    ensure!(response_of(http, "linked") == "of-daprd");
+    ensure!(response_of(port, "filed") == "of-file");
     drop(daprd);
     Ok(())
 }

@@ -4,7 +4,7 @@ use crate::curl::curl;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_proto::runtime::v1::{GetMetadataRequest, GetStateRequest, dapr_client::DaprClient};
-use outrigger_tests::{Answer, App, Folder, Start, eventually};
+use outrigger_tests::{App, Folder, Reply, Start, eventually};
 use std::{net::TcpStream, os::unix::fs::PermissionsExt, path::Path};
 use tonic::transport::Endpoint;
 
@@ -21,7 +21,7 @@ async fn over_grpc(socket: &Path) -> Result<(Vec<u8>, String)> {
 
 #[test]
 fn http_and_grpc_over_unix_sockets() -> Result<()> {
-    let app = App::start(|incoming| Answer::status(200).body(format!("saw {}", incoming.path)))?;
+    let app = App::start(|incoming| Reply::status(200).body(format!("saw {}", incoming.path)))?;
     let folder = Folder::new("sockets")?;
     let text = |path: &Path| path.to_str().map(str::to_owned).context("a path that is text");
     let sockets = text(folder.path())?;
@@ -54,7 +54,7 @@ fn http_and_grpc_over_unix_sockets() -> Result<()> {
     let read = || runtime.block_on(over_grpc(&folder.join("dapr-local-grpc.socket")));
     ensure!(read()? == (br#""v""#.to_vec(), "local".to_owned()), "over gRPC {:?}", read());
 
-    // Others of this machine have no business there, and there is no port beside.
+    // Other users of the machine have no access, and no TCP port is open.
     let mode = std::fs::metadata(&http)?.permissions().mode();
     ensure!(mode & 0o007 == 0, "the socket is open to all users: {mode:o}");
     for port in [node.ports.http, node.ports.grpc] {
@@ -69,6 +69,6 @@ fn http_and_grpc_over_unix_sockets() -> Result<()> {
     eventually("the API on its socket again", ready);
     ensure!(over_http(&[], "/v1.0/state/statestore/k")? == r#""v""#, "the state is gone");
     ensure!(read()?.0 == br#""v""#, "over gRPC the state is gone");
-    node.assert_calm();
+    node.assert_no_panic();
     Ok(())
 }

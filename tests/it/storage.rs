@@ -47,13 +47,13 @@ fn start(data: &Path) -> Start {
     Start::sidecar("storage").components().data(data)
 }
 
-/// A start that must be refused; answers the log.
+/// Runs a start that must be refused; returns the log.
 fn refused(start: Start) -> Result<String> {
     let mut node = start.launch()?;
     let status = node.wait(wait::SOON)?;
     let log = node.log();
     ensure!(!status.success(), "it started\n{log}");
-    node.assert_calm();
+    node.assert_no_panic();
     ensure!(log.contains("OUTR-"), "no code in\n{log}");
     Ok(log)
 }
@@ -118,7 +118,7 @@ fn a_folder_of_a_newer_version_is_refused_and_untouched() -> Result<()> {
     Ok(())
 }
 
-/// The file in which the data folder says its format.
+/// The file that holds the data folder's format version.
 fn format_file(data: &Path) -> Result<std::path::PathBuf> {
     let mut open = vec![data.to_path_buf()];
     while let Some(folder) = open.pop() {
@@ -137,7 +137,7 @@ fn format_file(data: &Path) -> Result<std::path::PathBuf> {
 
 const HALF_MEBIBYTE: usize = 512 * 1024;
 
-/// Everything acknowledged is there, whole.
+/// Checks that every acknowledged value is present and complete.
 fn all_there(node: &Node, saved: &[String]) -> Result<()> {
     for key in saved {
         let answer = node.get(&format!("/v1.0/state/statestore/{key}"))?;
@@ -166,9 +166,9 @@ fn a_full_disk_refuses_writes_and_keeps_the_rest() -> Result<()> {
     let removed = saved.remove(0);
     let answer = node.send("DELETE", &format!("/v1.0/state/statestore/{removed}"), &[], b"")?;
     ensure!(answer.status == 204, "a delete on a full disk answered {}", answer.status);
-    node.assert_calm();
+    node.assert_no_panic();
 
-    // With room again it goes on, without a restart and after one.
+    // With free space again, writes succeed, without a restart and after one.
     mount(None::<&str>, small.path(), None::<&str>, MsFlags::MS_REMOUNT, Some("size=512m"))?;
     eventually("a write with room again", || {
         save(&node, "after", 10).ok().filter(|status| *status == 204)
@@ -184,7 +184,7 @@ fn a_full_disk_refuses_writes_and_keeps_the_rest() -> Result<()> {
 }
 
 #[test]
-fn two_components_of_one_name_are_refused_with_both_places() -> Result<()> {
+fn duplicate_component_names_are_refused_with_both_locations() -> Result<()> {
     let one = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: twice\nspec:\n  \
                type: state.in-memory\n  version: v1\n  metadata: []\n";
     let data = Folder::new("twice")?;
@@ -195,7 +195,7 @@ fn two_components_of_one_name_are_refused_with_both_places() -> Result<()> {
 }
 
 #[test]
-fn a_type_that_cannot_be_served_is_refused_with_its_place() -> Result<()> {
+fn an_unsupported_type_is_refused_with_its_location() -> Result<()> {
     let pulsar = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: broker\nspec:\n  \
                  type: pubsub.pulsar\n  version: v1\n  metadata:\n    - name: host\n      value: 127.0.0.1:1\n";
     let data = Folder::new("pulsar")?;

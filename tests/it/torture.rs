@@ -1,4 +1,4 @@
-//! The real binary, killed and cut off again and again under load, and judged by a checker that believes nothing.
+//! The real binary, killed and cut off repeatedly under load, with an independent check of the clients' history.
 //!
 //! ```text
 //!   clients --HTTP--> nodes on one data folder        SIGKILL, or the file system shut down under them
@@ -8,10 +8,10 @@
 //!                    '--> keyspace::conformance::history::append: lost, doubled, torn or reordered commits
 //! ```
 //!
-//! Clients append to lists: a list read whole tells every commit that made it. What was answered with success must be in
-//! the lists for ever after, what was refused never, and what got no answer wholly or not at all; and the order must be
-//! one that a single client could have seen. The short forms of the kills run in every test run, everything else with
-//! `cargo xtask torture`.
+//! Clients append to lists: a complete read of a list shows every commit that built it. An acknowledged append must
+//! stay in the lists forever, a refused one must never appear, and one without a response entirely or not at all; and
+//! the order must be one that a single client could have seen. The short forms of the kills run in every test run,
+//! everything else with `cargo xtask torture`.
 
 mod load;
 mod powercut;
@@ -21,10 +21,10 @@ use load::{Figures, Round};
 use outrigger_tests::{Folder, Node, Start, node::Ports, wait::Stopwatch};
 use std::{path::Path, time::Duration};
 
-/// Kills between two judgements; the lists of one bout stay short enough to be read whole.
+/// Kills between two checks; the lists of one bout stay short enough to be read whole.
 const KILLS_PER_BOUT: usize = 4;
 
-/// What a run of many kills came to.
+/// The results of a run of many kills.
 #[derive(Debug, Default)]
 struct Summary {
     kills: usize,
@@ -33,9 +33,9 @@ struct Summary {
 }
 
 impl Summary {
-    /// Prints it, as progress of the long form.
+    /// Prints the summary, as progress of the long form.
     #[expect(clippy::print_stdout, reason = "the figures are what the run is for")]
-    fn say(&mut self, what: &str) {
+    fn print(&mut self, what: &str) {
         self.starts.sort_unstable();
         let median = self.starts.get(self.starts.len() / 2).copied().unwrap_or_default();
         let worst = self.starts.last().copied().unwrap_or_default();
@@ -57,14 +57,14 @@ fn sidecar(data: &Path, ports: Option<Ports>) -> Start {
     }
 }
 
-/// A small random number that differs from run to run; what it decides need not be repeatable, since time is not.
-fn toss(below: u64) -> u64 {
+/// A small random number that differs from run to run. It need not be repeatable, since the timing is not either.
+fn random_below(below: u64) -> u64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(0) % below.max(1)
 }
 
 /// Kills one of `count` nodes that share a folder, `kills` times, under load.
-fn kill_again_and_again(kills: usize, count: usize) -> Result<Summary> {
+fn kill_repeatedly(kills: usize, count: usize) -> Result<Summary> {
     let data = Folder::new("torture")?;
     let mut nodes = Vec::new();
     for _ in 0..count {
@@ -77,9 +77,9 @@ fn kill_again_and_again(kills: usize, count: usize) -> Result<Summary> {
         let current = Round::new(&ports, summary.kills)?;
         let shooting = current.under_load(|| {
             for _ in 0..KILLS_PER_BOUT.min(kills - summary.kills) {
-                std::thread::sleep(Duration::from_millis(100 + toss(500)));
-                let victim = usize::try_from(toss(count as u64))?;
-                shoot(&mut nodes[victim], data.path(), &mut summary.starts)?;
+                std::thread::sleep(Duration::from_millis(100 + random_below(500)));
+                let victim = usize::try_from(random_below(count as u64))?;
+                kill_and_restart(&mut nodes[victim], data.path(), &mut summary.starts)?;
                 summary.kills += 1;
             }
             Ok(())
@@ -87,23 +87,23 @@ fn kill_again_and_again(kills: usize, count: usize) -> Result<Summary> {
         shooting?;
         let describe =
             || format!("after {} kills; the folder: {}", summary.kills, data.path().display());
-        let figures = current.judge().with_context(describe)?;
+        let figures = current.verify().with_context(describe)?;
         if let Some(before) = before.replace(current) {
-            before.judge_later(ports[0]).with_context(describe)?;
+            before.verify_later(ports[0]).with_context(describe)?;
         }
         summary.figures.add(figures);
         if summary.kills.is_multiple_of(100) && summary.kills < kills {
-            summary.say("kills so far");
+            summary.print("kills so far");
         }
     }
     for node in &nodes {
-        node.assert_calm();
+        node.assert_no_panic();
     }
     Ok(summary)
 }
 
-fn shoot(node: &mut Node, data: &Path, starts: &mut Vec<Duration>) -> Result<()> {
-    node.assert_calm();
+fn kill_and_restart(node: &mut Node, data: &Path, starts: &mut Vec<Duration>) -> Result<()> {
+    node.assert_no_panic();
     node.kill()?;
     let watch = Stopwatch::start();
     *node = sidecar(data, Some(node.ports)).ready()?;
@@ -111,33 +111,33 @@ fn shoot(node: &mut Node, data: &Path, starts: &mut Vec<Duration>) -> Result<()>
     Ok(())
 }
 
-/// What the long forms were told to do.
-fn asked(variable: &str, otherwise: usize) -> usize {
+/// A count for the long forms, from an environment variable.
+fn count_from_env(variable: &str, otherwise: usize) -> usize {
     std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }
 
 #[test]
 fn twenty_kills_lose_nothing() -> Result<()> {
-    let mut summary = kill_again_and_again(20, 1)?;
+    let mut summary = kill_repeatedly(20, 1)?;
     ensure!(summary.figures.committed > 200, "too little was under way: {summary:?}");
-    summary.say("kills of the only process");
+    summary.print("kills of the only process");
     Ok(())
 }
 
 #[test]
 fn twenty_kills_among_three_processes_lose_nothing() -> Result<()> {
-    let mut summary = kill_again_and_again(20, 3)?;
+    let mut summary = kill_repeatedly(20, 3)?;
     ensure!(summary.figures.committed > 200, "too little was under way: {summary:?}");
-    summary.say("kills among three processes with one folder");
+    summary.print("kills among three processes with one folder");
     Ok(())
 }
 
 #[test]
 #[ignore = "many minutes: `cargo xtask torture`"]
 fn a_thousand_kills_lose_nothing() -> Result<()> {
-    let rounds = asked("OUTRIGGER_ROUNDS", 1_000);
-    kill_again_and_again(rounds, 1)?.say("kills of the only process");
+    let rounds = count_from_env("OUTRIGGER_ROUNDS", 1_000);
+    kill_repeatedly(rounds, 1)?.print("kills of the only process");
     // Others go on while one is killed; the holder of the folder is among them one time in three.
-    kill_again_and_again(rounds / 4, 3)?.say("kills among three processes with one folder");
+    kill_repeatedly(rounds / 4, 3)?.print("kills among three processes with one folder");
     Ok(())
 }

@@ -65,8 +65,8 @@ fn time() -> Duration {
     Duration::from_secs(seconds.unwrap_or(5))
 }
 
-/// Sends the bytes, says that nothing follows, and waits for the end.
-fn throw(port: u16, bytes: &[u8]) -> Result<()> {
+/// Sends the bytes, half-closes the connection, and waits for the server to close it.
+fn send_and_close(port: u16, bytes: &[u8]) -> Result<()> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     // The server may have closed by then.
@@ -87,7 +87,7 @@ fn fuzz(port: impl Fn(&Node) -> u16, corpus: &[&str], words: &[&str]) -> Result<
     let mut thrown = 0;
     while !limit.is_over() {
         let input = mutator.mutate();
-        if let Err(error) = throw(port(&node), &input) {
+        if let Err(error) = send_and_close(port(&node), &input) {
             let shown = String::from_utf8_lossy(&input).into_owned();
             return Err(error.context(format!("seed {}, input {thrown}: {shown:?}", seed())));
         }
@@ -100,7 +100,7 @@ fn fuzz(port: impl Fn(&Node) -> u16, corpus: &[&str], words: &[&str]) -> Result<
         seed(),
         answer.status
     );
-    node.assert_calm();
+    node.assert_no_panic();
     ensure!(thrown > 10, "only {thrown} inputs");
     Ok(())
 }

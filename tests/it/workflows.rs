@@ -1,4 +1,4 @@
-//! Workflows of the official client in a runtime that is killed while they run, and what the command line says of them.
+//! Workflows of the official client in a runtime that is killed while they run, and the workflow commands.
 
 use anyhow::{Result, ensure};
 use outrigger_tests::{Folder, Start, tools, wait};
@@ -21,7 +21,7 @@ fn workflows_survive_a_runtime_that_is_killed() -> Result<()> {
     for _ in 0..3 {
         let before = fs::metadata(&effects)?.len();
         let mut node = start().launch()?;
-        // In the middle of it, wherever that is.
+        // Kill at an arbitrary point in the middle.
         wait::eventually("activities", || {
             let now = fs::metadata(&effects).ok()?.len();
             (now > before + 150).then_some(())

@@ -89,7 +89,7 @@ async fn run() -> Outcome {
     Ok(())
 }
 
-/// The runtime may still be starting; the client itself does not try again.
+/// The runtime may still be starting, and the client does not retry by itself.
 async fn connect() -> Result<Dapr, Box<dyn std::error::Error>> {
     let mut last = None;
     for _ in 0..300 {

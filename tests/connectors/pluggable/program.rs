@@ -37,25 +37,25 @@ use tokio_stream::{Stream, StreamExt, wrappers::BroadcastStream};
 use tonic::{Code, Request, Response, Status, Streaming, server::NamedService};
 use tower_service::Service;
 
-type Answer<T> = Result<Response<T>, Status>;
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type RpcResult<T> = Result<Response<T>, Status>;
+type RpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A running program. Dropping it ends it and all its connections.
 pub(super) struct Program {
-    told: Told,
+    log: CallLog,
     _runtime: Runtime,
 }
 
 /// The log of calls, one line for each.
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<Vec<String>>>);
+struct CallLog(Arc<Mutex<Vec<String>>>);
 
-impl Told {
+impl CallLog {
     fn lines(&self) -> MutexGuard<'_, Vec<String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the settings of a component: `place` must not be nowhere.
+    /// Records the settings of a component, and rejects `place=nowhere`.
     fn settings<T>(
         &self,
         service: &str,
@@ -78,22 +78,22 @@ impl Told {
 impl Program {
     pub(super) fn start(socket: &Path) -> Result<Self> {
         let runtime = Runtime::new()?;
-        let told = Told::default();
+        let log = CallLog::default();
         drop(std::fs::remove_file(socket));
         let listener = runtime.block_on(async { UnixListener::bind(socket) })?;
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(COMPONENT_DESCRIPTORS)
             .build_v1alpha()?;
-        let store = Store { told: told.clone(), values: Arc::default() };
-        let broker = Broker { told: told.clone(), topic: broadcast::channel(16).0 };
+        let store = Store { log: log.clone(), values: Arc::default() };
+        let broker = Broker { log: log.clone(), topic: broadcast::channel(16).0 };
         let services = Arc::new([
             served(reflection),
             served(StateStoreServer::new(store.clone())),
             served(TransactionalStateStoreServer::new(store)),
             served(PubSubServer::new(broker)),
-            served(InputBindingServer::new(Bell(told.clone()))),
-            served(OutputBindingServer::new(Bell(told.clone()))),
-            served(SecretStoreServer::new(Safe(told.clone()))),
+            served(InputBindingServer::new(Bell(log.clone()))),
+            served(OutputBindingServer::new(Bell(log.clone()))),
+            served(SecretStoreServer::new(Secrets(log.clone()))),
         ]);
         drop(runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -115,16 +115,16 @@ impl Program {
                 }));
             }
         }));
-        Ok(Self { told, _runtime: runtime })
+        Ok(Self { log, _runtime: runtime })
     }
 
-    pub(super) fn heard(&self) -> Vec<String> {
-        self.told.lines().clone()
+    pub(super) fn calls(&self) -> Vec<String> {
+        self.log.lines().clone()
     }
 
     /// How often `line` is in the log.
-    pub(super) fn said(&self, line: &str) -> usize {
-        self.told.lines().iter().filter(|told| *told == line).count()
+    pub(super) fn count(&self, line: &str) -> usize {
+        self.log.lines().iter().filter(|entry| *entry == line).count()
     }
 }
 
@@ -132,7 +132,7 @@ type Called =
     Pin<Box<dyn Future<Output = Result<http::Response<tonic::body::Body>, Infallible>> + Send>>;
 type Served = (&'static str, Box<dyn Fn(http::Request<Incoming>) -> Called + Send + Sync>);
 
-/// A service under its name.
+/// A service with its name.
 fn served<S>(service: S) -> Served
 where
     S: Service<
@@ -153,27 +153,27 @@ where
     (S::NAME, Box::new(call))
 }
 
-fn done<T: Default>() -> Answer<T> {
+fn done<T: Default>() -> RpcResult<T> {
     Ok(Response::new(T::default()))
 }
 
-fn features(all: &[&str]) -> Answer<pb::FeaturesResponse> {
+fn features(all: &[&str]) -> RpcResult<pb::FeaturesResponse> {
     let features = all.iter().map(|one| (*one).to_owned()).collect();
     Ok(Response::new(pb::FeaturesResponse { features }))
 }
 
-/// Values with the number of the write that made them.
+/// Each value with the number of the write that stored it.
 type Values = BTreeMap<String, (Bytes, u64)>;
 
 #[derive(Clone)]
 struct Store {
-    told: Told,
+    log: CallLog,
     values: Arc<Mutex<(Values, u64)>>,
 }
 
 impl Store {
-    /// Makes all steps, or none.
-    fn make(&self, steps: Vec<Step>) -> Result<(), Status> {
+    /// Applies all steps atomically.
+    fn apply(&self, steps: Vec<Step>) -> Result<(), Status> {
         let mut values = self.values.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut next, mut count) = values.clone();
         for step in steps {
@@ -222,53 +222,56 @@ fn mismatch() -> Status {
 
 #[tonic::async_trait]
 impl StateStore for Store {
-    async fn init(&self, mut request: Request<pb::InitRequest>) -> Answer<pb::InitResponse> {
+    async fn init(&self, mut request: Request<pb::InitRequest>) -> RpcResult<pb::InitResponse> {
         let settings = request.get_mut().metadata.take();
-        self.told.settings("StateStore", &request, settings)?;
+        self.log.settings("StateStore", &request, settings)?;
         done()
     }
 
-    async fn features(&self, _: Request<pb::FeaturesRequest>) -> Answer<pb::FeaturesResponse> {
+    async fn features(&self, _: Request<pb::FeaturesRequest>) -> RpcResult<pb::FeaturesResponse> {
         features(&["ETAG", "TRANSACTIONAL"])
     }
 
-    async fn get(&self, request: Request<pb::GetRequest>) -> Answer<pb::GetResponse> {
+    async fn get(&self, request: Request<pb::GetRequest>) -> RpcResult<pb::GetResponse> {
         let (data, etag) = self.value(&request.get_ref().key);
         Ok(Response::new(pb::GetResponse { data, etag, ..Default::default() }))
     }
 
-    async fn set(&self, request: Request<pb::SetRequest>) -> Answer<pb::SetResponse> {
-        self.make(vec![Step::Set(request.into_inner())])?;
+    async fn set(&self, request: Request<pb::SetRequest>) -> RpcResult<pb::SetResponse> {
+        self.apply(vec![Step::Set(request.into_inner())])?;
         done()
     }
 
-    async fn delete(&self, request: Request<pb::DeleteRequest>) -> Answer<pb::DeleteResponse> {
-        self.make(vec![Step::Delete(request.into_inner())])?;
+    async fn delete(&self, request: Request<pb::DeleteRequest>) -> RpcResult<pb::DeleteResponse> {
+        self.apply(vec![Step::Delete(request.into_inner())])?;
         done()
     }
 
-    async fn bulk_get(&self, request: Request<pb::BulkGetRequest>) -> Answer<pb::BulkGetResponse> {
-        let item = |asked: pb::GetRequest| {
-            let (data, etag) = self.value(&asked.key);
-            pb::BulkStateItem { key: asked.key, data, etag, ..Default::default() }
+    async fn bulk_get(
+        &self,
+        request: Request<pb::BulkGetRequest>,
+    ) -> RpcResult<pb::BulkGetResponse> {
+        let item = |message: pb::GetRequest| {
+            let (data, etag) = self.value(&message.key);
+            pb::BulkStateItem { key: message.key, data, etag, ..Default::default() }
         };
-        // In another order than asked for: the protocol promises none.
+        // Not in request order: the protocol promises none.
         let items = request.into_inner().items.into_iter().rev().map(item).collect();
         Ok(Response::new(pb::BulkGetResponse { items }))
     }
 
-    async fn bulk_set(&self, _: Request<pb::BulkSetRequest>) -> Answer<pb::BulkSetResponse> {
+    async fn bulk_set(&self, _: Request<pb::BulkSetRequest>) -> RpcResult<pb::BulkSetResponse> {
         Err(Status::unimplemented(""))
     }
 
     async fn bulk_delete(
         &self,
         _: Request<pb::BulkDeleteRequest>,
-    ) -> Answer<pb::BulkDeleteResponse> {
+    ) -> RpcResult<pb::BulkDeleteResponse> {
         Err(Status::unimplemented(""))
     }
 
-    async fn ping(&self, _: Request<pb::PingRequest>) -> Answer<pb::PingResponse> {
+    async fn ping(&self, _: Request<pb::PingRequest>) -> RpcResult<pb::PingResponse> {
         done()
     }
 }
@@ -278,36 +281,39 @@ impl TransactionalStateStore for Store {
     async fn transact(
         &self,
         request: Request<pb::TransactionalStateRequest>,
-    ) -> Answer<pb::TransactionalStateResponse> {
+    ) -> RpcResult<pb::TransactionalStateResponse> {
         let steps = request.into_inner().operations.into_iter().filter_map(|one| one.request);
-        self.make(steps.collect())?;
+        self.apply(steps.collect())?;
         done()
     }
 }
 
 struct Broker {
-    told: Told,
+    log: CallLog,
     topic: broadcast::Sender<pb::PublishRequest>,
 }
 
 #[tonic::async_trait]
 impl PubSub for Broker {
-    type PullMessagesStream = Answers<pb::PullMessagesResponse>;
+    type PullMessagesStream = RpcStream<pb::PullMessagesResponse>;
 
     async fn init(
         &self,
         mut request: Request<pb::PubSubInitRequest>,
-    ) -> Answer<pb::PubSubInitResponse> {
+    ) -> RpcResult<pb::PubSubInitResponse> {
         let settings = request.get_mut().metadata.take();
-        self.told.settings("PubSub", &request, settings)?;
+        self.log.settings("PubSub", &request, settings)?;
         done()
     }
 
-    async fn features(&self, _: Request<pb::FeaturesRequest>) -> Answer<pb::FeaturesResponse> {
+    async fn features(&self, _: Request<pb::FeaturesRequest>) -> RpcResult<pb::FeaturesResponse> {
         features(&[])
     }
 
-    async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::PublishResponse> {
+    async fn publish(
+        &self,
+        request: Request<pb::PublishRequest>,
+    ) -> RpcResult<pb::PublishResponse> {
         self.topic.send(request.into_inner()).map_err(|_| Status::unavailable("no subscriber"))?;
         done()
     }
@@ -315,23 +321,23 @@ impl PubSub for Broker {
     async fn bulk_publish(
         &self,
         _: Request<pb::BulkPublishRequest>,
-    ) -> Answer<pb::BulkPublishResponse> {
+    ) -> RpcResult<pb::BulkPublishResponse> {
         Err(Status::unimplemented(""))
     }
 
     async fn pull_messages(
         &self,
         request: Request<Streaming<pb::PullMessagesRequest>>,
-    ) -> Answer<Self::PullMessagesStream> {
-        let mut said = request.into_inner();
-        let first = said.message().await?.and_then(|first| first.topic).unwrap_or_default();
+    ) -> RpcResult<Self::PullMessagesStream> {
+        let mut requests = request.into_inner();
+        let first = requests.message().await?.and_then(|first| first.topic).unwrap_or_default();
         let messages = BroadcastStream::new(self.topic.subscribe());
-        self.told.lines().push(format!("pulls {}", first.name));
-        let told = self.told.clone();
+        self.log.lines().push(format!("pulls {}", first.name));
+        let log = self.log.clone();
         drop(Handle::current().spawn(async move {
-            while let Ok(Some(answer)) = said.message().await {
+            while let Ok(Some(answer)) = requests.message().await {
                 let failed = answer.ack_error.is_some();
-                told.lines().push(if failed { "failed" } else { "done" }.to_owned());
+                log.lines().push(if failed { "failed" } else { "done" }.to_owned());
             }
         }));
         let message = move |published: Result<pb::PublishRequest, _>| {
@@ -349,70 +355,73 @@ impl PubSub for Broker {
         Ok(Response::new(Box::pin(messages.filter_map(message))))
     }
 
-    async fn pause(&self, _: Request<pb::PauseRequest>) -> Answer<pb::PauseResponse> {
+    async fn pause(&self, _: Request<pb::PauseRequest>) -> RpcResult<pb::PauseResponse> {
         done()
     }
 
-    async fn resume(&self, _: Request<pb::ResumeRequest>) -> Answer<pb::ResumeResponse> {
+    async fn resume(&self, _: Request<pb::ResumeRequest>) -> RpcResult<pb::ResumeResponse> {
         done()
     }
 
-    async fn ping(&self, _: Request<pb::PingRequest>) -> Answer<pb::PingResponse> {
+    async fn ping(&self, _: Request<pb::PingRequest>) -> RpcResult<pb::PingResponse> {
         done()
     }
 }
 
 /// Rings when it is asked to, and once by itself.
-struct Bell(Told);
+struct Bell(CallLog);
 
 #[tonic::async_trait]
 impl OutputBinding for Bell {
     async fn init(
         &self,
         _: Request<pb::OutputBindingInitRequest>,
-    ) -> Answer<pb::OutputBindingInitResponse> {
+    ) -> RpcResult<pb::OutputBindingInitResponse> {
         done()
     }
 
-    async fn invoke(&self, request: Request<pb::InvokeRequest>) -> Answer<pb::InvokeResponse> {
-        let asked = request.into_inner();
-        if asked.operation != "ring" {
+    async fn invoke(&self, request: Request<pb::InvokeRequest>) -> RpcResult<pb::InvokeResponse> {
+        let message = request.into_inner();
+        if message.operation != "ring" {
             return Err(Status::invalid_argument("it only rings"));
         }
-        let times = asked.metadata.get("times").cloned().unwrap_or_default();
-        let data = format!("{} {times} times", String::from_utf8_lossy(&asked.data)).into();
+        let times = message.metadata.get("times").cloned().unwrap_or_default();
+        let data = format!("{} {times} times", String::from_utf8_lossy(&message.data)).into();
         Ok(Response::new(pb::InvokeResponse { data, ..Default::default() }))
     }
 
     async fn list_operations(
         &self,
         _: Request<pb::ListOperationsRequest>,
-    ) -> Answer<pb::ListOperationsResponse> {
+    ) -> RpcResult<pb::ListOperationsResponse> {
         Ok(Response::new(pb::ListOperationsResponse { operations: vec!["ring".to_owned()] }))
     }
 
-    async fn ping(&self, _: Request<pb::PingRequest>) -> Answer<pb::PingResponse> {
+    async fn ping(&self, _: Request<pb::PingRequest>) -> RpcResult<pb::PingResponse> {
         done()
     }
 }
 
 #[tonic::async_trait]
 impl InputBinding for Bell {
-    type ReadStream = Answers<pb::ReadResponse>;
+    type ReadStream = RpcStream<pb::ReadResponse>;
 
     async fn init(
         &self,
         _: Request<pb::InputBindingInitRequest>,
-    ) -> Answer<pb::InputBindingInitResponse> {
+    ) -> RpcResult<pb::InputBindingInitResponse> {
         done()
     }
 
-    async fn read(&self, request: Request<Streaming<pb::ReadRequest>>) -> Answer<Self::ReadStream> {
-        let (mut said, told) = (request.into_inner(), self.0.clone());
+    async fn read(
+        &self,
+        request: Request<Streaming<pb::ReadRequest>>,
+    ) -> RpcResult<Self::ReadStream> {
+        let (mut requests, log) = (request.into_inner(), self.0.clone());
         drop(Handle::current().spawn(async move {
-            while let Ok(Some(answer)) = said.message().await {
+            while let Ok(Some(answer)) = requests.message().await {
                 let text = String::from_utf8_lossy(&answer.response_data).into_owned();
-                told.lines().push(format!("answered {text}"));
+                log.lines().push(format!("answered {text}"));
             }
         }));
         let event = pb::ReadResponse {
@@ -423,14 +432,14 @@ impl InputBinding for Bell {
         Ok(Response::new(Box::pin(tokio_stream::once(Ok(event)).chain(tokio_stream::pending()))))
     }
 
-    async fn ping(&self, _: Request<pb::PingRequest>) -> Answer<pb::PingResponse> {
+    async fn ping(&self, _: Request<pb::PingRequest>) -> RpcResult<pb::PingResponse> {
         done()
     }
 }
 
-struct Safe(Told);
+struct Secrets(CallLog);
 
-impl Safe {
+impl Secrets {
     fn login(metadata: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let version = metadata.get("version_id").cloned().unwrap_or_default();
         [("inner".to_owned(), format!("i{version}")), ("outer".to_owned(), "o".to_owned())].into()
@@ -438,25 +447,28 @@ impl Safe {
 }
 
 #[tonic::async_trait]
-impl SecretStore for Safe {
+impl SecretStore for Secrets {
     async fn init(
         &self,
         mut request: Request<pb::SecretStoreInitRequest>,
-    ) -> Answer<pb::SecretStoreInitResponse> {
+    ) -> RpcResult<pb::SecretStoreInitResponse> {
         let settings = request.get_mut().metadata.take();
         self.0.settings("SecretStore", &request, settings)?;
         done()
     }
 
-    async fn features(&self, _: Request<pb::FeaturesRequest>) -> Answer<pb::FeaturesResponse> {
+    async fn features(&self, _: Request<pb::FeaturesRequest>) -> RpcResult<pb::FeaturesResponse> {
         features(&["MULTIPLE_KEY_VALUES_PER_SECRET"])
     }
 
-    async fn get(&self, request: Request<pb::GetSecretRequest>) -> Answer<pb::GetSecretResponse> {
-        let asked = request.into_inner();
-        match asked.key.as_str() {
+    async fn get(
+        &self,
+        request: Request<pb::GetSecretRequest>,
+    ) -> RpcResult<pb::GetSecretResponse> {
+        let message = request.into_inner();
+        match message.key.as_str() {
             "login" => {
-                Ok(Response::new(pb::GetSecretResponse { data: Self::login(&asked.metadata) }))
+                Ok(Response::new(pb::GetSecretResponse { data: Self::login(&message.metadata) }))
             }
             _ => Err(Status::not_found("no such secret")),
         }
@@ -465,13 +477,13 @@ impl SecretStore for Safe {
     async fn bulk_get(
         &self,
         request: Request<pb::BulkGetSecretRequest>,
-    ) -> Answer<pb::BulkGetSecretResponse> {
+    ) -> RpcResult<pb::BulkGetSecretResponse> {
         let secrets = Self::login(&request.into_inner().metadata);
         let data = [("login".to_owned(), pb::SecretResponse { secrets })].into();
         Ok(Response::new(pb::BulkGetSecretResponse { data }))
     }
 
-    async fn ping(&self, _: Request<pb::PingRequest>) -> Answer<pb::PingResponse> {
+    async fn ping(&self, _: Request<pb::PingRequest>) -> RpcResult<pb::PingResponse> {
         done()
     }
 }

@@ -34,7 +34,7 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Runs a target on its corpus and on mutations of it; answers how many inputs it saw.
+/// Runs a target on its corpus and on mutations of it; returns the number of inputs.
 ///
 /// # Errors
 /// When an input breaks it; the error names the file that holds it.

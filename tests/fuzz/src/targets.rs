@@ -1,4 +1,4 @@
-//! The targets: what each parser promises about any bytes.
+//! The fuzz targets: the guarantees of each parser for arbitrary bytes.
 
 #[cfg(test)]
 mod tests {
@@ -50,7 +50,7 @@ mod tests {
         "%YAML 1.2\n",
     ];
 
-    /// What processes that share a data folder say to each other.
+    /// The wire protocol between processes that share a data folder.
     #[test]
     fn frames() {
         fuzz("frame", outrigger_engine_remote::read_anything, &["\u{1}", "\0\0\0", "\u{7f}"]);

@@ -22,7 +22,7 @@ pub const USER: (&str, &str) = ("shop", "open sesame");
 pub const GUEST: &str = "guest";
 
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
-/// Starting takes the longer the more the machine has to do.
+/// Generous, since a busy machine starts slowly.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STARTED: &str = "Kafka Server started";
 const LISTENERS: [(&str, &str); 5] = [
@@ -71,7 +71,7 @@ impl Kafka {
         shared.as_ref().map_err(|error| anyhow::anyhow!("{error}"))
     }
 
-    /// Brokers of the caller's own, which it may end.
+    /// Brokers for the caller alone, which it may kill.
     ///
     /// # Errors
     /// When they cannot be started.
@@ -103,7 +103,7 @@ impl Kafka {
         self.brokers.iter().map(port).collect::<Vec<_>>().join(",")
     }
 
-    /// Ends a broker without any chance to tidy up.
+    /// Kills a broker without a graceful shutdown.
     pub fn kill(&mut self, number: usize) {
         if let Some(process) = self.brokers[number].process.take() {
             process.kill();
@@ -122,7 +122,7 @@ impl Kafka {
     /// Makes a topic that all brokers have.
     ///
     /// # Errors
-    /// What the brokers say.
+    /// If the brokers return an error.
     pub async fn topic(&self, name: &str, partitions: i32) -> Result<()> {
         let client = krafka::Kafka::builder(self.addresses(Listener::Open)).connect().await?;
         let copies = i16::try_from(self.brokers.len())?;
@@ -134,7 +134,7 @@ impl Kafka {
     /// Lets [`GUEST`] write to `topic`.
     ///
     /// # Errors
-    /// What the brokers say.
+    /// If the brokers return an error.
     pub async fn let_guest_write(&self, topic: &str) -> Result<()> {
         let client = krafka::Kafka::builder(self.addresses(Listener::Open)).connect().await?;
         let mut acl = AclBinding::allow_write_topic(topic, format!("User:{GUEST}"));
@@ -253,7 +253,7 @@ impl Kafka {
     fn wait_for(&self, number: usize) -> Result<()> {
         let log = self.brokers[number].folder.join("log");
         let read = || fs::read_to_string(&log).unwrap_or_default();
-        let started = wait::asked(START_TIMEOUT, || read().contains(STARTED).then_some(()));
+        let started = wait::poll(START_TIMEOUT, || read().contains(STARTED).then_some(()));
         started.with_context(|| format!("Kafka does not start:\n{}", read()))
     }
 }
@@ -262,7 +262,7 @@ fn java(class: &str) -> Result<Command> {
     let jars: PathBuf = tools::root().join(".tools/kafka/lib");
     ensure!(jars.is_dir(), "{} is missing; run `cargo xtask tools`", jars.display());
     let mut command = Command::new("java");
-    // Small, and quick to start rather than quick in the long run.
+    // A small heap, and fast start-up rather than peak performance.
     command.args(["-Xms64m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
     command.arg("-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info");

@@ -10,7 +10,7 @@ use std::{
     process::{Command, Output},
 };
 
-/// A control plane. It ends with this value.
+/// A control plane. It stops on drop.
 #[derive(Debug)]
 pub struct Kubernetes {
     port: u16,
@@ -66,8 +66,8 @@ impl Kubernetes {
         let server = Process::spawn(&server, folder.path())?;
         let cluster = Self { port, folder, _server: server, _etcd: etcd, _data: data };
         wait::eventually("Kubernetes is ready", || {
-            let asked = cluster.ask("GET", "/readyz", &Value::Null).ok()?;
-            (asked == "ok").then_some(())
+            let response = cluster.request("GET", "/readyz", &Value::Null).ok()?;
+            (response == "ok").then_some(())
         });
         Ok(cluster)
     }
@@ -77,7 +77,7 @@ impl Kubernetes {
     /// # Errors
     /// When the server refuses it.
     pub fn make(&self, path: &str, object: &Value) -> Result<()> {
-        self.ask("POST", path, object).map(drop)
+        self.request("POST", path, object).map(drop)
     }
 
     /// Makes a secret of text values.
@@ -89,7 +89,7 @@ impl Kubernetes {
         self.make(&format!("/api/v1/namespaces/{namespace}/secrets"), &secret)
     }
 
-    /// A kubeconfig file of the user `app`, who begins in `namespace`.
+    /// A kubeconfig file for the user `app`, with `namespace` as the default.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -113,7 +113,7 @@ impl Kubernetes {
     /// # Errors
     /// When there is none.
     pub fn get(&self, path: &str) -> Result<Value> {
-        Ok(serde_json::from_str(&self.ask("GET", path, &Value::Null)?)?)
+        Ok(serde_json::from_str(&self.request("GET", path, &Value::Null)?)?)
     }
 
     fn config_of(&self, user: &str, namespace: &str) -> Result<PathBuf> {
@@ -129,22 +129,22 @@ impl Kubernetes {
         self.folder.write(user, &config)
     }
 
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Result<String> {
+    fn request(&self, method: &str, path: &str, body: &Value) -> Result<String> {
         let sent = self.folder.join("sent.json");
         fs::write(&sent, body.to_string())?;
-        let mut ask = Command::new("curl");
-        ask.args(["--silent", "--show-error", "--fail-with-body", "--insecure", "-X", method]);
-        ask.args(["-H", "authorization: Bearer token-of-the-admin"]);
+        let mut request = Command::new("curl");
+        request.args(["--silent", "--show-error", "--fail-with-body", "--insecure", "-X", method]);
+        request.args(["-H", "authorization: Bearer token-of-the-admin"]);
         if !body.is_null() {
-            ask.args(["-H", "content-type: application/json", "--data-binary"]);
-            ask.arg(format!("@{}", sent.display()));
+            request.args(["-H", "content-type: application/json", "--data-binary"]);
+            request.arg(format!("@{}", sent.display()));
         }
-        let Output { status, stdout, stderr } = ask
+        let Output { status, stdout, stderr } = request
             .arg(format!("https://127.0.0.1:{}{path}", self.port))
             .output()
             .context("no curl")?;
-        let told = String::from_utf8_lossy(&stdout).into_owned();
-        ensure!(status.success(), "{path}: {told}{}", String::from_utf8_lossy(&stderr));
-        Ok(told)
+        let output = String::from_utf8_lossy(&stdout).into_owned();
+        ensure!(status.success(), "{path}: {output}{}", String::from_utf8_lossy(&stderr));
+        Ok(output)
     }
 }

@@ -24,7 +24,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-/// Ends the program, with SIGKILL, and removes its folder unless told `keep`.
+/// Kills the program with SIGKILL, and removes its folder unless it reads `keep`.
 const WATCH: &str = r#"folder=$1; shift; "$@" & server=$!; read -r word
 kill -KILL $server; wait $server; [ "$word" = keep ] || rm -rf "$folder""#;
 
@@ -33,7 +33,7 @@ kill -KILL $server; wait $server; [ "$word" = keep ] || rm -rf "$folder""#;
 pub struct Process(Child);
 
 impl Process {
-    /// Starts `command`, whose data is in `folder`: that goes with it.
+    /// Starts `command`, whose data is in `folder`; the folder is removed when the process ends.
     ///
     /// # Errors
     /// When there is no shell.
@@ -49,8 +49,8 @@ impl Process {
 
     /// Ends the process as a power cut would, and keeps its folder.
     pub fn kill(mut self) {
-        let told = self.0.stdin.take().map(|mut input| input.write_all(b"keep\n"));
-        drop(told);
+        let written = self.0.stdin.take().map(|mut input| input.write_all(b"keep\n"));
+        drop(written);
         drop(self.0.wait());
     }
 }

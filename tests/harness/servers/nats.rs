@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-/// A server. It ends with this value, and its data with it.
+/// A server. On drop it stops, and its data is removed.
 #[derive(Debug)]
 pub struct Nats {
     /// Where it listens, on 127.0.0.1.
@@ -64,7 +64,7 @@ impl Nats {
         }
     }
 
-    /// Where it is, as component files have it.
+    /// The address, as written in component files.
     #[must_use]
     pub fn address(&self) -> String {
         format!("nats://127.0.0.1:{}", self.port)
@@ -78,7 +78,7 @@ impl Nats {
         self.make_limited_stream(name, -1)
     }
 
-    /// The same for a stream that refuses messages beyond `bytes_max`; -1 is no limit.
+    /// Creates a stream that refuses messages beyond `bytes_max`; -1 is no limit.
     ///
     /// # Errors
     /// When the server refuses.

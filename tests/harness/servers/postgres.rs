@@ -40,7 +40,7 @@ impl Postgres {
         shared.as_ref().map_err(|error| anyhow::anyhow!("{error}"))
     }
 
-    /// A server of the caller's own, which it may end.
+    /// A server for the caller alone, which it may kill.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -116,11 +116,11 @@ impl Postgres {
             "max_connections=300",
         ]);
         command.arg("-D").arg(&data);
-        // What is left of a killed server can stand in the way for a moment.
+        // Leftover processes of a killed server can block the start for a moment.
         for _ in 0..3 {
             self.process = Some(Process::spawn(&command, self.folder.path())?);
             let time = Duration::from_secs(10);
-            if wait::asked(time, || self.sql("postgres", "select 1").ok()).is_some() {
+            if wait::poll(time, || self.sql("postgres", "select 1").ok()).is_some() {
                 return Ok(());
             }
             self.kill();
@@ -129,7 +129,7 @@ impl Postgres {
         bail!("PostgreSQL does not answer:\n{log}")
     }
 
-    /// Ends it without any chance to tidy up.
+    /// Kills the server without a graceful shutdown.
     pub fn kill(&mut self) {
         if let Some(process) = self.process.take() {
             process.kill();
@@ -148,10 +148,10 @@ impl Postgres {
         Ok((name, url))
     }
 
-    /// Runs statements in a database, and answers their rows, with `|` between the columns.
+    /// Runs statements in a database, and returns their rows, with `|` between the columns.
     ///
     /// # Errors
-    /// What the server says.
+    /// If the server returns an error.
     pub fn sql(&self, database: &str, text: &str) -> Result<String> {
         let port = self.port.to_string();
         let mut psql = Command::new(folder()?.join("psql"));

@@ -12,7 +12,7 @@ use std::{
 
 const INSTALL: &str = "sudo apt-get install --no-install-recommends redis-server redis-sentinel";
 
-/// A server. It ends with this value, and its data with it.
+/// A server. On drop it stops, and its data is removed.
 #[derive(Debug)]
 pub struct Redis {
     /// Where it listens, on 127.0.0.1.
@@ -80,7 +80,7 @@ impl Redis {
         }
     }
 
-    /// Where it is, as component files have it.
+    /// The address, as written in component files.
     #[must_use]
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
@@ -92,7 +92,7 @@ impl Redis {
         wait::eventually("the replica is promoted", promoted);
     }
 
-    /// What `redis-cli` answers.
+    /// The output of `redis-cli`.
     ///
     /// # Errors
     /// When it fails.
@@ -137,7 +137,7 @@ pub struct Sentinel {
 }
 
 impl Sentinel {
-    /// A primary, a replica of it that is in step, and a Sentinel that knows both.
+    /// A primary, a replica that is in sync, and a Sentinel that knows both.
     ///
     /// # Errors
     /// When they cannot be started.
@@ -158,7 +158,7 @@ impl Sentinel {
         Ok((primary, replica, sentinel))
     }
 
-    /// What a component needs to find the primary.
+    /// The settings with which a component finds the primary.
     #[must_use]
     pub fn entries(&self) -> [(&'static str, String); 3] {
         [
@@ -168,7 +168,7 @@ impl Sentinel {
         ]
     }
 
-    /// Watches over `primary`, alone: it needs no others to agree.
+    /// Starts a Sentinel for `primary` with a quorum of one.
     ///
     /// # Errors
     /// When it cannot be started.

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::process::Command;
 
-/// A server. It ends with this value.
+/// A server. It stops on drop.
 #[derive(Debug)]
 pub struct Vault {
     /// Where it listens, on 127.0.0.1, without TLS.
@@ -32,8 +32,8 @@ impl Vault {
         let server =
             Self { port, _process: Process::spawn(&command, folder.path())?, _folder: folder };
         wait::eventually("Vault answers", || {
-            let asked = server.ask("GET", "secret/config", &Value::Null).ok()?;
-            (asked.status == 200).then_some(())
+            let response = server.request("GET", "secret/config", &Value::Null).ok()?;
+            (response.status == 200).then_some(())
         });
         Ok(server)
     }
@@ -43,7 +43,8 @@ impl Vault {
     /// # Errors
     /// When the server refuses.
     pub fn write(&self, name: &str, data: &Value) -> Result<()> {
-        let answer = self.ask("POST", &format!("secret/data/{name}"), &json!({ "data": data }))?;
+        let answer =
+            self.request("POST", &format!("secret/data/{name}"), &json!({ "data": data }))?;
         ensure!(answer.status == 200, "{}", answer.text());
         Ok(())
     }
@@ -53,12 +54,12 @@ impl Vault {
     /// # Errors
     /// When the server refuses.
     pub fn delete(&self, name: &str) -> Result<()> {
-        let answer = self.ask("DELETE", &format!("secret/data/{name}"), &Value::Null)?;
+        let answer = self.request("DELETE", &format!("secret/data/{name}"), &Value::Null)?;
         ensure!(answer.status == 204, "{}", answer.text());
         Ok(())
     }
 
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Result<http::Response> {
+    fn request(&self, method: &str, path: &str, body: &Value) -> Result<http::Response> {
         let token = [("x-vault-token", Self::TOKEN)];
         http::send(self.port, method, &format!("/v1/{path}"), &token, body.to_string().as_bytes())
     }

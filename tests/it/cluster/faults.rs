@@ -1,5 +1,5 @@
-//! Nodes are killed, stopped and cut off under load, and what the clients saw must be linearizable. `OUTRIGGER_ROUNDS` says how
-//! often.
+//! Nodes are killed, stopped and partitioned under load, and the clients' history must be linearizable.
+//! `OUTRIGGER_ROUNDS` sets the number of rounds.
 
 use super::{STATE, form, relay, sidecar, three};
 use anyhow::{Context, Result, ensure};
@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-/// The clients go on to a new list after so many events, so that lists stay short.
+/// The clients switch to a new list after this many events, so that lists stay short.
 const EVENTS_PER_LIST: u64 = 1_000;
 
 #[derive(Default)]
@@ -89,8 +89,8 @@ fn start() -> Start {
     sidecar("shop").flag("--peer-listen-address", "127.0.0.1")
 }
 
-/// Answers how long the next write took each time that the leader was struck.
-fn strike(
+/// Injects faults; returns the latency of the next write after each fault of the leader.
+fn inject_faults(
     members: &[Member],
     nodes: &mut [Node],
     cut: &relay::Cut,
@@ -136,7 +136,7 @@ fn the_history_is_linearizable() -> Result<()> {
     }
     let mut nodes = form(&members, |_| start())?;
     let failovers = thread::scope(|scope| {
-        let striking = scope.spawn(|| strike(&members, &mut nodes, &cut, rounds));
+        let striking = scope.spawn(|| inject_faults(&members, &mut nodes, &cut, rounds));
         thread::scope(|clients| {
             for member in members.iter().chain(&members) {
                 clients.spawn(|| history.client(member.ports.http, || striking.is_finished()));
@@ -144,7 +144,7 @@ fn the_history_is_linearizable() -> Result<()> {
         });
         striking.join().ok().context("a panic")?
     });
-    nodes.iter().for_each(Node::assert_calm);
+    nodes.iter().for_each(Node::assert_no_panic);
     let (failovers, mut connection) =
         (failovers.unwrap(), Connection::open(members[0].ports.http)?);
     (0..=history.tick() / EVENTS_PER_LIST)

@@ -39,12 +39,13 @@ impl Cut {
             let known = std::mem::replace(&mut node.ports, ports(node.pid));
             node.ports.extend(known);
         }
-        // The kernel's list skips sockets while others come and go. One connection left open would keep a leader in office.
+        // The kernel's list skips sockets while others open and close. One connection left open would keep a leader
+        // elected.
         node.address == target || *node.ports.entry(source).or_insert(true)
     }
 }
 
-/// Relays to the node at `behind` for as long as the tests run; answers the relay's address.
+/// Relays to the node at `behind` for as long as the tests run; returns the relay's address.
 pub(super) fn start(behind: String, cut: Cut) -> Result<String> {
     let address = behind.replace("127.0.0.1", "127.0.0.2");
     let listener = TcpListener::bind(&address)?;

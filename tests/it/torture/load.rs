@@ -1,4 +1,4 @@
-//! Clients that append to lists over HTTP and write down what they were told, and the judgement of it all.
+//! Clients that append to lists over HTTP and record the responses, and the check of that history.
 
 use anyhow::{Result, ensure};
 use outrigger_keyspace::conformance::history::append::{self, Fate, Op, Transaction};
@@ -20,7 +20,7 @@ const LISTS: u64 = 8;
 const STORE: &str = "/v1.0/state/statestore";
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
-/// What clients saw, counted.
+/// Counts of the clients' outcomes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Figures {
     pub(super) committed: usize,
@@ -45,7 +45,7 @@ impl Figures {
     }
 }
 
-/// A history in the making: lists of its own, and everything that is done to them.
+/// A history being recorded: its own lists, and all operations on them.
 pub(super) struct Round {
     ports: Vec<u16>,
     number: usize,
@@ -54,7 +54,7 @@ pub(super) struct Round {
     history: Mutex<Vec<Transaction>>,
 }
 
-/// A list as it was read, and what to name it by when it is written.
+/// A list as it was read, and the etag for writing it.
 struct Found {
     list: Vec<u64>,
     etag: String,
@@ -88,7 +88,7 @@ impl Round {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// Does `work` while all clients are at it. Keep it short: reads of whole lists take the square of what is appended.
+    /// Runs `work` while all clients run. Keep it short: the cost of reading whole lists is quadratic in the appends.
     pub(super) fn under_load<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         thread::scope(|scope| {
             for writer in 0..WRITERS {
@@ -120,7 +120,7 @@ impl Round {
         }
     }
 
-    /// One transaction: read one list or two, and mostly append to all that was read.
+    /// One transaction: reads one or two lists, and usually appends to all of them.
     fn one(&self, connection: &mut Connection, dice: u64, element: u64) -> Result<()> {
         let first = dice % LISTS;
         let second = (dice >> 8) % LISTS;
@@ -133,7 +133,7 @@ impl Round {
         }
         let reading = dice >> 16 & 3 == 0;
         if reading {
-            // Two reads are not one moment, so each is a transaction for itself.
+            // Two reads are not atomic, so each counts as its own transaction.
             let answered = self.tick();
             let one = |(key, found): (u64, Found)| {
                 let ops = vec![Op::Read { key, list: found.list }];
@@ -152,7 +152,7 @@ impl Round {
             Ok(answer) if answer.text().contains("etag") => Fate::Refused,
             _ => Fate::Unknown,
         };
-        // What a refused transaction had read may never have been there at one moment.
+        // The reads of a refused transaction need not be consistent with each other.
         let believed = outcome == Fate::Committed;
         let reads = found.into_iter().flat_map(|(key, found)| {
             let read = believed.then_some(Op::Read { key, list: found.list });
@@ -191,27 +191,27 @@ impl Round {
         self.history.lock().unwrap_or_else(PoisonError::into_inner).extend(transactions);
     }
 
-    /// Reads every list from every node once more, and asks the checker.
-    pub(super) fn judge(&self) -> Result<Figures> {
+    /// Reads every list from every node once more, and checks the history.
+    pub(super) fn verify(&self) -> Result<Figures> {
         for port in &self.ports {
             let last = self.read_all(*port)?;
             self.note(last);
         }
         let history = self.history();
-        blame(&history)?;
+        check_history(&history)?;
         Ok(count(&history))
     }
 
-    /// Reads every list once more, from another node: everything is as it was when this bout was judged.
-    pub(super) fn judge_later(&self, port: u16) -> Result<()> {
+    /// Reads every list once more, from another node: nothing has changed since this bout was checked.
+    pub(super) fn verify_later(&self, port: u16) -> Result<()> {
         let mut history = self.history();
         history.extend(self.read_all(port)?);
-        blame(&history)
+        check_history(&history)
     }
 
-    /// Asks the checker about a copy of the store that was taken at some moment of `cut`: what was answered before is
-    /// in it, what was under way may be, what began later is not its business.
-    pub(super) fn judge_cut(&self, cut: Range<u64>, port: u16) -> Result<()> {
+    /// Checks a copy of the store that was taken at some moment of `cut`: transactions acknowledged before are in it,
+    /// those in flight may be, and later ones are ignored.
+    pub(super) fn verify_cut(&self, cut: Range<u64>, port: u16) -> Result<()> {
         let mut history = self.history();
         history.retain(|transaction| {
             let reads_only = transaction.ops.iter().all(|op| matches!(op, Op::Read { .. }));
@@ -224,7 +224,7 @@ impl Round {
             }
         }
         history.extend(self.read_all(port)?);
-        blame(&history)
+        check_history(&history)
     }
 
     fn read_all(&self, port: u16) -> Result<Vec<Transaction>> {
@@ -243,7 +243,7 @@ impl Round {
     }
 }
 
-fn blame(history: &[Transaction]) -> Result<()> {
+fn check_history(history: &[Transaction]) -> Result<()> {
     let anomalies = append::check(history);
     ensure!(
         anomalies.is_empty(),
@@ -268,9 +268,9 @@ fn count(history: &[Transaction]) -> Figures {
     figures
 }
 
-/// The judge must be able to see a loss: a history with one acknowledged append taken out of every list is refused.
+/// The checker must detect a loss: a history with one acknowledged append removed from every list is rejected.
 #[test]
-fn a_lost_append_is_seen() {
+fn a_lost_append_is_detected() {
     let read = |invoked, list: Vec<u64>| Transaction {
         invoked,
         answered: invoked + 1,

@@ -7,14 +7,14 @@
 //!               mounted as ext4 (the journal is played back), a second binary is started on it, and judged
 //! ```
 //!
-//! Every write that the device had completed is in the copy and nothing else, so what was answered before the copy began
-//! must be there, and what was under way may be. The obvious other way, the shutdown ioctl of ext4 and XFS under the
-//! running process, was tried and is no judge: a bare loop that appends and syncs loses acknowledged appends to it (3 in
-//! 60 rounds), because a sync that races with the shutdown may answer yes; to copies it lost none in 120.
+//! The copy has every write that the device had completed and nothing else, so commits acknowledged before the copy
+//! began must be there, and those in flight may be. The obvious alternative, the shutdown ioctl of ext4 and XFS under
+//! the running process, is unreliable: a bare loop that appends and syncs loses acknowledged appends to it (3 in 60
+//! rounds), because a sync that races with the shutdown may report success; with copies it lost none in 120.
 //!
 //! It needs root, loop devices, and XFS in the kernel. A machine without them cannot do it, and the short form says so.
 
-use super::{Summary, asked, load::Round, sidecar, toss};
+use super::{Summary, count_from_env, load::Round, sidecar, toss};
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{
     Folder, tools,
@@ -60,7 +60,7 @@ impl CopyableDisk {
         Ok(mounted)
     }
 
-    /// What a power cut now would leave.
+    /// Copies the disk as a power cut now would leave it.
     fn cut(&self) -> Result<PathBuf> {
         let cut = self.home.join("sea/cut");
         let (disk, copy) = (self.disk(), cut.to_string_lossy());
@@ -97,7 +97,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Why this machine cannot do it, if so.
+/// Why this machine cannot run the test, if so.
 fn obstacle() -> Option<&'static str> {
     let filesystems = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
     if !tools::is_root() {
@@ -111,13 +111,13 @@ fn obstacle() -> Option<&'static str> {
     }
 }
 
-fn cut_again_and_again(cuts: usize) -> Result<Summary> {
+fn cut_repeatedly(cuts: usize) -> Result<Summary> {
     let mut island = CopyableDisk::new()?;
     let mut summary = Summary::default();
     let node = sidecar(&island.home.join("disk/data"), None).ready()?;
     let mut before: Option<Round> = None;
     while summary.kills < cuts {
-        // Lists of its own for every cut, and no load while it is judged: what is read grows with the square of the time.
+        // New lists for every cut, and no load during the check: the amount read grows with the square of the time.
         let current = Round::new(&[node.ports.http], summary.kills)?;
         let (cut, moment) = current.under_load(|| {
             std::thread::sleep(Duration::from_millis(50 + toss(300)));
@@ -129,19 +129,19 @@ fn cut_again_and_again(cuts: usize) -> Result<Summary> {
         })?;
         one(&mut island, &cut, moment, (&current, before.as_ref()), &mut summary)
             .with_context(|| format!("power cut {}", summary.kills))?;
-        summary.figures.add(current.judge()?);
+        summary.figures.add(current.verify()?);
         before = Some(current);
         if summary.kills.is_multiple_of(100) && summary.kills < cuts {
             summary.say("power cuts so far");
         }
     }
-    node.assert_calm();
+    node.assert_no_panic();
     drop(node);
     Ok(summary)
 }
 
-/// One cut: what it left is started, asked and thrown away. It was made at `moment` of the first bout; the second one was
-/// over by then.
+/// Checks one cut: starts a node on the copy, reads it, and discards it. The copy was made at `moment` of the first
+/// bout; the second bout was over by then.
 fn one(
     island: &mut CopyableDisk,
     cut: &Path,
@@ -154,11 +154,11 @@ fn one(
     let node = sidecar(&mounted.join("data"), None).ready()?;
     summary.starts.push(watch.elapsed());
     summary.kills += 1;
-    during.judge_cut(moment, node.ports.http)?;
+    during.verify_cut(moment, node.ports.http)?;
     if let Some(before) = before {
-        before.judge_later(node.ports.http)?;
+        before.verify_later(node.ports.http)?;
     }
-    node.assert_calm();
+    node.assert_no_panic();
     drop(node);
     island.unmount(&mounted)?;
     Ok(std::fs::remove_file(cut)?)
@@ -171,7 +171,7 @@ fn ten_power_cuts_lose_nothing() -> Result<()> {
         println!("no power was cut on this machine: {obstacle}");
         return Ok(());
     }
-    let mut summary = cut_again_and_again(10)?;
+    let mut summary = cut_repeatedly(10)?;
     ensure!(summary.figures.committed > 100, "too little was under way: {summary:?}");
     summary.say("power cuts");
     Ok(())
@@ -182,7 +182,7 @@ fn ten_power_cuts_lose_nothing() -> Result<()> {
 fn many_power_cuts_lose_nothing() -> Result<()> {
     let obstacle = obstacle();
     ensure!(obstacle.is_none(), "this machine cannot: {}", obstacle.unwrap_or_default());
-    let mut summary = cut_again_and_again(asked("OUTRIGGER_CUTS", 200))?;
+    let mut summary = cut_repeatedly(count_from_env("OUTRIGGER_CUTS", 200))?;
     summary.say("power cuts");
     Ok(())
 }
