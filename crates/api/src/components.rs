@@ -118,7 +118,7 @@ pub struct Registered {
     /// Its capabilities, such as `ETAG`.
     pub capabilities: Vec<String>,
     /// Whether an external system serves it.
-    pub outside: bool,
+    pub external: bool,
     /// The addresses of that system, if known.
     pub addresses: Vec<HostPort>,
 }

@@ -46,7 +46,7 @@ fn conditions() {
         ("event.data.big == 18446744073709551615u", true),
         ("true", true),
         ("false", false),
-        // What cannot be evaluated does not hold.
+        // A condition that cannot be evaluated is false.
         ("event.missing == 'x'", false),
         ("event.data.amount == 'x'", false),
         ("event.data.amount", false),
@@ -145,9 +145,9 @@ fn numbers(count: usize) -> Value {
     vec![1; count].into()
 }
 
-/// What would take hours, or gigabytes, ends soon and does not hold.
+/// Conditions that would take hours, or gigabytes, end soon and are false.
 #[test]
-fn no_document_makes_a_condition_work_for_long() {
+fn expensive_conditions_exhaust_the_budget() {
     let document = json!({
         "a": numbers(10_000), "b": numbers(10_000), "deep": [numbers(10_000)], "text": "x".repeat(1 << 20),
     });
@@ -167,17 +167,17 @@ fn no_document_makes_a_condition_work_for_long() {
         &doubled,
     ] {
         let condition = Condition::compile(rule, "e").unwrap();
-        let (answer, is_whole) = condition.evaluate(&document);
-        assert!(!is_whole && matches!(answer, Ok(Err(_))), "{rule}: {answer:?}");
+        let (result, within_budget) = condition.evaluate(&document);
+        assert!(!within_budget && matches!(result, Ok(Err(_))), "{rule}: {result:?}");
         assert!(condition.evaluate(&Subject::new(&small)).1, "{rule}");
     }
-    let between = Condition::compile("e.a.all(x, e.b[x + 0.5] == 1)", "e").unwrap();
-    assert!(!between.holds(&document));
+    let fractional_index = Condition::compile("e.a.all(x, e.b[x + 0.5] == 1)", "e").unwrap();
+    assert!(!fractional_index.holds(&document));
 }
 
-/// What would take long here is left to the `cel` crate, which says when it is too much.
+/// The fast path leaves expensive evaluations to the `cel` crate, which is metered.
 #[test]
-fn plain_conditions_do_not_work_for_long() {
+fn fast_path_gives_up_on_large_documents() {
     let deep = json!(vec![vec![vec!["x"; 50]; 50]; 50]);
     let document = json!({ "a": numbers(200_000), "deep": deep, "text": "x".repeat(2 << 20) });
     for rule in [
@@ -195,7 +195,7 @@ fn plain_conditions_do_not_work_for_long() {
     }
 }
 
-/// One look at everything in a large event is paid for.
+/// The budget covers one pass over a large event.
 #[test]
 fn conditions_may_go_through_a_large_event() {
     let line = |n: usize| json!({ "sku": format!("article {n}"), "price": n, "count": 1, "tags": ["a", "b"] });
@@ -213,7 +213,7 @@ fn conditions_may_go_through_a_large_event() {
 }
 
 #[test]
-fn what_is_too_much_for_any_document_is_refused() {
+fn rule_over_budget_for_any_document_is_rejected() {
     let grown = "['aaaaaaaaaaaaaaaa']".to_owned() + &".map(x,x+x+x+x)".repeat(14) + ".size() == 1";
     let list = format!("[{}]", vec!["1"; 90].join(","));
     let nested = |inner: &str, name: &str| format!("{list}.all({name}, {inner})");
@@ -224,7 +224,7 @@ fn what_is_too_much_for_any_document_is_refused() {
     }
 }
 
-/// What people write is evaluated without the `cel` crate.
+/// Typical conditions are evaluated without the `cel` crate.
 #[test]
 fn most_conditions_are_plain() {
     for (rule, plain) in [
@@ -290,7 +290,7 @@ fn literal() -> impl Strategy<Value = &'static str> {
     ])
 }
 
-/// Fields, and what is calculated from them.
+/// Fields, and terms that are computed from them.
 fn term() -> impl Strategy<Value = String> {
     let sign = select(vec!["+", "-", "*", "/", "%"]);
     prop_oneof![
@@ -366,9 +366,9 @@ fn documents() -> impl Strategy<Value = Value> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
 
-    /// Both ways say the same of everything, and agree on what cannot be evaluated.
+    /// The fast path and the `cel` crate give the same results and the same errors.
     #[test]
-    fn plain_conditions_hold_when_the_crate_says_so(rule in rules(), documents in prop::collection::vec(documents(), 4)) {
+    fn fast_path_agrees_with_the_cel_crate(rule in rules(), documents in prop::collection::vec(documents(), 4)) {
         let program = ENV.compile(&rule).unwrap();
         if let Some(plain) = Plain::new(program.expression(), "e") {
             for document in &documents {
@@ -376,8 +376,8 @@ proptest! {
                     Ok(cel::Value::Bool(holds)) => Ok(holds),
                     _ => Err(Unresolved::Error),
                 };
-                let told = plain.holds(document);
-                prop_assert!(told == expected || told == Err(Unresolved::NeedsCel), "{told:?}: {rule} of {document}");
+                let actual = plain.holds(document);
+                prop_assert!(actual == expected || actual == Err(Unresolved::NeedsCel), "{actual:?}: {rule} of {document}");
             }
         }
     }

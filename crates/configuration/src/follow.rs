@@ -73,7 +73,7 @@ impl Follower {
                 Ok(changed) => return changed,
                 Err(error) => {
                     failures = failures.saturating_add(1);
-                    tracing::warn!(%error, "configuration cannot be read; what is known stays in force");
+                    tracing::warn!(%error, "configuration cannot be read; the last known values stay in force");
                     let world = self.store.space().world();
                     world.sleep(RETRY_BACKOFF.delay(failures, world.random())).await;
                 }

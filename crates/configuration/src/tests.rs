@@ -21,13 +21,13 @@ async fn apply(store: &Store, changes: &[Change]) -> Result<BTreeMap<String, Ver
     store.apply(changes, &signature, deadline).await
 }
 
-/// What stands, as `key=value@version`.
+/// The current values, as `key=value@version`.
 async fn current(store: &Store, keys: &[&str]) -> Vec<String> {
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
-    shown(store.get(&keys).await.unwrap())
+    formatted(store.get(&keys).await.unwrap())
 }
 
-fn shown(versions: BTreeMap<String, Version>) -> Vec<String> {
+fn formatted(versions: BTreeMap<String, Version>) -> Vec<String> {
     let show = |(key, version): (String, Version)| {
         format!("{key}={}@{}", version.value.unwrap_or_else(|| "-".to_owned()), version.number)
     };
@@ -35,23 +35,26 @@ fn shown(versions: BTreeMap<String, Version>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn versions_grow_also_over_a_deletion() {
+async fn versions_keep_growing_across_a_deletion() {
     let store = fresh();
     apply(&store, &[Change::set("a", "1"), Change::set("b", "x")]).await.unwrap();
     apply(&store, &[Change::set("a", "2")]).await.unwrap();
-    // What it has already is no change.
-    assert_eq!(shown(apply(&store, &[Change::set("a", "2")]).await.unwrap()), ["a=2@2"]);
-    assert_eq!(shown(apply(&store, &[Change::new("a", Action::Delete)]).await.unwrap()), ["a=-@3"]);
+    // Setting the current value is no change.
+    assert_eq!(formatted(apply(&store, &[Change::set("a", "2")]).await.unwrap()), ["a=2@2"]);
+    assert_eq!(
+        formatted(apply(&store, &[Change::new("a", Action::Delete)]).await.unwrap()),
+        ["a=-@3"]
+    );
     assert_eq!(current(&store, &[]).await, ["b=x@1"]);
-    assert_eq!(shown(apply(&store, &[Change::set("a", "3")]).await.unwrap()), ["a=3@4"]);
+    assert_eq!(formatted(apply(&store, &[Change::set("a", "3")]).await.unwrap()), ["a=3@4"]);
     assert_eq!(current(&store, &["a", "none"]).await, ["a=3@4"]);
     assert_eq!(apply(&store, &[Change::new("none", Action::Delete)]).await.unwrap().len(), 0);
 
-    let past = store.history("a", 10).await.unwrap();
-    let values: Vec<_> = past.iter().map(|version| version.value.as_deref()).collect();
+    let versions = store.history("a", 10).await.unwrap();
+    let values: Vec<_> = versions.iter().map(|version| version.value.as_deref()).collect();
     assert_eq!(values, [Some("3"), None, Some("2"), Some("1")]);
-    assert_eq!((past[0].author.as_str(), past[0].note.as_str()), ("ann", "why"));
-    assert_eq!(store.history("a", 2).await.unwrap(), past[..2]);
+    assert_eq!((versions[0].author.as_str(), versions[0].note.as_str()), ("ann", "why"));
+    assert_eq!(store.history("a", 2).await.unwrap(), versions[..2]);
 }
 
 #[tokio::test]
@@ -62,7 +65,7 @@ async fn one_condition_that_fails_changes_nothing() {
     let refused = apply(&store, &late).await.unwrap_err();
     assert_eq!(refused, ApplyError::Version { key: "a".to_owned(), expected: 7, found: 1 });
     assert_eq!(current(&store, &[]).await, ["a=1@1"]);
-    // A deleted key is one without a value: 0, whatever its number.
+    // A deleted key matches the expected version 0, whatever its number.
     apply(&store, &[Change::new("a", Action::Delete).if_version(1)]).await.unwrap();
     assert!(apply(&store, &[Change::set("a", "2").if_version(2)]).await.is_err());
     apply(&store, &[Change::set("a", "2").if_version(0)]).await.unwrap();
@@ -70,22 +73,22 @@ async fn one_condition_that_fails_changes_nothing() {
 }
 
 #[tokio::test]
-async fn back_to_an_earlier_version_and_to_nothing() {
+async fn restore_and_forget() {
     let store = fresh();
     for value in ["1", "2"] {
         apply(&store, &[Change::set("a", value)]).await.unwrap();
     }
     let back = |version| [Change::new("a", Action::Restore { version })];
-    assert_eq!(shown(apply(&store, &back(1)).await.unwrap()), ["a=1@3"]);
+    assert_eq!(formatted(apply(&store, &back(1)).await.unwrap()), ["a=1@3"]);
     apply(&store, &[Change::new("a", Action::Delete)]).await.unwrap();
     for missing in [0, 4, 9] {
         let refused = apply(&store, &back(missing)).await.unwrap_err();
         assert!(matches!(refused, ApplyError::NoSuchVersion { version, .. } if version == missing));
     }
-    assert_eq!(shown(apply(&store, &back(2)).await.unwrap()), ["a=2@5"]);
+    assert_eq!(formatted(apply(&store, &back(2)).await.unwrap()), ["a=2@5"]);
     apply(&store, &[Change::new("a", Action::Forget)]).await.unwrap();
     assert!(store.history("a", 10).await.unwrap().is_empty());
-    assert_eq!(shown(apply(&store, &[Change::set("a", "new")]).await.unwrap()), ["a=new@1"]);
+    assert_eq!(formatted(apply(&store, &[Change::set("a", "new")]).await.unwrap()), ["a=new@1"]);
 }
 
 #[tokio::test]
@@ -94,9 +97,9 @@ async fn history_is_bounded() {
     for n in 0..limits::HISTORY_MAX + 5 {
         apply(&store, &[Change::set("a", n.to_string())]).await.unwrap();
     }
-    let past = store.history("a", 1_000).await.unwrap();
-    assert_eq!(past.len() as u64, limits::HISTORY_MAX);
-    assert_eq!(past.last().unwrap().number, 6);
+    let versions = store.history("a", 1_000).await.unwrap();
+    assert_eq!(versions.len() as u64, limits::HISTORY_MAX);
+    assert_eq!(versions.last().unwrap().number, 6);
 }
 
 #[tokio::test]
@@ -127,7 +130,7 @@ async fn bounds_are_errors_that_change_nothing() {
         apply(&store, &more.collect::<Vec<_>>()).await.unwrap();
     }
     assert_eq!(store.get(&[]).await, Err(GetError::AnswerTooLarge));
-    // A follower sees all of it, in pieces.
+    // A follower receives all keys, in several batches.
     let mut follower = store.follow_from_nothing(&[]);
     let mut seen = 0;
     while seen < 82 {
@@ -144,32 +147,32 @@ async fn stores_of_one_space_do_not_see_each_other() {
     apply(&store, &[Change::set("a", "1")]).await.unwrap();
     assert!(current(&other, &[]).await.is_empty());
     apply(&other, &[Change::set("b", "1")]).await.unwrap();
-    assert_eq!(shown(follower.changed().await), ["b=1@1"]);
+    assert_eq!(formatted(follower.changed().await), ["b=1@1"]);
 }
 
 #[tokio::test]
-async fn followers_see_what_changed_together_and_the_last_of_it() {
+async fn followers_see_whole_commits_and_latest_values() {
     let store = fresh();
     apply(&store, &[Change::set("a", "1"), Change::set("b", "1")]).await.unwrap();
     let mut all = store.follow(&[]).await.unwrap();
     let mut one = store.follow(&["b".to_owned()]).await.unwrap();
     apply(&store, &[Change::set("a", "2"), Change::set("c", "1")]).await.unwrap();
-    assert_eq!(shown(all.changed().await), ["a=2@2", "c=1@1"]);
+    assert_eq!(formatted(all.changed().await), ["a=2@2", "c=1@1"]);
     apply(&store, &[Change::set("b", "2")]).await.unwrap();
     apply(&store, &[Change::set("b", "3")]).await.unwrap();
-    assert_eq!(shown(one.changed().await), ["b=3@3"]);
-    assert_eq!(shown(all.changed().await), ["b=3@3"]);
+    assert_eq!(formatted(one.changed().await), ["b=3@3"]);
+    assert_eq!(formatted(all.changed().await), ["b=3@3"]);
     apply(&store, &[Change::new("a", Action::Delete), Change::new("b", Action::Forget)])
         .await
         .unwrap();
-    assert_eq!(shown(all.changed().await), ["a=-@3", "b=-@0"]);
+    assert_eq!(formatted(all.changed().await), ["a=-@3", "b=-@0"]);
     apply(&store, &[Change::set("b", "4")]).await.unwrap();
-    assert_eq!(shown(one.changed().await), ["b=4@1"]);
-    assert_eq!(shown(all.changed().await), ["b=4@1"]);
+    assert_eq!(formatted(one.changed().await), ["b=4@1"]);
+    assert_eq!(formatted(all.changed().await), ["b=4@1"]);
 }
 
 #[tokio::test]
-async fn a_follower_reads_what_changed_and_not_all_that_is_there() {
+async fn follower_reads_only_the_changed_keys() {
     let store = fresh();
     let keys: Vec<Change> = (0..90).map(|key| Change::set(format!("k{key:02}"), "1")).collect();
     apply(&store, &keys).await.unwrap();
@@ -179,7 +182,7 @@ async fn a_follower_reads_what_changed_and_not_all_that_is_there() {
     let (changed, next) = store.changed_after(read).await.unwrap().unwrap();
     assert_eq!(Vec::from_iter(changed), ["k07", "k08"]);
     assert!(store.changed_after(next).await.unwrap().unwrap().0.is_empty());
-    // Too many, or too long ago: all of them are read again.
+    // After too many changes, or too long a time, all keys have to be read again.
     for round in 0..12 {
         let keys = (0..90).map(|key| Change::set(format!("k{key:02}"), format!("r{round}")));
         apply(&store, &keys.collect::<Vec<_>>()).await.unwrap();
@@ -188,17 +191,17 @@ async fn a_follower_reads_what_changed_and_not_all_that_is_there() {
 }
 
 #[tokio::test]
-async fn a_key_that_was_forgotten_and_set_again_is_news_though_its_version_is_the_same() {
+async fn key_set_again_after_forget_is_reported_despite_equal_version() {
     let store = fresh();
     apply(&store, &[Change::set("a", "old")]).await.unwrap();
     let mut follower = store.follow(&[]).await.unwrap();
     apply(&store, &[Change::new("a", Action::Forget)]).await.unwrap();
     apply(&store, &[Change::set("a", "new")]).await.unwrap();
-    assert_eq!(shown(follower.changed().await), ["a=new@1"]);
+    assert_eq!(formatted(follower.changed().await), ["a=new@1"]);
 }
 
 #[tokio::test]
-async fn versions_are_stamped_and_a_reader_goes_on_after_it() {
+async fn versions_are_stamped_and_advance_the_readers_clock() {
     let space = Memory::new(SimWorld::new(1));
     let at = |world: &Arc<SimWorld>| {
         let world: Arc<dyn World> = world.clone();
@@ -211,14 +214,14 @@ async fn versions_are_stamped_and_a_reader_goes_on_after_it() {
     assert!(there.hybrid().unwrap().last() < stamp);
     assert_eq!(at(&there).get(&[]).await.unwrap()["a"].stamp, stamp);
     assert_eq!(there.hybrid().unwrap().last(), stamp);
-    // A version of a release that stamped none.
+    // A version of a release that had no stamps.
     let old = VersionRow { number: 3, value: Some("x".to_owned()), ..VersionRow::default() };
     assert_eq!(&old.encode_record()[..], b"\x08\x03\x12\x01x");
     assert_eq!(Version::from(old).stamp, HybridStamp::default());
 }
 
 #[tokio::test]
-async fn of_writers_that_race_on_one_version_one_wins() {
+async fn one_of_several_racing_writers_wins() {
     let store = fresh();
     apply(&store, &[Change::set("a", "0")]).await.unwrap();
     let mut writers = JoinSet::new();
@@ -235,14 +238,14 @@ async fn of_writers_that_race_on_one_version_one_wins() {
 #[derive(Clone, Debug)]
 enum Step {
     Apply(Vec<(u8, Option<u8>)>),
-    Look,
+    Poll,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let change = (0..4_u8, prop::option::weighted(0.7, 0..3_u8));
     let step = prop_oneof![
         3 => prop::collection::vec(change, 1..4).prop_map(Step::Apply),
-        1 => Just(Step::Look),
+        1 => Just(Step::Poll),
     ];
     prop::collection::vec(step, 1..30)
 }
@@ -250,36 +253,36 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever is set and deleted, a follower that looks now and then knows in the end what stands.
+    /// After any sets and deletes, a follower that polls now and then knows the current values.
     #[test]
-    fn a_follower_ends_with_what_stands(steps in steps()) {
+    fn follower_converges_to_the_current_values(steps in steps()) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let store = fresh();
             let mut follower = store.follow(&[]).await.unwrap();
             let (mut known, mut model) = (BTreeMap::new(), BTreeMap::new());
-            for step in steps.into_iter().chain([Step::Apply(vec![(9, Some(1))]), Step::Look]) {
+            for step in steps.into_iter().chain([Step::Apply(vec![(9, Some(1))]), Step::Poll]) {
                 match step {
                     Step::Apply(changes) => {
                         let changes: BTreeMap<_, _> = changes.into_iter().collect();
-                        let mut asked = Vec::new();
+                        let mut request = Vec::new();
                         for (key, value) in changes {
                             let key = key.to_string();
                             match value {
                                 Some(value) => {
                                     model.insert(key.clone(), value.to_string());
-                                    asked.push(Change::set(key, value.to_string()));
+                                    request.push(Change::set(key, value.to_string()));
                                 }
                                 None => {
                                     model.remove(&key);
-                                    asked.push(Change::new(key, Action::Delete));
+                                    request.push(Change::new(key, Action::Delete));
                                 }
                             }
                         }
-                        apply(&store, &asked).await.unwrap();
+                        apply(&store, &request).await.unwrap();
                     }
-                    // Only where there is news: else it would wait for ever.
-                    Step::Look if known != model => {
+                    // Only if something has changed: otherwise it would wait for ever.
+                    Step::Poll if known != model => {
                         for (key, version) in follower.changed().await {
                             match version.value {
                                 Some(value) => known.insert(key, value),
@@ -288,7 +291,7 @@ proptest! {
                         }
                         prop_assert_eq!(&known, &model);
                     }
-                    Step::Look => {}
+                    Step::Poll => {}
                 }
             }
             Ok(())

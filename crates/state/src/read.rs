@@ -39,19 +39,7 @@ impl Store {
     /// # Errors
     /// See [`GetError`].
     pub async fn get_many(&self, keys: &[String]) -> Result<Vec<Option<Item>>, GetError> {
-        self.get_many_at(keys, Level::Linearizable).await
-    }
-
-    /// The values at `keys`, in their order, from one snapshot at the consistency `level`.
-    ///
-    /// # Errors
-    /// See [`GetError`].
-    pub async fn get_many_at(
-        &self,
-        keys: &[String],
-        level: Level,
-    ) -> Result<Vec<Option<Item>>, GetError> {
-        Ok(self.read_at(keys, level).await?.0)
+        Ok(self.read_at(keys, Level::Linearizable).await?.0)
     }
 
     /// The values at `keys`, and the revision of the read. Reads the local copy if it has reached the revision

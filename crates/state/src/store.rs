@@ -56,12 +56,6 @@ impl Store {
         self.region.key_bytes_max()
     }
 
-    /// The etag of everything written by the commit with this revision.
-    #[must_use]
-    pub fn etag_of(revision: u64) -> String {
-        etag::of(revision)
-    }
-
     pub(crate) fn region(&self) -> &Region {
         &self.region
     }

@@ -102,8 +102,8 @@ pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
 
 /// Whether a flag is `true` for a target without attributes.
 fn is_on(flags: &Flags, name: &str, world: &dyn World) -> bool {
-    let Some(known) = flags.known() else { return false };
-    let answer = known.get(name).zip(Target::new(&Value::Null).ok());
+    let Some(cached) = flags.cached() else { return false };
+    let answer = cached.get(name).zip(Target::new(&Value::Null).ok());
     let answer = answer.and_then(|(flag, target)| {
         let value = flag.evaluate(&target, world.wall()).ok()?.value;
         Some(value == Some(&Value::Bool(true)))

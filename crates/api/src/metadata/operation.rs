@@ -51,7 +51,7 @@ impl AppMetadata {
         let mut result = Ok(());
         self.profile.send_if_modified(|profile| {
             let before = profile.clone();
-            result = profile.say(entry, value);
+            result = profile.set(entry, value);
             *profile != before
         });
         result

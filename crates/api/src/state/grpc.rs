@@ -12,7 +12,7 @@ use crate::{
     names,
     server::grpc::{Answer, Call, Rpc, rpc},
 };
-use outrigger_events::envelope::{is_content_type, without_mark};
+use outrigger_events::envelope::{is_content_type, without_bom};
 use outrigger_kernel::Deadline;
 use outrigger_proto::{
     common::v1::{
@@ -168,7 +168,7 @@ fn set(store: &StateStore<'_>, item: StateItem, metadata: &Metadata) -> Result<C
     let content_type = content_type(&item.metadata);
     // A value declared as JSON must be valid: HTTP clients will receive it as JSON.
     if content_type.as_deref().is_some_and(|given| is_content_type(given, names::JSON))
-        && let Err(error) = serde_json::from_slice::<IgnoredAny>(without_mark(&item.value))
+        && let Err(error) = serde_json::from_slice::<IgnoredAny>(without_bom(&item.value))
     {
         let key = item.key;
         return Err(malformed(&format!(

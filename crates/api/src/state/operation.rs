@@ -405,7 +405,7 @@ impl StateStore<'_> {
 }
 
 impl WriteOptions {
-    /// The etag that the key must have, and what a missing one means. With last-write concurrency no etag is compared.
+    /// The etag that the key must have, and the concurrency mode. With last-write concurrency no etag is compared.
     fn condition(self) -> (Option<String>, Concurrency) {
         let etag = self.etag.filter(|_| self.concurrency != Some(Concurrency::LastWrite));
         (etag, self.concurrency.unwrap_or_default())

@@ -2,7 +2,7 @@
 //! background task publishes them from there.
 //!
 //! ```text
-//!   transaction: what the app sets ++ events --> external store --> publisher --> topic
+//!   transaction: the changed state ++ events --> external store --> publisher --> topic
 //!                                                      ^--- key deleted ---+
 //! ```
 //!

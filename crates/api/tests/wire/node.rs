@@ -213,7 +213,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
             type_name: "state.in-memory".to_owned(),
             version: "v1".to_owned(),
             capabilities: vec!["ETAG".to_owned()],
-            outside: false,
+            external: false,
             addresses: Vec::new(),
         }],
         ..Components::default()

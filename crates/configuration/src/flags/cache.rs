@@ -94,21 +94,21 @@ impl FlagSet {
     /// The flag called `name`.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Flag> {
-        self.0.get(name).map(|known| &known.flag)
+        self.0.get(name).map(|cached| &cached.flag)
     }
 
     /// All flags, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Flag)> {
-        self.0.iter().map(|(name, known)| (name.as_str(), &known.flag))
+        self.0.iter().map(|(name, cached)| (name.as_str(), &cached.flag))
     }
 
     /// Checks that a flag `name` with a document of `bytes` fits within the store's limits.
     fn check_room(&self, name: &str, bytes: usize) -> Result<(), FlagError> {
-        let before = self.0.get(name).map(|known| known.bytes);
+        let before = self.0.get(name).map(|cached| cached.bytes);
         if before.is_none() && self.0.len() >= FLAGS_MAX {
             return Err(FlagError::TooMany);
         }
-        let (after, all) = (name.len() + bytes, self.0.values().map(|known| known.bytes));
+        let (after, all) = (name.len() + bytes, self.0.values().map(|cached| cached.bytes));
         let sum = all.sum::<usize>() + after - before.unwrap_or_default();
         let small = before.is_some_and(|before| after <= before + SMALL_BYTES);
         let room = FLAGS_BYTES_MAX + if small { RESERVE_BYTES } else { 0 };
@@ -160,7 +160,7 @@ impl Flags {
 
     /// The cached flags, without waiting: `None` until [`Flags::current`] has loaded them.
     #[must_use]
-    pub fn known(&self) -> Option<Arc<FlagSet>> {
+    pub fn cached(&self) -> Option<Arc<FlagSet>> {
         self.running.get().map(|running| running.set.load_full())
     }
 

@@ -98,7 +98,7 @@ impl Default for Document {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadDocument {
     /// The JSON does not have the structure of a flag.
-    #[error("that is not what a flag looks like: {0}")]
+    #[error("invalid flag document: {0}")]
     Shape(String),
     /// It serves a variant that it does not have.
     #[error("there is no variant {0:?}; give `variants` one, or serve another")]

@@ -1,7 +1,7 @@
 //! Roll-out outcomes that the runtime counts itself, from the variants that an app's response names.
 //!
 //! ```text
-//!   answer, "checkout=on" --observe--> tallies of this process --once a second, while there are any--> Flags::report
+//!   response, "checkout=on" --observe--> tallies of this process --once a second, while there are any--> Flags::report
 //! ```
 //!
 //! Only flags with a roll-out under way are counted, and only variants that they have, so there are never more tallies than the

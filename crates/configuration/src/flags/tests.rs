@@ -16,7 +16,7 @@ fn flag(document: &Value) -> Flag {
     Flag::compile("f", 1, Document::parse(&document.to_string()).unwrap()).unwrap()
 }
 
-fn ask(flag: &Flag, context: &Value) -> (Option<String>, Reason) {
+fn evaluate_for(flag: &Flag, context: &Value) -> (Option<String>, Reason) {
     let answer = flag.evaluate(&Target::new(context).unwrap(), Wall(5_000)).unwrap();
     (answer.variant.map(str::to_owned), answer.reason)
 }
@@ -34,50 +34,58 @@ fn rules_come_first_and_the_kill_switch_before_them() {
     });
     let rules = flag(&document);
     let some = |name: &str| Some(name.to_owned());
-    assert_eq!(ask(&rules, &json!({ "country": "BE" })), (some("large"), Reason::TargetingMatch));
-    assert_eq!(ask(&rules, &json!({})), (some("small"), Reason::Default));
-    assert_eq!(ask(&rules, &Value::Null), (some("small"), Reason::Default));
+    assert_eq!(
+        evaluate_for(&rules, &json!({ "country": "BE" })),
+        (some("large"), Reason::TargetingMatch)
+    );
+    assert_eq!(evaluate_for(&rules, &json!({})), (some("small"), Reason::Default));
+    assert_eq!(evaluate_for(&rules, &Value::Null), (some("small"), Reason::Default));
     let pro = json!({ "plan": "pro", "targetingKey": "ann" });
-    assert_eq!(ask(&rules, &pro), (some("small"), Reason::Split));
+    assert_eq!(evaluate_for(&rules, &pro), (some("small"), Reason::Split));
     let anonymous = json!({ "plan": "pro" });
     let missing = rules.evaluate(&Target::new(&anonymous).unwrap(), Wall(0));
     assert_eq!(missing.unwrap_err(), TargetingKeyMissing);
     document["enabled"] = false.into();
-    assert_eq!(ask(&flag(&document), &json!({ "country": "BE" })), (None, Reason::Disabled));
-    document["off"] = "none".into();
-    assert_eq!(ask(&flag(&document), &json!({})), (some("none"), Reason::Disabled));
-    assert_eq!(ask(&flag(&json!({})), &json!({})), (some("off"), Reason::Static));
     assert_eq!(
-        ask(&flag(&json!({ "enabled": false })), &json!({})),
+        evaluate_for(&flag(&document), &json!({ "country": "BE" })),
+        (None, Reason::Disabled)
+    );
+    document["off"] = "none".into();
+    assert_eq!(evaluate_for(&flag(&document), &json!({})), (some("none"), Reason::Disabled));
+    assert_eq!(evaluate_for(&flag(&json!({})), &json!({})), (some("off"), Reason::Static));
+    assert_eq!(
+        evaluate_for(&flag(&json!({ "enabled": false })), &json!({})),
         (some("off"), Reason::Disabled)
     );
 }
 
 #[test]
-fn what_is_no_flag_says_why() {
-    let why = |document: Value| {
+fn invalid_documents_and_targets_are_rejected() {
+    let error_of = |document: Value| {
         let parsed = Document::parse(&document.to_string());
         parsed.and_then(|document| Flag::compile("f", 1, document)).unwrap_err()
     };
-    assert!(matches!(why(json!([])), BadDocument::Shape(_)));
-    assert!(matches!(why(json!({ "colour": 1 })), BadDocument::Shape(_)));
-    let placed = Document::parse("{\n  \"defualt\": \"on\"\n}").unwrap_err().to_string();
-    assert!(placed.contains("`defualt`") && placed.contains("at line 2"), "{placed}");
-    assert_eq!(why(json!({ "default": "red" })), BadDocument::NoVariant("red".to_owned()));
-    assert_eq!(why(json!({ "variants": {} })), BadDocument::Variants);
-    assert_eq!(why(json!({ "default": { "on": 0 } })), BadDocument::Shares);
-    assert_eq!(why(json!({ "default": { "on": -1, "off": 2 } })), BadDocument::Shares);
+    assert!(matches!(error_of(json!([])), BadDocument::Shape(_)));
+    assert!(matches!(error_of(json!({ "colour": 1 })), BadDocument::Shape(_)));
+    let message = Document::parse("{\n  \"defualt\": \"on\"\n}").unwrap_err().to_string();
+    assert!(message.contains("`defualt`") && message.contains("at line 2"), "{message}");
+    assert_eq!(error_of(json!({ "default": "red" })), BadDocument::NoVariant("red".to_owned()));
+    assert_eq!(error_of(json!({ "variants": {} })), BadDocument::Variants);
+    assert_eq!(error_of(json!({ "default": { "on": 0 } })), BadDocument::Shares);
+    assert_eq!(error_of(json!({ "default": { "on": -1, "off": 2 } })), BadDocument::Shares);
     let rule = json!({ "if": "user.x", "serve": "on" });
-    assert!(why(json!({ "rules": [rule] })).to_string().contains("the only variable is `context`"));
+    assert!(
+        error_of(json!({ "rules": [rule] })).to_string().contains("the only variable is `context`")
+    );
     let rollout = json!({ "variant": "on", "steps": [] });
-    assert_eq!(why(json!({ "rollout": rollout })), BadDocument::Steps);
+    assert_eq!(error_of(json!({ "rollout": rollout })), BadDocument::Steps);
     for wrong in [json!([]), json!("x"), json!({ "targetingKey": 5 })] {
         assert!(Target::new(&wrong).is_err(), "{wrong}");
     }
 }
 
 proptest! {
-    /// A share that grows keeps the variant for the keys that have it; and it is as large as it says.
+    /// A share that grows keeps the variant for the keys that have it, and has the configured size.
     #[test]
     fn shares_are_sticky_and_fair(less in 1..99_u32, more in 1..99_u32, seed in 0..1_000_u32, staged: bool) {
         let (less, more) = (less.min(more), less.max(more));
@@ -93,10 +101,10 @@ proptest! {
         let mut count = 0;
         for n in 0..2_000 {
             let user = json!({ "targetingKey": format!("user-{seed}-{n}") });
-            let had = ask(&before, &user).0.unwrap() == "on";
-            let has = ask(&after, &user).0.unwrap() == "on";
+            let had = evaluate_for(&before, &user).0.unwrap() == "on";
+            let has = evaluate_for(&after, &user).0.unwrap() == "on";
             prop_assert!(has || !had, "{user} lost it");
-            prop_assert_eq!(ask(&after, &user).0.unwrap() == "on", has);
+            prop_assert_eq!(evaluate_for(&after, &user).0.unwrap() == "on", has);
             count += u32::from(has);
         }
         // Five standard deviations of 2,000 draws are at most 112.
@@ -105,13 +113,13 @@ proptest! {
 }
 
 #[test]
-fn shares_of_two_flags_are_not_of_the_same_people() {
+fn splits_of_two_flags_are_independent() {
     let half = || Document::parse(r#"{"default":{"on":50,"off":50}}"#).unwrap();
     let one = Flag::compile("one", 1, half()).unwrap();
     let other = Flag::compile("other", 1, half()).unwrap();
     let same = (0..2_000).filter(|n| {
         let user = json!({ "targetingKey": n.to_string() });
-        ask(&one, &user) == ask(&other, &user)
+        evaluate_for(&one, &user) == evaluate_for(&other, &user)
     });
     assert!((880..1_120).contains(&same.count()));
 }
@@ -133,13 +141,13 @@ fn store_world(flags: &Flags) -> &dyn World {
     &**flags.store.space().world()
 }
 
-/// What the flag serves here, as soon as it has the version.
+/// The variant that the flag serves, once the cache has `version`.
 async fn served(flags: &Flags, version: u64) -> Option<String> {
     loop {
         let set = flags.current().await.unwrap();
         let flag = set.get("f").filter(|flag| flag.version >= version);
         if let Some(flag) = flag {
-            return ask(flag, &json!({ "targetingKey": "x" })).0;
+            return evaluate_for(flag, &json!({ "targetingKey": "x" })).0;
         }
         store_world(flags).sleep(Duration::from_millis(1)).await;
     }
@@ -166,13 +174,13 @@ async fn a_change_reaches_every_process_that_has_the_flags() {
     assert_eq!(here.history("f", 9).await.unwrap().len(), 3);
 }
 
-/// Gives `on` to more and more by `steps`.
+/// Starts a roll-out of `on` with `steps`.
 async fn roll_out(flags: &Flags, steps: Value) {
     let rollout = json!({ "rollout": { "variant": "on", "steps": steps } });
     put(flags, rollout, None).await.unwrap();
 }
 
-/// Reports how often `on` and `off` went well and did not.
+/// Reports the successes and failures of `on` and `off`.
 async fn report(flags: &Flags, on: (u64, u64), off: (u64, u64)) -> Outcomes {
     let tally = |(succeeded, failed)| Tally { succeeded, failed };
     let reported = BTreeMap::from([("on".to_owned(), tally(on)), ("off".to_owned(), tally(off))]);
@@ -181,7 +189,7 @@ async fn report(flags: &Flags, on: (u64, u64), off: (u64, u64)) -> Outcomes {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_hour_in_which_everything_fails_is_no_fault_of_the_variant() {
+async fn general_outage_does_not_stop_a_roll_out() {
     let (_world, store) = fresh();
     let flags = Flags::of(&store);
     let steps = json!([{ "percent": 5, "seconds": 60 }, { "percent": 50, "seconds": 60 }, { "percent": 100 }]);
@@ -190,13 +198,13 @@ async fn an_hour_in_which_everything_fails_is_no_fault_of_the_variant() {
     store_world(&flags).sleep(Duration::from_secs(61)).await;
     let sums = report(&flags, (400, 100), (400, 100)).await;
     assert_eq!((sums.stopped, sums.treated.count(), sums.others.count()), (false, 500, 500));
-    // From now on there are no others to compare with.
+    // From now on all keys have the variant, so there is nothing to compare with.
     store_world(&flags).sleep(Duration::from_secs(60)).await;
     assert_eq!(report(&flags, (0, 900), (900, 0)).await, Outcomes::default());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_roll_out_that_fails_more_is_stopped_by_who_reports_it() {
+async fn report_stops_a_roll_out_that_fails_more() {
     let (_world, store) = fresh();
     let flags = Flags::of(&store);
     roll_out(&flags, json!([{ "percent": 50, "seconds": 60 }, { "percent": 100 }])).await;
@@ -210,13 +218,13 @@ async fn a_roll_out_that_fails_more_is_stopped_by_who_reports_it() {
     assert!(why.contains("failed for 10.4 % of 1005"), "{why}");
     assert_eq!((version.number, version.author.as_str()), (2, "roll-out"));
     assert_eq!(served(&flags, 2).await.as_deref(), Some("off"));
-    // What comes late is neither counted nor a reason to stop it again.
+    // Late outcomes are not counted, and do not stop it again.
     assert_eq!(report((0, 9), (9, 0)).await, sums);
     assert_eq!(flags.read("f").await.unwrap().1.number, 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_all_users_have_cannot_be_rolled_out() {
+async fn default_variant_cannot_be_rolled_out() {
     let (_world, store) = fresh();
     let flags = Flags::of(&store);
     let rollout = json!({ "variant": "on", "steps": [{ "percent": 5, "seconds": 60 }] });
@@ -232,7 +240,7 @@ async fn what_all_users_have_cannot_be_rolled_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn outcomes_of_no_variant_are_refused_and_not_counted() {
+async fn outcomes_of_an_unknown_variant_are_rejected() {
     let (_world, store) = fresh();
     let flags = Flags::of(&store);
     roll_out(&flags, json!([{ "percent": 50, "seconds": 60 }, { "percent": 100 }])).await;
@@ -245,7 +253,7 @@ async fn outcomes_of_no_variant_are_refused_and_not_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn flags_are_bounded_together_and_can_be_switched_off_all_the_same() {
+async fn full_store_rejects_new_flags_but_can_switch_one_off() {
     let (_world, store) = fresh();
     let flags = Flags::of(&store);
     let soon = || Deadline::after(store_world(&flags), Duration::from_secs(5));
@@ -270,13 +278,13 @@ async fn flags_are_bounded_together_and_can_be_switched_off_all_the_same() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_runtime_sees_stops_a_roll_out_too() {
+async fn observed_outcomes_stop_a_roll_out() {
     let (_world, store) = fresh();
     let flags = Arc::new(Flags::of(&store));
     flags.observe("f=on", false);
     roll_out(&flags, json!([{ "percent": 50, "seconds": 60 }, { "percent": 100 }])).await;
     assert!(served(&flags, 1).await.is_some());
-    // What is no flag, no variant of it, or not being rolled out is not counted, however much of it there is.
+    // Unknown flags, unknown variants and malformed entries are not counted.
     flags.observe("f=purple, g=on, f, =, ,f==on", false);
     assert!(flags.observed.lock().unwrap().tallies.is_empty());
     for _ in 0..40 {

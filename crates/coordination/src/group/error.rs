@@ -25,9 +25,7 @@ pub enum GroupError {
     #[error("the capacity of a member is 1 to {CAPACITY_MAX}, not {0}")]
     Capacity(u32),
     /// The lifetime is too short to be renewed, or too long to detect a failure.
-    #[error(
-        "a member that is not heard of lives for {SESSION_TTL_MIN:?} to {SESSION_TTL_MAX:?}, not {0:?}"
-    )]
+    #[error("the lifetime of a member is {SESSION_TTL_MIN:?} to {SESSION_TTL_MAX:?}, not {0:?}")]
     Lifetime(Duration),
     /// The drain time is too long.
     #[error("a member has at most {DRAIN_MAX:?} to give up a slot, not {0:?}")]
@@ -36,7 +34,7 @@ pub enum GroupError {
     #[error("{0} slots are more than a member can run")]
     Running(usize),
     /// Another member has joined under the same name, and has taken over the slots.
-    #[error("another one goes by the name {0:?} since")]
+    #[error("another member has taken over the name {0:?}")]
     Replaced(String),
     /// The membership has ended, or never existed.
     #[error("the session is over: join again")]
@@ -50,7 +48,7 @@ pub enum GroupError {
     )]
     TooManySlots,
     /// The group has the maximum number of members.
-    #[error("{MEMBERS_MAX} are members of this group already")]
+    #[error("this group has {MEMBERS_MAX} members already")]
     Full,
     /// The group does not exist.
     #[error("there is no group {0:?}: it begins with its first member")]

@@ -164,7 +164,7 @@ impl Groups {
             tracing::warn!(
                 group = joining.group,
                 member = joining.member,
-                "a member is told to stop: its store does not confirm that it is one"
+                "a member is told to stop: its store does not confirm its membership"
             );
             let (session, stop) = (session.clone(), joining.running.clone());
             Ok(Assignment { session, slots: joining.slots, stop, ..Assignment::default() })

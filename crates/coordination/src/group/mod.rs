@@ -1,7 +1,7 @@
 //! Groups: members that share slots, each of which has one owner and an epoch.
 //!
 //! ```text
-//!   member a --join--> session, row --read--> view --plan--> take what is free, give up what is another's
+//!   member a --join--> session, row --read--> view --plan--> take free slots, give up those planned for others
 //!   member b --join-->     ...                                 |
 //!                                                              v
 //!   anything that commits under a slot's epoch ---------> Fence: happens only while the slot has that owner

@@ -1,4 +1,4 @@
-//! Groups on the memory engine, in time that a test owns: members that behave, members that do not, and members at random.
+//! Groups on the memory engine, in simulated time: well-behaved members, misbehaving members, and random histories.
 
 mod abandoned;
 mod many;
@@ -24,11 +24,11 @@ fn fixture(seed: u64) -> Fixture {
     Fixture { world, groups: Groups::new(space, "groups") }
 }
 
-/// A worker as users write them: it does what it is told, and says what it does.
+/// A typical worker: it follows its assignments, and reports the slots it runs.
 struct Worker {
     joining: Joining,
     running: BTreeMap<u32, u64>,
-    /// The keys of what it runs, as it was told.
+    /// The hash ranges of its slots, as assigned.
     hashes: BTreeMap<u32, (u32, u32)>,
 }
 
@@ -71,7 +71,7 @@ impl Fixture {
         self.groups.status("g", self.within(SECOND)).await.unwrap()
     }
 
-    /// Lets `workers` call in turn for so long.
+    /// Lets `workers` call in turn for `time`.
     async fn work(&self, workers: &mut [Worker], time: Duration) {
         let until = self.within(time);
         while !until.expired(self.world.mono()) {
@@ -82,11 +82,11 @@ impl Fixture {
         }
     }
 
-    /// Whether a commit under `fence` would happen.
+    /// Whether a commit under `fence` would succeed.
     async fn holds(&self, fence: &Fence) -> bool {
         let body = async |tx: Tx| fence.holds::<GroupError>(&tx).await;
-        let asked = self.groups.space.transact(self.within(SECOND), body).await;
-        asked.map_err(|error: TransactError<GroupError>| error.to_string()).unwrap().0
+        let result = self.groups.space.transact(self.within(SECOND), body).await;
+        result.map_err(|error: TransactError<GroupError>| error.to_string()).unwrap().0
     }
 }
 
@@ -105,11 +105,11 @@ async fn members_share_the_slots_and_each_has_one_owner() {
         let owner = workers.iter().find(|worker| worker.running.contains_key(&slot.slot.slot));
         assert_eq!(slot.member.as_ref(), owner.map(|owner| &owner.joining.member));
     }
-    // Those who started together: everything was given once.
+    // The members started together, so each slot was assigned only once.
     let revisions = workers.iter().flat_map(|worker| worker.running.values());
     let first = *revisions.clone().min().unwrap();
     assert!(revisions.max().unwrap() - first < 10);
-    // While nothing changes hands, nothing but sessions is written.
+    // While no slot changes owner, only sessions are written.
     let before = f.status().await.revision;
     f.work(&mut workers, 3 * SECOND).await;
     assert_eq!(f.status().await.revision, before);
@@ -127,7 +127,7 @@ async fn a_new_member_gets_its_share_once_others_have_finished_and_nothing_else_
     f.world.sleep(SECOND).await;
     let assignment = workers[0].call(&f, Duration::ZERO).await.unwrap();
     assert_eq!((assignment.drain.len(), assignment.stop.len()), (2, 0));
-    // Told to give them up, not done with them yet: they are its own still, and no other's.
+    // Draining slots still belong to the old owner.
     for slot in &assignment.drain {
         let fence = Fence::slot(f.groups.clone(), "g", slot.slot, slot.epoch);
         assert!(f.holds(&fence).await);
@@ -157,7 +157,7 @@ async fn a_dead_members_slots_are_served_again_within_three_seconds() {
     assert!(took > SECOND && took < 3 * SECOND, "{took:?}");
     assert!(!f.holds(&late).await);
     assert!(workers[0].running[&slot] > dead.running[&slot]);
-    // It was merely paused. It is told, and is a member again.
+    // The member was merely paused. It is told to stop its slots, and joins again.
     let mut dead = dead;
     let assignment = dead.call(&f, Duration::ZERO).await.unwrap();
     assert_eq!(assignment.stop.len(), 3);
@@ -177,7 +177,7 @@ async fn a_member_that_does_not_finish_in_time_is_fenced_off() {
     workers.push(Worker::new("b", 2));
     let began = f.world.mono();
     while workers[0].running.is_empty() {
-        // It goes on as if it had heard nothing.
+        // The worker ignores the drain instruction.
         stubborn.call(&f, Duration::ZERO).await.unwrap();
         stubborn.running.clone_from(&kept);
         workers[0].call(&f, Duration::from_millis(100)).await.unwrap();
@@ -192,7 +192,7 @@ async fn a_member_that_does_not_finish_in_time_is_fenced_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_takes_its_place_at_once_and_the_one_before_is_told() {
+async fn restarted_member_replaces_its_predecessor_at_once() {
     let f = fixture(5);
     let mut workers = vec![Worker::new("a", 4), Worker::new("b", 4)];
     f.work(&mut workers, SECOND).await;
@@ -202,8 +202,8 @@ async fn a_restart_takes_its_place_at_once_and_the_one_before_is_told() {
     let same: Vec<u32> = assignment.start.iter().map(|slot| slot.slot).collect();
     assert_eq!(same, before.running.keys().copied().collect::<Vec<_>>());
     assert!(!f.holds(&before.fence(&f, same[0])).await);
-    let told = before.call(&f, Duration::ZERO).await;
-    assert_eq!(told, Err(GroupError::Replaced("a".to_owned())));
+    let result = before.call(&f, Duration::ZERO).await;
+    assert_eq!(result, Err(GroupError::Replaced("a".to_owned())));
     assert_eq!(f.status().await.members.len(), 2);
 }
 
@@ -227,7 +227,7 @@ async fn leaving_and_releasing_hand_over_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_and_fewer_slots_while_members_work() {
+async fn resizing_while_members_work() {
     let f = fixture(7);
     let mut workers = vec![Worker::new("a", 4), Worker::new("b", 4)];
     f.work(&mut workers, SECOND).await;
@@ -235,7 +235,7 @@ async fn more_and_fewer_slots_while_members_work() {
     let owner = workers.iter().position(|w| w.running.contains_key(&old.slot.slot)).unwrap();
     let before = workers[owner].fence(&f, old.slot.slot);
     f.groups.resize("g", 8, f.within(SECOND)).await.unwrap();
-    // Both halves are the old owner's, but its work for the whole has ended.
+    // Both halves keep the owner, but the old epoch is fenced off.
     let new = f.status().await.slot_of("order-17").unwrap().clone();
     assert_eq!((&new.member, new.slot.epoch > old.slot.epoch), (&old.member, true));
     assert!(!f.holds(&before).await);
@@ -270,11 +270,11 @@ async fn an_election_is_a_group_with_one_slot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_is_refused_and_leaves_nothing() {
+async fn invalid_joins_are_rejected_and_write_nothing() {
     let f = fixture(9);
     let good = Joining::new("g", "m");
     let long = "x".repeat(2_000);
-    let odd = [
+    let invalid = [
         (Joining { group: String::new(), ..good.clone() }, GroupError::Name(0)),
         (Joining { member: long, ..good.clone() }, GroupError::Member(2_000)),
         (Joining { slots: 0, ..good.clone() }, GroupError::Slots(0)),
@@ -286,13 +286,13 @@ async fn what_cannot_be_is_refused_and_leaves_nothing() {
         ),
         (Joining { drain: 7_200 * SECOND, ..good }, GroupError::Drain(7_200 * SECOND)),
     ];
-    for (joining, error) in odd {
+    for (joining, error) in invalid {
         assert_eq!(f.groups.join(&joining, SECOND, f.within(SECOND)).await, Err(error));
     }
     assert_eq!(f.groups.space.engine().status().revision, 0);
 }
 
-/// What happens to one of the workers.
+/// An event for one of the workers.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Call,
@@ -316,9 +316,9 @@ fn event() -> impl Strategy<Value = (usize, Event)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Whatever happens, no two workers can commit for one key, and in the end all is shared.
+    /// No two workers can ever commit for one key, and in the end all slots are assigned evenly.
     #[test]
-    fn no_two_can_commit_for_one_key(
+    fn no_two_workers_can_commit_for_one_key(
         seed in any::<u64>(),
         events in proptest::collection::vec(event(), 1..60),
     ) {
@@ -340,7 +340,7 @@ proptest! {
                     }
                     Event::Resize(slots) => drop(f.groups.resize("g", slots, f.within(SECOND)).await),
                 }
-                no_two_hold(&f, &workers).await;
+                assert_single_owner(&f, &workers).await;
             }
             f.work(&mut workers, 5 * SECOND).await;
             let (status, counts) = (f.status().await, counts(&workers));
@@ -351,9 +351,9 @@ proptest! {
     }
 }
 
-/// Asks for the first and last key of every slot, and for those of every slot that a member believes in, whether more than
-/// one worker could commit under what it believes to own.
-async fn no_two_hold(f: &Fixture, workers: &[Worker]) {
+/// Asserts that at most one worker can commit for a key, for the first and last key of every current slot and of every
+/// slot that a worker believes it owns.
+async fn assert_single_owner(f: &Fixture, workers: &[Worker]) {
     let Ok(status) = f.groups.status("g", f.within(SECOND)).await else { return };
     let now = status.slots.iter().map(|slot| slot.slot.hashes);
     let believed = workers.iter().flat_map(|worker| worker.hashes.values().copied());

@@ -225,7 +225,7 @@ async fn renew_until_idle(limits: std::sync::Weak<SharedLimits>, world: Arc<dyn 
                     if !std::mem::replace(&mut failing, true) {
                         tracing::warn!(
                             %error,
-                            "shares of limits cannot be renewed; the last ones go on"
+                            "shares of limits cannot be renewed; the last shares stay in force"
                         );
                     }
                     limits.pause()

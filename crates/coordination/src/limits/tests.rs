@@ -21,15 +21,15 @@ use std::{
 const RATE: u32 = 200;
 const BURST: u32 = 20;
 
-/// A store that can be out of reach.
+/// A store that can be made unavailable.
 struct Remote {
     inner: Arc<Memory>,
-    away: Arc<AtomicBool>,
+    unavailable: Arc<AtomicBool>,
 }
 
 impl KeySpace for Remote {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
-        if self.away.load(SeqCst) {
+        if self.unavailable.load(SeqCst) {
             return Box::pin(async { Err(ReadError::Unavailable("away".to_owned())) });
         }
         self.inner.snapshot(level)
@@ -59,7 +59,7 @@ impl KeySpace for Remote {
 struct Process {
     limits: Arc<SharedLimits>,
     holder: Arc<ShareHolder>,
-    away: Arc<AtomicBool>,
+    unavailable: Arc<AtomicBool>,
 }
 
 struct Machine {
@@ -84,16 +84,17 @@ impl Machine {
     }
 
     fn start_one(&mut self) {
-        let away = Arc::<AtomicBool>::default();
-        let engine = Remote { inner: Arc::clone(&self.store), away: Arc::clone(&away) };
+        let unavailable = Arc::<AtomicBool>::default();
+        let engine =
+            Remote { inner: Arc::clone(&self.store), unavailable: Arc::clone(&unavailable) };
         let limits = SharedLimits::over(Space::new(Arc::new(engine), Arc::clone(&self.world) as _));
         let burst = Duration::from_secs(1) * BURST / RATE;
         let terms = ShareTerms { burst, ..ShareTerms::per_second(RATE) };
         let holder = limits.holder(name(), terms);
-        self.processes.push(Process { limits, holder, away });
+        self.processes.push(Process { limits, holder, unavailable });
     }
 
-    /// Runs for so long; each millisecond, each process wants to make as many calls as `wants` says.
+    /// Runs for `ms` milliseconds; in each, every process attempts as many calls as `wants` returns for it.
     async fn run(&mut self, ms: u32, wants: impl Fn(usize) -> u32) {
         for _ in 0..ms {
             self.world.sleep(Duration::from_millis(1)).await;
@@ -141,7 +142,7 @@ async fn all_processes_together_stay_within_the_bound_wherever_the_load_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_goes_gives_its_share_back() {
+async fn share_of_an_exited_process_is_freed() {
     for leaves in [true, false] {
         let mut machine = Machine::new(2);
         machine.run(3_000, |_| 1).await;
@@ -150,7 +151,7 @@ async fn a_process_that_goes_gives_its_share_back() {
             gone.limits.close().await;
         }
         drop(gone);
-        // Killed: its lease of a second, then half of one until the other asks again.
+        // If it was killed: one second for its lease, then half a second until the other process renews.
         machine.run(if leaves { 600 } else { 1_600 }, |_| 1).await;
         machine.run(1_000, |_| 1).await;
         assert!((190..=210).contains(&machine.last_second()), "{}", machine.last_second());
@@ -159,21 +160,21 @@ async fn a_process_that_goes_gives_its_share_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_the_store_away_the_last_shares_go_on() {
+async fn last_shares_continue_while_the_store_is_unavailable() {
     let mut machine = Machine::new(2);
     machine.run(3_000, |_| 1).await;
-    machine.processes.iter().for_each(|process| process.away.store(true, SeqCst));
+    machine.processes.iter().for_each(|process| process.unavailable.store(true, SeqCst));
     machine.run(30_000, |_| 1).await;
     assert!((190..=210).contains(&machine.last_second()), "{}", machine.last_second());
     machine.stays_within_the_bound(2);
-    machine.processes.iter().for_each(|process| process.away.store(false, SeqCst));
+    machine.processes.iter().for_each(|process| process.unavailable.store(false, SeqCst));
     machine.run(3_000, |index| if index == 0 { 1 } else { 0 }).await;
     assert!((190..=210).contains(&machine.last_second()), "shares move again");
     machine.stays_within_the_bound(2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_is_what_its_name_and_terms_say() {
+async fn limit_is_identified_by_name_and_terms() {
     let machine = Machine::new(1);
     let Process { limits, holder, .. } = &machine.processes[0];
     assert_eq!(limits.holder(name(), *holder.terms()), *holder);
@@ -183,7 +184,7 @@ async fn a_limit_is_what_its_name_and_terms_say() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_used_leaves_no_row() {
+async fn unused_limit_leaves_no_row() {
     let mut machine = Machine::new(1);
     machine.run(1_200, |_| 0).await;
     let rows = async |machine: &Machine| {
@@ -200,7 +201,7 @@ async fn what_is_not_used_leaves_no_row() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn alone_a_process_has_all_of_it() {
+async fn single_process_gets_the_whole_limit() {
     let world = SimWorld::new(1);
     let limits = SharedLimits::alone(Arc::clone(&world) as _);
     let holder = limits.holder(name(), ShareTerms::per_second(100));

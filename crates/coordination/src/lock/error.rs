@@ -33,13 +33,13 @@ pub enum LockError {
     #[error("waiting would never end: {}", path(.0))]
     Deadlock(Vec<String>),
     /// The lock's queue is full.
-    #[error("{WAITING_MAX} wait for this lock already")]
+    #[error("{WAITING_MAX} requests wait for this lock already")]
     TooManyWaiting,
     /// The lock has the maximum number of shared holders; a request that waits gets it when one of them releases it.
-    #[error("{HOLDERS_MAX} share this lock already")]
+    #[error("{HOLDERS_MAX} holders share this lock already")]
     TooManySharing,
     /// The lock was not granted before the deadline.
-    #[error("the lock was not to be had in the time given")]
+    #[error("the lock was not granted in the time given")]
     TimedOut,
     /// The named feature is not supported by an external lock store.
     #[error("it is in another system, which has no {0}")]

@@ -1,8 +1,8 @@
-//! Locks on the memory engine, in time that a test owns.
+//! Locks on the memory engine, in simulated time.
 
 mod barrier;
-mod between;
 mod clocks;
+mod proxy;
 mod sessions;
 mod upgrades;
 mod waits;
@@ -86,7 +86,7 @@ fn shared(resource: &str, owner: &str) -> LockRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_at_a_time_and_every_token_is_greater() {
+async fn one_holder_at_a_time_with_growing_tokens() {
     let f = fixture();
     let first = f.try_acquire(&request("r", "a")).await.unwrap();
     assert!(f.try_acquire(&request("r", "b")).await.is_none());
@@ -100,7 +100,7 @@ async fn one_at_a_time_and_every_token_is_greater() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_too_many_to_share_a_lock_is_told_so() {
+async fn shared_holder_over_the_limit_is_rejected() {
     let f = fixture();
     let sharer = |n| LockRequest { ttl: MINUTE, ..shared("r", &format!("o{n}")) };
     for n in 0..HOLDERS_MAX {
@@ -126,7 +126,7 @@ async fn a_lifetime_ends_and_is_renewed() {
     f.world.sleep(SECOND).await;
     let second = f.try_acquire(&request("r", "b")).await.unwrap();
     assert!(second.token > first.token);
-    // Too late is too late for every request.
+    // The expired holder can neither renew nor release, and its token is stale.
     let late = f.locks.renew("r", "a", None, SECOND, f.within(SECOND)).await.unwrap();
     assert_eq!(late, None);
     assert_eq!(f.release("r", "a").await, Released::HeldByOthers);
@@ -142,7 +142,7 @@ async fn the_queue_is_served_in_order_by_the_commit_that_releases() {
     let b = f.wait_in_queue(request("r", "b")).await;
     let c = f.wait_in_queue(request("r", "c")).await;
     assert_eq!(f.waiting("r").await, ["b", "c"]);
-    // No request passes the queue, not even when the lock is free for a moment.
+    // No request overtakes the queue, not even when the lock is free for a moment.
     assert!(f.try_acquire(&request("r", "d")).await.is_none());
     let before = f.locks.space.engine().status().revision;
     assert_eq!(f.release("r", "a").await, Released::Free);
@@ -172,14 +172,14 @@ async fn the_end_of_a_lifetime_passes_the_lock_on() {
 async fn a_wait_that_fails_or_is_dropped_leaves_nothing_behind() {
     let f = fixture();
     f.try_acquire(&LockRequest { ttl: MINUTE, ..request("r", "a") }).await.unwrap();
-    let in_vain = f.locks.acquire(&request("r", "b"), f.within(SECOND)).await;
-    assert_eq!(in_vain, Err(LockError::TimedOut));
+    let timed_out = f.locks.acquire(&request("r", "b"), f.within(SECOND)).await;
+    assert_eq!(timed_out, Err(LockError::TimedOut));
     assert!(f.waiting("r").await.is_empty());
 
-    let hung_up = f.wait_in_queue(request("r", "c")).await;
+    let cancelled = f.wait_in_queue(request("r", "c")).await;
     let next = f.wait_in_queue(request("r", "d")).await;
-    hung_up.abort();
-    let _aborted = hung_up.await;
+    cancelled.abort();
+    let _aborted = cancelled.await;
     while f.waiting("r").await != ["d"] {
         tokio::task::yield_now().await;
     }
@@ -193,7 +193,7 @@ async fn a_lock_granted_to_a_dropped_request_is_released() {
     let f = fixture();
     f.try_acquire(&request("r", "a")).await.unwrap();
     let gone = f.wait_in_queue(LockRequest { ttl: MINUTE, ..request("r", "b") }).await;
-    // Given by the release, and aborted before it could look.
+    // Granted by the release, and aborted before it could notice.
     assert_eq!(f.release("r", "a").await, Released::Free);
     gone.abort();
     let _aborted = gone.await;
@@ -223,7 +223,7 @@ async fn readers_share_and_do_not_starve_a_writer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_a_writer_gives_up_the_readers_behind_it_come_in() {
+async fn cancelled_writer_unblocks_the_readers_behind_it() {
     let f = fixture();
     f.try_acquire(&shared("r", "a")).await.unwrap();
     let writer = f.wait_in_queue(request("r", "w")).await;
@@ -243,7 +243,7 @@ async fn an_observer_sees_every_new_holder() {
     let one = f.try_acquire(&request("leader", "a")).await.unwrap();
     assert_eq!(observe(0).await.token(), one.token);
     let began = f.world.mono();
-    // The queue is empty and nothing is committed: the lifetime's end is seen all the same.
+    // The queue is empty and nothing is committed, but the expiry is noticed.
     assert_eq!(observe(one.token).await.holders, []);
     let waited = f.world.mono().since(began);
     assert!(waited >= 10 * SECOND && waited < 11 * SECOND, "{waited:?}");
@@ -253,7 +253,7 @@ async fn an_observer_sees_every_new_holder() {
     let (changed, _) = tokio::join!(observe(two.token), f.release("leader", "a"));
     assert_eq!(changed.holders[0].owner, "b");
     let three = next.await.unwrap().unwrap();
-    // A renewal is no change of hands.
+    // A renewal is not a change of holder.
     let (same, _) = tokio::join!(
         f.locks.observe("leader", three.token, 10, f.within(5 * SECOND)),
         f.locks.renew("leader", "b", None, MINUTE, f.within(SECOND)),
@@ -262,7 +262,7 @@ async fn an_observer_sees_every_new_holder() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_semaphore_has_so_many_permits() {
+async fn semaphore_grants_only_its_permits() {
     let f = fixture();
     let permit =
         |owner: &str| LockRequest { mode: Mode::Permit { of: 2 }, ..request("pool", owner) };
@@ -277,7 +277,7 @@ async fn a_semaphore_has_so_many_permits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_owner_takes_it_again_if_it_says_so() {
+async fn reentrant_request_acquires_again() {
     let f = fixture();
     let again = LockRequest { reentrant: true, ..request("r", "a") };
     let first = f.try_acquire(&again).await.unwrap();
@@ -291,7 +291,7 @@ async fn an_owner_takes_it_again_if_it_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_in_a_circle_is_refused_and_says_how() {
+async fn deadlock_is_rejected_with_its_cycle() {
     let f = fixture();
     for (resource, owner) in [("r1", "a"), ("r2", "b"), ("r3", "c")] {
         f.try_acquire(&LockRequest { ttl: MINUTE, ..request(resource, owner) }).await.unwrap();
@@ -303,7 +303,7 @@ async fn waiting_in_a_circle_is_refused_and_says_how() {
     let expected = ["a holds r1 and waits for r2", "b holds r2 and waits for r3", "c holds r3"];
     assert_eq!(steps, expected);
     assert!(f.waiting("r1").await.is_empty());
-    // Not waiting is no deadlock, and neither is an owner in its own way.
+    // A request that does not wait is no deadlock, and neither is an owner that waits for its own lock.
     assert!(f.try_acquire(&request("r1", "c")).await.is_none());
     let own = f.locks.acquire(&request("r1", "a"), f.within(SECOND)).await;
     assert_eq!(own, Err(LockError::TimedOut));
@@ -331,10 +331,10 @@ async fn a_semaphore_that_will_be_released_is_no_deadlock() {
 async fn a_queue_without_a_task_is_served_by_the_next_request() {
     let f = fixture();
     f.try_acquire(&request("r", "a")).await.unwrap();
-    // In the queue, but its process is gone: a process that was killed.
+    // A queue entry of a process that was killed.
     let dead = Locks::new(f.locks.space.clone(), "locks");
     let deadline = f.within(MINUTE);
-    let pending = super::queue::PendingRequest::new(&dead, &request("r", "dead"));
+    let pending = super::acquire::PendingRequest::new(&dead, &request("r", "dead"));
     let until = f.locks.space.now().plus(MINUTE);
     assert!(
         dead.submit(&request("r", "dead"), &pending, Some(until), deadline)
@@ -342,9 +342,9 @@ async fn a_queue_without_a_task_is_served_by_the_next_request() {
             .unwrap()
             .is_none()
     );
-    pending.end();
+    pending.disarm();
     f.world.sleep(11 * SECOND).await;
-    // Free, and it was its turn; the next one does not wait for its deadline, but for the lifetime it asked for.
+    // The lock is granted to the dead waiter; the next request waits for that waiter's lifetime, not for its deadline.
     assert!(f.try_acquire(&request("r", "b")).await.is_none());
     assert_eq!(f.holders("r").await, ["dead"]);
     f.world.sleep(10 * SECOND).await;
@@ -352,7 +352,7 @@ async fn a_queue_without_a_task_is_served_by_the_next_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn asked_and_hung_up_at_any_moment_nothing_is_kept() {
+async fn request_cancelled_at_any_moment_keeps_no_lock() {
     let f = fixture();
     for polls in 1..12 {
         let request = LockRequest { ttl: MINUTE, ..request("r", "a") };
@@ -417,7 +417,7 @@ async fn work_done_under_a_token_happens_only_while_it_is_held() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_makes_no_sense_changes_nothing() {
+async fn invalid_requests_change_nothing() {
     let f = fixture();
     let before = f.locks.space.engine().status().revision;
     let long = "x".repeat(1_025);
@@ -443,20 +443,21 @@ async fn what_makes_no_sense_changes_nothing() {
     assert_eq!(f.locks.space.engine().status().revision, before);
 }
 
-/// Many owners at random: one at a time holds a lock, later tokens are greater, and each owner gets its turn.
+/// A random use of a lock. With many of them: one holder at a time, later tokens are greater, and each owner gets its
+/// turn.
 #[derive(Clone, Debug)]
-struct Life {
+struct LockUse {
     owner: u8,
     resource: u8,
     begins_ms: u64,
     works_ms: u64,
-    /// Longer than the lifetime: the lock is lost meanwhile.
+    /// If the work takes longer than this, the lock is lost meanwhile.
     ttl_ms: u64,
-    hangs_up_after_ms: Option<u64>,
+    cancels_after_ms: Option<u64>,
 }
 
-fn lives() -> impl Strategy<Value = Vec<Life>> {
-    let life = (
+fn uses() -> impl Strategy<Value = Vec<LockUse>> {
+    let usage = (
         0_u8..6,
         0_u8..2,
         0_u64..200,
@@ -464,38 +465,33 @@ fn lives() -> impl Strategy<Value = Vec<Life>> {
         20_u64..80,
         prop::option::weighted(0.2, 0_u64..150),
     );
-    let life =
-        life.prop_map(|(owner, resource, begins_ms, works_ms, ttl_ms, hangs_up_after_ms)| Life {
-            owner,
-            resource,
-            begins_ms,
-            works_ms,
-            ttl_ms,
-            hangs_up_after_ms,
+    let usage =
+        usage.prop_map(|(owner, resource, begins_ms, works_ms, ttl_ms, cancels_after_ms)| {
+            LockUse { owner, resource, begins_ms, works_ms, ttl_ms, cancels_after_ms }
         });
-    prop::collection::vec(life, 1..25)
+    prop::collection::vec(usage, 1..25)
 }
 
-/// What one turn at a lock was: from when to when, by the token it had.
+/// The holds of each lock: token, start and end.
 type Turns = Arc<Mutex<BTreeMap<u8, Vec<(u64, u64, u64)>>>>;
 
-async fn live(world: Arc<SimWorld>, locks: Locks, life: Life, turns: Turns) {
+async fn run_use(world: Arc<SimWorld>, locks: Locks, usage: LockUse, turns: Turns) {
     let ms = Duration::from_millis;
-    world.sleep(ms(life.begins_ms)).await;
+    world.sleep(ms(usage.begins_ms)).await;
     let request = LockRequest::exclusive(
-        &format!("r{}", life.resource),
-        &format!("o{} at r{}", life.owner, life.resource),
-        ms(life.ttl_ms),
+        &format!("r{}", usage.resource),
+        &format!("o{} at r{}", usage.owner, usage.resource),
+        ms(usage.ttl_ms),
     );
-    let wait = life.hangs_up_after_ms.map_or(MINUTE, ms);
+    let wait = usage.cancels_after_ms.map_or(MINUTE, ms);
     let waiting = locks.acquire(&request, Deadline::after(&*world, MINUTE));
     let given = outrigger_kernel::within(&*world, Deadline::after(&*world, wait), waiting).await;
     let Ok(given) = given else { return };
     let held = given.unwrap();
     let from = locks.space.now().0;
-    world.sleep(ms(life.works_ms)).await;
+    world.sleep(ms(usage.works_ms)).await;
     let until = locks.space.now().0.min(held.expires_at.0);
-    turns.lock().unwrap().entry(life.resource).or_default().push((held.token, from, until));
+    turns.lock().unwrap().entry(usage.resource).or_default().push((held.token, from, until));
     let deadline = Deadline::after(&*world, SECOND);
     let _released =
         locks.release(&request.resource, &request.owner, Some(held.token), deadline).await.unwrap();
@@ -504,7 +500,7 @@ async fn live(world: Arc<SimWorld>, locks: Locks, life: Life, turns: Turns) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn holders_do_not_overlap_and_none_waits_for_ever(lives in lives()) {
+    fn holders_do_not_overlap_and_none_waits_for_ever(uses in uses()) {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -514,11 +510,11 @@ proptest! {
             let f = fixture();
             let turns = Turns::default();
             let mut tasks = Vec::new();
-            let staying = lives.iter().filter(|life| life.hangs_up_after_ms.is_none()).count();
-            for life in lives {
+            let staying = uses.iter().filter(|usage| usage.cancels_after_ms.is_none()).count();
+            for usage in uses {
                 let (world, locks, turns) = (Arc::clone(&f.world), f.locks.clone(), Arc::clone(&turns));
                 #[expect(clippy::disallowed_methods, reason = "a test's own task")]
-                tasks.push(tokio::spawn(live(world, locks, life, turns)));
+                tasks.push(tokio::spawn(run_use(world, locks, usage, turns)));
             }
             for task in tasks {
                 task.await.unwrap();
@@ -533,7 +529,7 @@ proptest! {
                 }
             }
             assert!(served >= staying);
-            // When all is done, nothing is left.
+            // In the end, no holder or waiter is left.
             for resource in ["r0", "r1"] {
                 f.world.sleep(2 * SECOND).await;
                 let status = f.locks.status(resource, 10).await.unwrap();

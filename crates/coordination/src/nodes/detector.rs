@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   heartbeats   |    |    |    |         .....silence.....
-//!   suspicion    0    0    0    0     0   0.1     0.6    1.0 --> suspected     heard again --> 0
+//!   suspicion    0    0    0    0     0   0.1     0.6    1.0 --> suspected     next heartbeat --> 0
 //! ```
 //!
 //! Two methods behind one interface. **Accrual** (N. Hayashibara et al., "The phi accrual failure detector", 2004)
@@ -78,7 +78,7 @@ impl Detector {
     }
 
     /// Records a heartbeat.
-    pub fn heard(&mut self, now: Mono) {
+    pub fn record_heartbeat(&mut self, now: Mono) {
         if let Detection::Accrual(Accrual { interval, pause, .. }) = self.detection {
             // Capped, so that a changed interval is learned, but one outage does not stretch the tolerance for the
             // next.
@@ -92,12 +92,12 @@ impl Detector {
     pub fn expect_rarer(&mut self, times: u32, now: Mono) {
         if times != self.slowdown {
             self.slowdown = times;
-            self.excuse(now);
+            self.reset_silence(now);
         }
     }
 
     /// Restarts the silence at `now`, because it says nothing about the node (for example, this node was paused).
-    pub fn excuse(&mut self, now: Mono) {
+    pub fn reset_silence(&mut self, now: Mono) {
         self.last = self.last.max(now);
     }
 

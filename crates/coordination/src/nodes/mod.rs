@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   registry --known nodes---> Membership --heartbeat for each--> (the binary's sockets) --> the others
-//!                                  |  ^---------hear-------------------------------------------'
-//!                                  +--judge--> suspected: traffic goes elsewhere | trusted again: it comes back
+//!                                  |  ^--------receive-----------------------------------------'
+//!                                  +--check--> suspected: traffic goes elsewhere | trusted again: it comes back
 //! ```
 //!
 //! | file | what |
@@ -130,7 +130,7 @@ impl Membership {
 
     /// Sets the known nodes, by id and incarnation, this node included. The silence of a new node counts from `now`;
     /// nodes with incarnation 0 send no heartbeats and are not monitored.
-    pub fn follow<'a>(&mut self, nodes: impl IntoIterator<Item = (&'a str, u64)>, now: Mono) {
+    pub fn set_nodes<'a>(&mut self, nodes: impl IntoIterator<Item = (&'a str, u64)>, now: Mono) {
         let mut before = std::mem::take(&mut self.peers);
         if before.is_empty() {
             self.clock_check.reset();
@@ -169,7 +169,7 @@ impl Membership {
 
     /// The time until the next check: one interval, or less while a heartbeat is late.
     #[must_use]
-    pub fn next_look(&self, now: Mono) -> Duration {
+    pub fn next_check(&self, now: Mono) -> Duration {
         let late = |peer: &Peer| {
             !peer.suspected && peer.detector.silence(now) > self.settings.interval * 5 / 4
         };
@@ -197,7 +197,7 @@ impl Membership {
     }
 
     /// Processes a received heartbeat. One from an unknown node or another incarnation is ignored.
-    pub fn hear(
+    pub fn receive(
         &mut self,
         heartbeat: &Heartbeat,
         wall: Wall,
@@ -209,7 +209,7 @@ impl Membership {
             return None;
         }
         let silence = peer.detector.silence(now);
-        peer.detector.heard(now);
+        peer.detector.record_heartbeat(now);
         peer.last = Some((Wall(heartbeat.sent), wall));
         if let Some((sent, came)) = heartbeat.echo() {
             peer.exchanges.record(Exchange { sent, came, left: Wall(heartbeat.sent), back: wall });
@@ -224,11 +224,11 @@ impl Membership {
 
     /// Checks this node first, then the others: a node that was paused itself suspects no other. Returns the newly
     /// suspected nodes.
-    pub fn judge(&mut self, wall: Wall, now: Mono) -> Vec<SuspicionChange> {
+    pub fn check(&mut self, wall: Wall, now: Mono) -> Vec<SuspicionChange> {
         let fault = self.clock_check.check(wall, now);
         match fault {
             Some(NodeFault::Paused(_)) => {
-                self.peers.values_mut().for_each(|peer| peer.detector.excuse(now));
+                self.peers.values_mut().for_each(|peer| peer.detector.reset_silence(now));
                 self.heard_by = now;
             }
             Some(NodeFault::ClockJumped(_)) => {

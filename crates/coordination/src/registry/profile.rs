@@ -75,7 +75,7 @@ pub enum ProfileError {
     Unknown(String),
     /// Too many entries, or too many bytes.
     #[error(
-        "an app says at most {METADATA_ENTRIES_MAX} entries and {METADATA_BYTES_MAX} bytes of itself, and this would be more"
+        "an app has at most {METADATA_ENTRIES_MAX} entries and {METADATA_BYTES_MAX} bytes of metadata, and this would be more"
     )]
     TooMuch,
 }
@@ -85,7 +85,7 @@ impl Profile {
     ///
     /// # Errors
     /// [`ProfileError`]; the profile is unchanged then.
-    pub fn say(&mut self, entry: &str, value: &str) -> Result<(), ProfileError> {
+    pub fn set(&mut self, entry: &str, value: &str) -> Result<(), ProfileError> {
         let Some(name) = entry.strip_prefix(PREFIX) else {
             let known = self.metadata.get(entry).map_or(0, |old| entry.len() + old.len());
             let bytes: usize =
@@ -154,7 +154,7 @@ mod tests {
             ("outrigger.ready.search", "true"),
             ("team", "blue"),
         ] {
-            profile.say(entry, value).unwrap();
+            profile.set(entry, value).unwrap();
         }
         assert_eq!((profile.weight, &*profile.zone, profile.ready), (5, "west", true));
         assert_eq!(profile.unready.iter().collect::<Vec<_>>(), ["payments"]);
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn rejected_entry_changes_nothing() {
         let mut profile = Profile::default();
-        profile.say("large", &"x".repeat(METADATA_BYTES_MAX - 5)).unwrap();
+        profile.set("large", &"x".repeat(METADATA_BYTES_MAX - 5)).unwrap();
         let before = profile.clone();
         let long = "x".repeat(65);
         for (entry, value) in [
@@ -175,12 +175,12 @@ mod tests {
             ("outrigger.ready.", "true"),
             ("outrigger.colour", "red"),
         ] {
-            assert!(profile.say(entry, value).is_err(), "{entry} {value}");
+            assert!(profile.set(entry, value).is_err(), "{entry} {value}");
         }
-        assert_eq!(profile.say("one", "more"), Err(ProfileError::TooMuch));
+        assert_eq!(profile.set("one", "more"), Err(ProfileError::TooMuch));
         assert_eq!(profile, before);
         // Replacing a value frees its bytes.
-        profile.say("large", "").unwrap();
-        profile.say("one", "more").unwrap();
+        profile.set("large", "").unwrap();
+        profile.set("one", "more").unwrap();
     }
 }

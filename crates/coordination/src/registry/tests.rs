@@ -22,7 +22,7 @@ fn app(id: &str, protocol: Option<&str>) -> App {
 }
 
 #[tokio::test]
-async fn what_is_announced_is_listed_and_replaced_whole() {
+async fn announcement_is_listed_and_replaced_whole() {
     let registry = registry();
     let (one, two) = (instance("a", 1), instance("b", 2));
     let apps = [app("orders", Some("http")), app("shop", None)];
@@ -43,7 +43,7 @@ async fn what_is_announced_is_listed_and_replaced_whole() {
 }
 
 #[tokio::test]
-async fn saying_the_same_again_writes_nothing() {
+async fn unchanged_announcement_writes_nothing() {
     let registry = registry();
     let apps = [app("orders", Some("http"))];
     registry.announce(&instance("a", 1), &apps).await.unwrap();
@@ -53,11 +53,11 @@ async fn saying_the_same_again_writes_nothing() {
 }
 
 #[tokio::test]
-async fn the_dead_are_removed_once_and_no_other_is() {
+async fn only_an_unchanged_dead_process_is_removed() {
     let registry = registry();
     registry.announce(&instance("a", 1), &[app("orders", Some("http"))]).await.unwrap();
     let seen = registry.processes().await.unwrap().remove(0);
-    // It says something new after it was looked at, so it is not dead.
+    // The process changed its row after it was read, so it is not dead.
     registry.announce(&Instance { pid: 9, ..instance("a", 1) }, &[]).await.unwrap();
     assert!(!registry.remove_dead(&seen).await.unwrap());
     let seen = registry.processes().await.unwrap().remove(0);
@@ -68,15 +68,15 @@ async fn the_dead_are_removed_once_and_no_other_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_tells_of_comings_and_goings() {
+async fn watch_fires_on_every_change() {
     let registry = registry();
     let mut watch = registry.watch();
     let a = instance("a", 1);
     let first = registry.announce(&a, &[]);
-    let (_, told) = tokio::join!(first, watch.changed());
+    let (_, first_revision) = tokio::join!(first, watch.changed());
     registry.announce(&instance("a", 1), &[app("orders", None)]).await.unwrap();
     let second = watch.changed().await;
-    assert!(second > told);
+    assert!(second > first_revision);
     registry.withdraw("a").await.unwrap();
     assert!(watch.changed().await > second);
     let world = SimWorld::new(2);
@@ -97,17 +97,17 @@ async fn incarnations_grow_with_every_start() {
         let found = all.iter().find(|process| process.instance.id == id);
         assert_eq!(found.unwrap().incarnation, expected, "{id}");
     }
-    // One that was taken out and is there after all lives again.
+    // A removed process that registers again gets a new incarnation.
     registry.withdraw("a").await.unwrap();
     registry.announce(&instance("a", 1), &[]).await.unwrap();
     assert_eq!(registry.processes().await.unwrap()[0].incarnation, 4);
 }
 
 #[tokio::test]
-async fn what_an_app_says_of_itself_is_what_others_read() {
+async fn profile_round_trips() {
     let registry = registry();
     let mut orders = app("orders", Some("http"));
-    let said = [
+    let entries = [
         ("outrigger.weight", "0"),
         ("outrigger.zone", "west"),
         ("outrigger.version", "7"),
@@ -115,8 +115,8 @@ async fn what_an_app_says_of_itself_is_what_others_read() {
         ("outrigger.ready.pay", "false"),
         ("team", "blue"),
     ];
-    for (entry, value) in said {
-        orders.profile.say(entry, value).unwrap();
+    for (entry, value) in entries {
+        orders.profile.set(entry, value).unwrap();
     }
     registry.announce(&instance("a", 1), std::slice::from_ref(&orders)).await.unwrap();
     assert_eq!(registry.processes().await.unwrap()[0].apps, [orders]);

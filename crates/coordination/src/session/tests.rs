@@ -1,4 +1,4 @@
-//! Sessions on the memory engine, in time that a test owns.
+//! Sessions on the memory engine, in simulated time.
 
 mod suspicion;
 
@@ -21,10 +21,10 @@ use std::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A store that can be out of reach, and remembers what it was promised to promise.
+/// A store that can be made unavailable, and records the durability and size of its commits.
 struct Remote {
     inner: Arc<Memory>,
-    away: AtomicBool,
+    unavailable: AtomicBool,
     commits: Mutex<Vec<(Durability, usize)>>,
 }
 
@@ -34,7 +34,7 @@ impl KeySpace for Remote {
     }
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        if self.away.load(SeqCst) {
+        if self.unavailable.load(SeqCst) {
             return Box::pin(std::future::pending());
         }
         self.commits.lock().unwrap().push((transaction.durability, transaction.writes.len()));
@@ -67,7 +67,8 @@ struct Fixture {
 fn fixture() -> Fixture {
     let world = SimWorld::new(1);
     let inner = Memory::new(Arc::clone(&world) as _);
-    let store = Arc::new(Remote { inner, away: AtomicBool::new(false), commits: Mutex::default() });
+    let store =
+        Arc::new(Remote { inner, unavailable: AtomicBool::new(false), commits: Mutex::default() });
     let space = Space::new(Arc::clone(&store) as _, Arc::clone(&world) as _);
     Fixture { world, store, sessions: Sessions::new(space, "s") }
 }
@@ -81,7 +82,7 @@ impl Fixture {
         self.sessions.status(id, self.within(SECOND)).await.unwrap().is_some()
     }
 
-    /// Writes something that rests on the session; answers whether that happened.
+    /// Commits a write that depends on the session. Returns whether it was written.
     async fn write_under(&self, id: &str) -> bool {
         let body = async |tx: Tx| {
             let alive = self.sessions.read(&tx, id).await?.is_some();
@@ -121,7 +122,7 @@ async fn a_session_lives_as_long_as_it_is_renewed_and_never_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_ends_before_the_commit_takes_the_commit_with_it() {
+async fn session_that_expires_before_the_commit_aborts_it() {
     let f = fixture();
     let session = f.sessions.open("worker", SECOND, f.within(SECOND)).await.unwrap();
     let mut seen = Vec::new();
@@ -132,7 +133,7 @@ async fn a_session_that_ends_before_the_commit_takes_the_commit_with_it() {
         async move {
             let alive = f.sessions.read(&tx, id).await?.is_some();
             if attempt == 0 {
-                // Read in time, and committed too late.
+                // The session is read while it is alive, and expires before the commit.
                 f.world.sleep(2 * SECOND).await;
             }
             let (key, value) = (Bytes::from_static(b"\xff work"), Bytes::from_static(b"done"));
@@ -147,7 +148,7 @@ async fn a_session_that_ends_before_the_commit_takes_the_commit_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_keeper_renews_all_by_one_commit_that_is_not_flushed() {
+async fn renewer_renews_all_sessions_in_one_relaxed_commit() {
     let f = fixture();
     let renewer = SessionRenewer::new(f.sessions.clone());
     let mut kept = Vec::new();
@@ -162,7 +163,7 @@ async fn a_keeper_renews_all_by_one_commit_that_is_not_flushed() {
     assert!((55..=65).contains(&commits.len()), "{}", commits.len());
     assert!(commits.iter().all(|commit| *commit == (Durability::Relaxed, 50)), "{commits:?}");
 
-    // One that lives shorter is seen to in time, though the renewer meant to sleep longer.
+    // A session with a shorter lifetime is renewed in time, although the renewer had planned to sleep longer.
     let short = renewer.open("short", SECOND / 2, f.within(SECOND)).await.unwrap();
     f.world.sleep(5 * SECOND).await;
     assert!(short.is_alive() && f.is_alive(short.id()).await);
@@ -184,12 +185,12 @@ async fn an_owner_whose_heartbeats_do_not_get_through_knows_before_others_do() {
     let renewer = SessionRenewer::new(f.sessions.clone());
     let kept = renewer.open("worker", 3 * SECOND, f.within(SECOND)).await.unwrap();
     f.world.sleep(10 * SECOND).await;
-    f.store.away.store(true, SeqCst);
+    f.store.unavailable.store(true, SeqCst);
     kept.lost().await;
     assert!(!kept.is_alive());
     assert!(f.is_alive(kept.id()).await, "others could have taken over");
-    // Back again, but its owner has stopped; it is not renewed any more.
-    f.store.away.store(false, SeqCst);
+    // The store is available again, but the owner has stopped; the session is no longer renewed.
+    f.store.unavailable.store(false, SeqCst);
     f.world.sleep(SECOND).await;
     assert!(!kept.is_alive());
     assert!(!f.is_alive(kept.id()).await);
@@ -211,13 +212,13 @@ async fn an_owner_whose_session_is_closed_by_others_is_told_at_once() {
 }
 
 #[test]
-fn trust_ends_early_by_either_clock_and_does_not_come_back() {
+fn lease_ends_early_by_either_clock_and_stays_lost() {
     let second = |n: u64| Mono(n * 1_000_000_000);
     let alive = |at| Some(Alive { token: 1, expires_at: Wall(at) });
     let fresh = Lease::new(10 * SECOND, second(100), Wall(10_000));
     let mut lease = fresh;
     assert!(lease.holds(second(108), Wall(8_000)));
-    // Paused, and back a second before the end.
+    // Paused, and resumed a second before the expiry.
     assert!(!lease.holds(second(109), Wall(9_000)));
     lease.renewed(second(109), alive(19_000));
     assert!(!lease.holds(second(109), Wall(9_000)));
@@ -226,7 +227,7 @@ fn trust_ends_early_by_either_clock_and_does_not_come_back() {
     let mut lease = fresh;
     assert!(!lease.holds(second(101), Wall(10_000)));
 
-    // Counted from when it was asked for, however late the answer.
+    // The lease counts from when the renewal was sent, however late the response.
     let mut lease = fresh;
     lease.renewed(second(103), alive(15_000));
     assert!(lease.holds(second(111), Wall(13_000)));
@@ -237,7 +238,7 @@ fn trust_ends_early_by_either_clock_and_does_not_come_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_makes_no_sense_changes_nothing() {
+async fn invalid_requests_change_nothing() {
     let f = fixture();
     let long = "x".repeat(513);
     let ms = Duration::from_millis;

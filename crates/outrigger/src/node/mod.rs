@@ -340,7 +340,7 @@ impl Node {
             for one in &components.registered {
                 let by = match one.type_name.as_str() {
                     // Such as `redis`.
-                    kind if one.outside => kind.split_once('.').map_or(kind, |(_, system)| system),
+                    kind if one.external => kind.split_once('.').map_or(kind, |(_, system)| system),
                     kind if kind.ends_with(".in-memory") => "memory",
                     kind if kind.starts_with("secretstores.") => "local",
                     _ => place,

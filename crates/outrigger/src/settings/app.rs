@@ -110,7 +110,7 @@ fn profile(layers: &Layers) -> Result<Profile, Failure> {
         ("app.version", "outrigger.version"),
     ] {
         let Some(value) = layers.text(key) else { continue };
-        profile.say(entry, value).map_err(|error| {
+        profile.set(entry, value).map_err(|error| {
             Failure::new("OUTR-0001", Exit::Usage, format!("{value:?} cannot be {key}"))
                 .at(layers.origin(key))
                 .why(error)

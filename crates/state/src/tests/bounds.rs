@@ -1,4 +1,4 @@
-//! Every bound is met exactly, and one more is refused without a trace.
+//! Every limit can be reached exactly, and exceeding it is rejected without side effects.
 
 use super::{apply, fresh, set, text};
 use crate::{
@@ -68,7 +68,7 @@ async fn operations_and_keys_per_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_per_answer() {
+async fn bytes_per_read() {
     let (_world, store) = fresh();
     let large = Bytes::from(vec![7; 4_000_000]);
     set(&store, Set::new("large", large.clone())).await.unwrap();

@@ -10,7 +10,7 @@ async fn a_set_with_the_current_etag_wins_and_moves_it() {
     let (_world, store) = fresh();
     let first = set(&store, Set::new("k", "1")).await.unwrap();
     let old = etag(&store, "k").await;
-    assert_eq!(old, crate::Store::etag_of(first.revision));
+    assert_eq!(old, crate::etag::of(first.revision));
     set(&store, Set::new("k", "2").if_match(&old)).await.unwrap();
     assert_ne!(etag(&store, "k").await, old);
     assert_eq!(set(&store, Set::new("k", "3").if_match(&old)).await, mismatch("k"));
@@ -57,7 +57,7 @@ async fn last_write_honours_an_etag_and_an_empty_one_is_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_malformed_etag_says_so_before_anything_is_read() {
+async fn malformed_etag_is_rejected_before_any_read() {
     let (_world, store) = fresh();
     set(&store, Set::new("k", "1")).await.unwrap();
     let changes = vec![
@@ -69,7 +69,7 @@ async fn a_malformed_etag_says_so_before_anything_is_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_failed_condition_undoes_nothing_because_nothing_is_done() {
+async fn one_failed_condition_writes_nothing() {
     let (_world, store) = fresh();
     set(&store, Set::new("b", "1")).await.unwrap();
     let before = store.space().snapshot(Level::Linearizable).await.unwrap().revision();
@@ -131,7 +131,7 @@ async fn added_writes_share_the_commit_and_its_conditions() {
         let committed = store.apply_with(changes, Vec::new(), write(), soon(&store)).await.unwrap();
         assert_eq!(read(&store).await.unwrap().revision, committed.revision);
     }
-    // Both live in one map; a store's own range does not reach there.
+    // Both are in one key space, but the added key is outside the store's range.
     assert!(KeyRange::all().contains(&outbox));
     assert_eq!(store.list("", None, 10).await.unwrap().entries.len(), 1);
 }

@@ -1,4 +1,4 @@
-//! What an engine's troubles become, and what a store asks of an engine.
+//! How engine errors are mapped, and which calls a store makes to its engine.
 
 use super::{set, soon};
 use crate::{ApplyError, Change, GetError, Set, Store};
@@ -18,36 +18,36 @@ use std::{
     time::Duration,
 };
 
-/// How the engine fares.
+/// The behaviour of the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Mood {
-    Well,
-    Refuses(CommitError),
+enum Behaviour {
+    Healthy,
+    FailsCommits(CommitError),
     Hangs,
-    Blind(ReadError),
+    FailsReads(ReadError),
 }
 
-/// The memory engine in a mood, counting what is asked of it.
-struct Moody {
+/// The memory engine with injected faults; counts snapshots and commits.
+struct FaultyEngine {
     inner: Arc<Memory>,
-    mood: Mood,
+    behaviour: Behaviour,
     snapshots: AtomicUsize,
     commits: AtomicUsize,
 }
 
-impl KeySpace for Moody {
+impl KeySpace for FaultyEngine {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
         self.snapshots.fetch_add(1, Ordering::SeqCst);
-        match &self.mood {
-            Mood::Blind(error) => Box::pin(std::future::ready(Err(error.clone()))),
+        match &self.behaviour {
+            Behaviour::FailsReads(error) => Box::pin(std::future::ready(Err(error.clone()))),
             _ => self.inner.snapshot(level),
         }
     }
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
         self.commits.fetch_add(1, Ordering::SeqCst);
-        match &self.mood {
-            Mood::Refuses(error) => Box::pin(std::future::ready(Err(error.clone()))),
-            Mood::Hangs => Box::pin(std::future::pending()),
+        match &self.behaviour {
+            Behaviour::FailsCommits(error) => Box::pin(std::future::ready(Err(error.clone()))),
+            Behaviour::Hangs => Box::pin(std::future::pending()),
             _ => self.inner.commit(transaction),
         }
     }
@@ -65,11 +65,11 @@ impl KeySpace for Moody {
     }
 }
 
-fn moody(mood: Mood) -> (Arc<Moody>, Store) {
+fn store_with(behaviour: Behaviour) -> (Arc<FaultyEngine>, Store) {
     let world: Arc<dyn World> = SimWorld::new(1);
-    let engine = Arc::new(Moody {
+    let engine = Arc::new(FaultyEngine {
         inner: Memory::new(Arc::clone(&world)),
-        mood,
+        behaviour,
         snapshots: AtomicUsize::new(0),
         commits: AtomicUsize::new(0),
     });
@@ -78,29 +78,29 @@ fn moody(mood: Mood) -> (Arc<Moody>, Store) {
 
 #[tokio::test(start_paused = true)]
 async fn a_get_is_one_snapshot_and_a_plain_set_is_one_commit() {
-    let (engine, store) = moody(Mood::Well);
-    let asked =
+    let (engine, store) = store_with(Behaviour::Healthy);
+    let calls =
         || (engine.snapshots.swap(0, Ordering::SeqCst), engine.commits.swap(0, Ordering::SeqCst));
     set(&store, Set::new("k", "v")).await.unwrap();
-    assert_eq!(asked(), (0, 1));
+    assert_eq!(calls(), (0, 1));
     let item = store.get("k").await.unwrap().unwrap();
-    assert_eq!(asked(), (1, 0));
+    assert_eq!(calls(), (1, 0));
     let keys: Vec<String> = (0..1_000).map(|n| n.to_string()).collect();
     store.get_many(&keys).await.unwrap();
-    assert_eq!(asked(), (1, 0));
+    assert_eq!(calls(), (1, 0));
     set(&store, Set::new("k", "w").if_match(item.etag)).await.unwrap();
-    assert_eq!(asked(), (1, 1));
+    assert_eq!(calls(), (1, 1));
     store
         .apply(vec![Change::Set(Set::new("k", "x").first_write())], soon(&store))
         .await
         .unwrap_err();
-    assert_eq!(asked(), (1, 0));
+    assert_eq!(calls(), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prefix_goes_in_one_commit_whatever_it_holds() {
-    let (engine, store) = moody(Mood::Well);
-    // More than a commit could name one by one.
+async fn deleting_a_prefix_is_one_commit_for_any_size() {
+    let (engine, store) = store_with(Behaviour::Healthy);
+    // More keys than one commit could delete one by one.
     let key = |n: usize| format!("app||{n:04}{}", "k".repeat(3_900));
     for first in (0..3_000).step_by(500) {
         let changes = (first..first + 500).map(|n| Change::Set(Set::new(key(n), "")));
@@ -115,7 +115,7 @@ async fn a_prefix_goes_in_one_commit_whatever_it_holds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusals_keep_their_meaning() {
+async fn commit_errors_keep_their_meaning() {
     let cases = [
         (CommitError::Full("disk".to_owned()), StoreFault::Full("disk".to_owned()).into()),
         (CommitError::Unavailable("x".to_owned()), StoreFault::Unavailable("x".to_owned()).into()),
@@ -124,7 +124,7 @@ async fn refusals_keep_their_meaning() {
         (CommitError::NotACounter, CommitError::NotACounter.into()),
     ];
     for (refusal, expected) in cases {
-        let (_engine, store) = moody(Mood::Refuses(refusal));
+        let (_engine, store) = store_with(Behaviour::FailsCommits(refusal));
         assert_eq!(set(&store, Set::new("k", "v")).await, Err(expected.clone()));
         assert_eq!(set(&store, Set::new("k", "v").first_write()).await, Err(expected));
     }
@@ -132,7 +132,7 @@ async fn refusals_keep_their_meaning() {
 
 #[tokio::test(start_paused = true)]
 async fn endless_conflicts_end_at_the_deadline() {
-    let (engine, store) = moody(Mood::Refuses(CommitError::Conflict));
+    let (engine, store) = store_with(Behaviour::FailsCommits(CommitError::Conflict));
     let refused = set(&store, Set::new("k", "v").first_write()).await;
     assert_eq!(refused, Err(StoreFault::Contended.into()));
     assert!(engine.commits.load(Ordering::SeqCst) > 10);
@@ -140,7 +140,7 @@ async fn endless_conflicts_end_at_the_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hanging_commit_is_an_unknown_outcome_at_the_deadline() {
-    let (_engine, store) = moody(Mood::Hangs);
+    let (_engine, store) = store_with(Behaviour::Hangs);
     assert_eq!(set(&store, Set::new("k", "v")).await, Err(StoreFault::Elapsed.into()));
     assert_eq!(
         set(&store, Set::new("k", "v").first_write()).await,
@@ -152,7 +152,7 @@ async fn a_hanging_commit_is_an_unknown_outcome_at_the_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn a_passed_deadline_asks_the_engine_for_nothing() {
-    let (engine, store) = moody(Mood::Well);
+    let (engine, store) = store_with(Behaviour::Healthy);
     let passed = Deadline(store.space().world().mono());
     let changes = vec![Change::Set(Set::new("k", "v"))];
     assert_eq!(store.apply(changes, passed).await, Err(ApplyError::TooLate));
@@ -166,8 +166,8 @@ async fn read_errors_keep_their_meaning() {
         (ReadError::Damaged("x".to_owned()), StoreFault::Damaged("x".to_owned())),
         (ReadError::Unavailable("x".to_owned()), StoreFault::Unavailable("x".to_owned())),
     ];
-    for (trouble, fault) in cases {
-        let (_engine, store) = moody(Mood::Blind(trouble));
+    for (error, fault) in cases {
+        let (_engine, store) = store_with(Behaviour::FailsReads(error));
         let (read, applied) = (GetError::from(fault.clone()), ApplyError::from(fault));
         assert_eq!(store.get("k").await, Err(read.clone()));
         assert_eq!(store.get_many(&["k".to_owned()]).await, Err(read.clone()));
@@ -178,13 +178,13 @@ async fn read_errors_keep_their_meaning() {
 
 #[tokio::test(start_paused = true)]
 async fn damaged_records_are_reported_not_guessed() {
-    let (_engine, store) = moody(Mood::Well);
+    let (_engine, store) = store_with(Behaviour::Healthy);
     let key = store.region().key("k");
     let put = Write::Put { key, value: Bytes::from_static(b"\xff\xff"), expires_at: None };
     store.apply_with(Vec::new(), Vec::new(), vec![put], soon(&store)).await.unwrap();
     assert!(matches!(store.get("k").await, Err(GetError::Store(StoreFault::Damaged(_)))));
     assert!(matches!(store.list("", None, 1).await, Err(GetError::Store(StoreFault::Damaged(_)))));
-    // What cannot be read can still be replaced.
+    // A damaged record can still be overwritten.
     set(&store, Set::new("k", "v")).await.unwrap();
     assert!(store.get("k").await.unwrap().is_some());
 }

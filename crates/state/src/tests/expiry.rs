@@ -1,4 +1,4 @@
-//! Lifetimes, on a clock that the test owns.
+//! Expiry, on a simulated clock.
 
 use super::{etag, fresh, mismatch, set, text};
 use crate::{Set, Ttl};
@@ -18,7 +18,7 @@ async fn a_value_is_there_until_its_time_and_not_after() {
     world.sleep(2 * SECOND - Duration::from_millis(1)).await;
     assert_eq!(text(&store, "k").await.as_deref(), Some("v"));
     world.sleep(Duration::from_millis(1)).await;
-    // A local snapshot does not move the engine's time: the store must look at the clock itself.
+    // A local snapshot does not move the engine's time: the store must check the clock itself.
     assert_eq!(store.get_at("k", Level::Local).await.unwrap(), None);
     assert_eq!(text(&store, "k").await, None);
     assert_eq!(store.get_many(&["k".to_owned()]).await.unwrap(), [None]);
@@ -26,7 +26,7 @@ async fn a_value_is_there_until_its_time_and_not_after() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn conditions_take_an_expired_key_for_absent() {
+async fn conditions_treat_an_expired_key_as_absent() {
     let (world, store) = fresh();
     set(&store, Set::new("k", "v").expiring(Ttl::After(SECOND))).await.unwrap();
     let old = etag(&store, "k").await;
@@ -46,7 +46,7 @@ async fn a_set_without_a_lifetime_ends_the_earlier_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn zero_and_the_unnameable_mean_for_ever() {
+async fn zero_and_out_of_range_ttls_never_expire() {
     let (world, store) = fresh();
     for ttl in [
         Ttl::Never,
@@ -65,7 +65,7 @@ async fn zero_and_the_unnameable_mean_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_jumping_clock_takes_what_it_jumped_over() {
+async fn forward_clock_jump_expires_values() {
     let (world, store) = fresh();
     set(&store, Set::new("k", "v").expiring(Ttl::After(60 * SECOND))).await.unwrap();
     set(&store, Set::new("other", "v")).await.unwrap();
@@ -75,7 +75,7 @@ async fn a_jumping_clock_takes_what_it_jumped_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lifetime_is_what_was_asked_for_after_the_clock_went_back() {
+async fn ttl_holds_after_the_clock_went_back() {
     let (world, store) = fresh();
     world.jump_wall(3_600_000);
     set(&store, Set::new("x", "1")).await.unwrap();

@@ -16,8 +16,8 @@ async fn a_change_under_a_lock_happens_only_while_it_is_held() {
     let deadline = || Deadline::after(&*world, Duration::from_secs(1));
     let set = |value: &'static str| vec![Change::Set(Set::new("k", value))];
 
-    let ask = LockRequest::exclusive("r", "a", Duration::from_secs(5));
-    let held = locks.try_acquire(&ask, deadline()).await.unwrap().unwrap();
+    let request = LockRequest::exclusive("r", "a", Duration::from_secs(5));
+    let held = locks.try_acquire(&request, deadline()).await.unwrap().unwrap();
     let fence = Fence::lock(locks.clone(), "r", held.token);
     store.apply_with(set("one"), vec![fence.clone()], Vec::new(), deadline()).await.unwrap();
 
@@ -27,7 +27,7 @@ async fn a_change_under_a_lock_happens_only_while_it_is_held() {
         late,
         Err(ApplyError::Fenced { what: "the lock on \"r\"".to_owned(), token: held.token })
     );
-    let next = locks.try_acquire(&ask, deadline()).await.unwrap().unwrap();
+    let next = locks.try_acquire(&request, deadline()).await.unwrap().unwrap();
     let late = store.apply_with(set("two"), vec![fence], Vec::new(), deadline()).await;
     assert!(matches!(late, Err(ApplyError::Fenced { .. })));
     assert_eq!(store.get("k").await.unwrap().unwrap().data, "one");

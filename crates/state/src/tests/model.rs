@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 const KEYS: [&str; 5] = ["a", "a\0", "ab", "b", "\u{ff}"];
 
-/// Which etag a change carries, relative to what its key has had so far.
+/// Which etag a change carries, relative to the etags of its key so far.
 #[derive(Clone, Copy, Debug)]
 enum Tag {
     None,
@@ -75,7 +75,7 @@ impl Model {
         let etag = match planned.tag {
             Tag::None => None,
             Tag::Empty => Some(String::new()),
-            // Nothing there: an etag of something else will do.
+            // No etag if the key is absent.
             Tag::Current => self.items.get(&key).map(|item| item.etag.clone()),
             Tag::Past(_) if self.etags.is_empty() => Some("3".to_owned()),
             Tag::Past(which) => Some(self.etags[which % self.etags.len()].clone()),
@@ -91,8 +91,8 @@ impl Model {
         Change::Set(Set { etag, concurrency, ttl, ..Set::new(key, self.written.to_string()) })
     }
 
-    /// What the request must be answered with, looked at before it changes anything.
-    fn refusal(&self, changes: &[Change]) -> Option<ApplyError> {
+    /// The error that the request must get, judged on the state before it.
+    fn expected_error(&self, changes: &[Change]) -> Option<ApplyError> {
         let given = |change: &Change| match change {
             Change::Set(Set { etag, concurrency, .. })
             | Change::Delete(Delete { etag, concurrency, .. }) => {
@@ -177,10 +177,10 @@ async fn play(steps: Vec<Step>) -> Result<(), TestCaseError> {
             }
             Step::Apply(planned) => {
                 let changes: Vec<Change> = planned.into_iter().map(|p| model.change(p)).collect();
-                let answer = store.apply(changes.clone(), deadline).await;
-                match model.refusal(&changes) {
-                    Some(refusal) => prop_assert_eq!(answer, Err(refusal)),
-                    None => model.apply(changes, answer.unwrap().revision, world.wall()),
+                let result = store.apply(changes.clone(), deadline).await;
+                match model.expected_error(&changes) {
+                    Some(expected_error) => prop_assert_eq!(result, Err(expected_error)),
+                    None => model.apply(changes, result.unwrap().revision, world.wall()),
                 }
             }
         }

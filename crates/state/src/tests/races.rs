@@ -15,7 +15,7 @@ fn number(item: Option<&Item>) -> u64 {
     item.map_or(0, |item| std::str::from_utf8(&item.data).unwrap().parse().unwrap())
 }
 
-/// A change of `key` from what was read to `value`, on condition that it still is what was read.
+/// Sets `key` to `value`, on condition that it is unchanged since `read`.
 fn guarded(key: &str, read: Option<&Item>, value: u64) -> Change {
     let set = Set::new(key, value.to_string());
     Change::Set(match read {

@@ -1,4 +1,4 @@
-//! Reading, listing, deleting by prefix, and regions that keep to themselves.
+//! Reading, listing, deleting by prefix, and the isolation of regions.
 
 use super::{apply, fresh, set, soon, text};
 use crate::{ApplyError, Change, IllegalKey, Set, Store};
@@ -88,7 +88,7 @@ async fn after_never_leads_out_of_the_prefix() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prefix_goes_and_nothing_else() {
+async fn deleting_a_prefix_leaves_other_keys() {
     let (_world, store) = fresh();
     fill(&store, &["app||a", "app||b", "app", "b"]).await;
     let before = store.space().snapshot(Level::Linearizable).await.unwrap().revision();

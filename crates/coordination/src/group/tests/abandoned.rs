@@ -1,4 +1,4 @@
-//! What becomes of a group without members.
+//! Cleanup of groups without members.
 
 use super::{Fixture, SECOND, Worker, fixture};
 use crate::group::{
@@ -11,13 +11,13 @@ use outrigger_keyspace::{Direction, Level, Tx};
 use std::time::Duration;
 
 impl Fixture {
-    /// Founds a group, as a worker does that dies at once.
-    async fn found(&self, name: &str) {
+    /// Creates a group, with a member that dies at once.
+    async fn create(&self, name: &str) {
         let joining = Joining { slots: 3, ..Joining::new(name, "w") };
         self.groups.join(&joining, Duration::ZERO, self.within(SECOND)).await.unwrap();
     }
 
-    /// How many rows there are of groups, their members and slots.
+    /// The number of group, member and slot rows.
     async fn rows(&self) -> [usize; 3] {
         let snapshot = self.groups.space.snapshot(Level::Linearizable).await.unwrap();
         let store = (self.groups.store(),);
@@ -34,28 +34,28 @@ impl Fixture {
 async fn a_group_is_forgotten_a_day_after_its_last_member() {
     let f = fixture(1);
     for name in 0..20 {
-        f.found(&format!("old-{name:02}")).await;
+        f.create(&format!("old-{name:02}")).await;
     }
     let mut workers = [Worker::new("w", 5)];
     f.work(&mut workers, SECOND).await;
     assert_eq!(f.rows().await, [21, 21, 65]);
-    // Time enough to find all of them without members, and not to forget any.
+    // Long enough to mark all of them as abandoned, and too short to remove any.
     f.world.sleep(10 * SECOND).await;
     for name in 0..10 {
-        f.found("again").await;
-        f.found(&format!("new-{name}")).await;
+        f.create("again").await;
+        f.create(&format!("new-{name}")).await;
         f.work(&mut workers, SECOND).await;
     }
     assert_eq!(f.rows().await[0], 32);
     let status = f.groups.status("old-03", f.within(SECOND)).await.unwrap();
     assert_eq!((status.slots.len(), status.members.len()), (3, 0));
 
-    // One has a member again in time.
-    f.found("old-03").await;
+    // One group gets a member again in time.
+    f.create("old-03").await;
     f.world.sleep(RETENTION).await;
     f.work(&mut workers, SECOND).await;
     for name in 0..20 {
-        f.found(&format!("newest-{name}")).await;
+        f.create(&format!("newest-{name}")).await;
     }
     let gone = f.groups.status("old-04", f.within(SECOND)).await.unwrap_err();
     assert_eq!(gone, GroupError::NotFound("old-04".to_owned()));
@@ -67,7 +67,7 @@ async fn a_group_is_forgotten_a_day_after_its_last_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_has_only_so_many_slots_and_makes_room_for_those_that_are_used() {
+async fn full_store_frees_the_slots_of_abandoned_groups() {
     let f = fixture(2);
     for number in 0..STORE_SLOTS_MAX / SLOTS_MAX as usize {
         let key = (f.groups.store(), format!("old-{number}"));
@@ -81,25 +81,25 @@ async fn a_store_has_only_so_many_slots_and_makes_room_for_those_that_are_used()
         };
         f.groups.transact(f.within(SECOND), body).await.unwrap();
     }
-    let found = async |name: &str, slots: u32| {
+    let create = async |name: &str, slots: u32| {
         let joining = Joining { slots, ..Joining::new(name, "w") };
         f.groups
             .join(&joining, Duration::ZERO, f.within(SECOND))
             .await
             .map(|assignment| assignment.slots)
     };
-    assert_eq!(found("small", 1).await, Ok(1));
-    assert_eq!(found("large", SLOTS_MAX).await, Err(GroupError::TooManySlots));
+    assert_eq!(create("small", 1).await, Ok(1));
+    assert_eq!(create("large", SLOTS_MAX).await, Err(GroupError::TooManySlots));
     let resized = f.groups.resize("small", SLOTS_MAX, f.within(SECOND)).await;
     assert_eq!(resized, Err(GroupError::TooManySlots));
     assert_eq!(f.groups.status("small", f.within(SECOND)).await.unwrap().slots.len(), 1);
     let gone = f.groups.status("large", f.within(SECOND)).await.unwrap_err();
     assert_eq!(gone, GroupError::NotFound("large".to_owned()));
 
-    // The old ones have no members.
+    // The old groups have no members.
     for _ in 0..3 {
         f.world.sleep(61 * SECOND).await;
-        let _refused = found("large", SLOTS_MAX).await;
+        let _refused = create("large", SLOTS_MAX).await;
     }
-    assert_eq!(found("large", SLOTS_MAX).await, Ok(SLOTS_MAX));
+    assert_eq!(create("large", SLOTS_MAX).await, Ok(SLOTS_MAX));
 }

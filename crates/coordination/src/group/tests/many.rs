@@ -1,4 +1,4 @@
-//! What a group costs when it has many members.
+//! The cost of a group with many members.
 
 use super::{SECOND, Worker, fixture};
 use crate::{
@@ -32,12 +32,12 @@ async fn reads_until_settled(members: usize) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_that_look_at_once_share_one_read() {
+async fn concurrent_members_share_one_read() {
     let (few, many) = (reads_until_settled(10).await, reads_until_settled(80).await);
     assert!(many <= 2 * few + 10, "{few} reads for 10 members, {many} for 80");
 }
 
-/// However often a lock store is asked for them: each request of a worker does.
+/// Each request of a worker calls `Locks::groups` anew.
 #[test]
 fn the_groups_of_a_lock_store_share_their_reads() {
     let locks = Locks::new(fixture(5).groups.space.clone(), "groups");
@@ -46,13 +46,13 @@ fn the_groups_of_a_lock_store_share_their_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn as_many_as_there_may_be_can_join_at_once_and_no_more() {
+async fn concurrent_joins_respect_the_member_limit() {
     let f = fixture(4);
     f.world.sleep(SECOND).await;
     let mut workers: Vec<Worker> =
         (0..MEMBERS_MAX + 1).map(|at| Worker::new(&format!("w{at}"), 8)).collect();
     let joined = join_all(workers.iter_mut().map(|worker| worker.call(&f, SECOND / 4))).await;
-    let refused: Vec<_> = joined.iter().filter_map(|answer| answer.as_ref().err()).collect();
+    let refused: Vec<_> = joined.iter().filter_map(|result| result.as_ref().err()).collect();
     assert_eq!(refused, [&GroupError::Full]);
 }
 

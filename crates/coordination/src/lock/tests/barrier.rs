@@ -1,4 +1,4 @@
-//! Barriers: all or none, and again.
+//! Barriers: all parties pass together or none does, and a barrier can be reused.
 
 use super::{Fixture, MINUTE, SECOND, fixture};
 use crate::lock::{LockError, Passed};
@@ -15,7 +15,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_go_on_together_and_the_next_ones_too() {
+async fn parties_pass_together_in_each_generation() {
     let f = fixture();
     let mut before = 0;
     for _ in 0..3 {
@@ -47,12 +47,12 @@ async fn a_party_that_leaves_is_not_counted() {
     assert_eq!(f.arrive("a", 2).await, Err(LockError::TimedOut));
     assert!(f.arrived().await.is_empty());
     let deadline = f.within(SECOND / 10);
-    let hung_up = outrigger_kernel::within(&*f.world, deadline, f.arrive("b", 2)).await;
-    assert!(hung_up.is_err());
+    let cancelled = outrigger_kernel::within(&*f.world, deadline, f.arrive("b", 2)).await;
+    assert!(cancelled.is_err());
     f.world.sleep(SECOND).await;
     assert!(f.arrived().await.is_empty());
 
-    // Started anew: one party still, not two.
+    // A party that arrives again after a restart still counts once.
     let again = async {
         f.world.sleep(SECOND).await;
         let first = f.arrive("a", 2);
@@ -68,13 +68,13 @@ async fn a_party_that_leaves_is_not_counted() {
     let (earlier, (first, second)) = tokio::join!(f.arrive("a", 2), again);
     assert_eq!(earlier, Err(LockError::TimedOut));
     assert_eq!(first.unwrap().generation, second.unwrap().generation);
-    for odd in [0, 1, 1_001] {
-        assert_eq!(f.arrive("a", odd).await, Err(LockError::Parties(odd)));
+    for invalid in [0, 1, 1_001] {
+        assert_eq!(f.arrive("a", invalid).await, Err(LockError::Parties(invalid)));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_parties_that_come_at_once_pass_as_one() {
+async fn concurrent_arrivals_pass_in_full_generations() {
     let f = fixture();
     let mut arrivals = Vec::new();
     for party in 0..60 {
@@ -113,7 +113,7 @@ async fn a_party_counts_while_it_waits_and_not_once_killed() {
             () = tokio::task::yield_now() => {}
         }
     }
-    // It neither renews its arrival nor takes it back.
+    // The party neither renews nor withdraws its arrival.
     std::mem::forget(killed);
     f.world.sleep(30 * MINUTE).await;
     assert_eq!(f.arrived().await, ["waiting"]);

@@ -1,6 +1,7 @@
-//! Processes whose clocks differ: who takes a lock for expired takes it away, so that one fence holds at a time.
+//! Processes whose clocks differ: one that finds a lock expired removes its holder, so that only one fence holds at a
+//! time.
 
-use super::{MINUTE, SECOND, between::Between, fixture, request};
+use super::{MINUTE, SECOND, fixture, proxy::Proxy, request};
 use crate::{Fence, lock::Locks};
 use outrigger_kernel::Deadline;
 use outrigger_keyspace::{TransactError, Tx};
@@ -10,15 +11,15 @@ async fn may_write(locks: &Locks, token: u64) -> bool {
     let fence = Fence::lock(locks.clone(), "r", token);
     let deadline = Deadline::after(&**locks.space.world(), SECOND);
     let body = async |tx: Tx| fence.holds::<Infallible>(&tx).await;
-    let answer: Result<_, TransactError<Infallible>> = locks.space.transact(deadline, body).await;
-    answer.unwrap().0
+    let result: Result<_, TransactError<Infallible>> = locks.space.transact(deadline, body).await;
+    result.unwrap().0
 }
 
 #[tokio::test(start_paused = true)]
-async fn taking_a_lock_for_expired_ends_its_fence() {
+async fn taking_over_an_expired_lock_ends_its_fence() {
     let f = fixture();
-    // For a process whose clock is a minute fast.
-    let (_, fast) = Between::of(&f, MINUTE);
+    // A process whose clock is a minute fast.
+    let (_, fast) = Proxy::of(&f, MINUTE);
     let first = f.try_acquire(&request("r", "a")).await.unwrap();
     assert!(may_write(&f.locks, first.token).await);
     let second = fast.try_acquire(&request("r", "b"), f.within(SECOND)).await.unwrap().unwrap();

@@ -38,13 +38,13 @@ async fn a_lock_is_held_as_long_as_its_session_lives() {
         assert!(f.renew(&session).await);
         assert!(f.try_acquire(&request("r", "b")).await.is_none());
     }
-    // Renewing the lock itself changes nothing about that.
+    // Renewing the lock itself has no effect.
     let renewed = f.locks.renew("r", "a", None, SECOND, f.within(SECOND)).await.unwrap().unwrap();
     assert_eq!(renewed.token, held.token);
     f.world.sleep(9 * SECOND).await;
     assert_eq!(f.holders("r").await, ["a"]);
 
-    // One waits, and has it when the session ends by itself; the fence knows at the same moment.
+    // A waiter gets the lock when the session expires, and the old fence fails from the same moment.
     let body = async |tx: outrigger_keyspace::Tx| {
         Fence::lock(f.locks.clone(), "r", held.token).holds::<LockError>(&tx).await
     };
@@ -80,7 +80,7 @@ async fn closing_a_session_moves_all_its_queues_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_whose_session_ends_is_skipped_and_told() {
+async fn waiter_whose_session_ends_is_skipped_and_fails() {
     let f = fixture();
     f.try_acquire(&LockRequest { ttl: MINUTE, ..request("r", "a") }).await.unwrap();
     let session = f.session().await;
@@ -96,7 +96,7 @@ async fn a_request_whose_session_ends_is_skipped_and_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_dead_sessions_leave_behind_is_removed_and_misleads_no_request() {
+async fn rows_of_dead_sessions_are_removed_and_block_no_request() {
     let f = fixture();
     for n in 0..40 {
         let session = f.session().await;
@@ -104,7 +104,7 @@ async fn what_dead_sessions_leave_behind_is_removed_and_misleads_no_request() {
         f.world.sleep(20 * SECOND).await;
     }
     assert!(f.rows_under_sessions().await < 16, "{}", f.rows_under_sessions().await);
-    // What "a" held is in no way of others.
+    // The locks of "a" do not block other owners.
     let last = f.try_acquire(&LockRequest { ttl: MINUTE, ..request("r39", "b") }).await.unwrap();
     assert!(last.token > 0);
 }

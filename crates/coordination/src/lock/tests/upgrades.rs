@@ -1,23 +1,23 @@
-//! Holders that share a lock and want it alone.
+//! Upgrades from a shared to an exclusive hold.
 
 use super::{MINUTE, SECOND, fixture, request, shared};
 use crate::lock::{LockError, LockRequest, Released};
 use outrigger_kernel::World;
 
-/// `owner` alone, on top of what it has.
-fn alone(owner: &str) -> LockRequest {
+/// A reentrant exclusive request of `owner`.
+fn upgrade(owner: &str) -> LockRequest {
     LockRequest { reentrant: true, ..request("r", owner) }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_only_one_that_shares_a_lock_has_it_alone_at_once() {
+async fn sole_shared_holder_upgrades_at_once() {
     let f = fixture();
     let first = f.try_acquire(&shared("r", "a")).await.unwrap();
     let writer = f.wait_in_queue(request("r", "w")).await;
-    // Who waits for the lock waits for this owner anyway.
-    let second = f.try_acquire(&alone("a")).await.unwrap();
+    // The waiter waits for this owner anyway.
+    let second = f.try_acquire(&upgrade("a")).await.unwrap();
     assert_eq!(second.depth, 2);
-    // Others may have had the first token, too.
+    // Other holders may have had the first token, too.
     assert!(second.token > first.token);
     assert!(f.try_acquire(&shared("r", "b")).await.is_none());
     let late = f.locks.renew("r", "a", Some(first.token), SECOND, f.within(SECOND)).await;
@@ -34,8 +34,8 @@ async fn an_upgrade_comes_before_the_queue() {
     f.try_acquire(&shared("r", "a")).await.unwrap();
     let other = f.try_acquire(&shared("r", "b")).await.unwrap();
     let writer = f.wait_in_queue(request("r", "w")).await;
-    assert!(f.try_acquire(&alone("a")).await.is_none());
-    let upgraded = f.wait_in_queue(alone("a")).await;
+    assert!(f.try_acquire(&upgrade("a")).await.is_none());
+    let upgraded = f.wait_in_queue(upgrade("a")).await;
     assert_eq!(f.waiting("r").await, ["a", "w"]);
     assert_eq!(f.release("r", "b").await, Released::Free);
     let upgraded = upgraded.await.unwrap().unwrap();
@@ -47,10 +47,10 @@ async fn an_upgrade_comes_before_the_queue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_that_share_a_lock_and_want_it_alone_are_a_circle() {
+async fn two_upgrades_are_a_deadlock() {
     let f = fixture();
-    // Whether or not they say that they have it.
-    for wanted in [alone, |owner: &str| request("r", owner)] {
+    // Whether or not the requests are reentrant.
+    for wanted in [upgrade, |owner: &str| request("r", owner)] {
         f.try_acquire(&LockRequest { ttl: MINUTE, ..shared("r", "a") }).await.unwrap();
         f.try_acquire(&LockRequest { ttl: MINUTE, ..shared("r", "b") }).await.unwrap();
         let first = f.wait_in_queue(wanted("a")).await;
@@ -69,8 +69,8 @@ async fn an_upgrade_that_is_dropped_leaves_the_shared_lock() {
     let f = fixture();
     f.try_acquire(&shared("r", "a")).await.unwrap();
     f.try_acquire(&shared("r", "b")).await.unwrap();
-    let gone = f.wait_in_queue(alone("a")).await;
-    // Given by the release, and aborted before it could look.
+    let gone = f.wait_in_queue(upgrade("a")).await;
+    // Granted by the release, and aborted before it could notice.
     f.release("r", "b").await;
     gone.abort();
     let _aborted = gone.await;

@@ -1,19 +1,19 @@
-//! Waiting for long, and entries that are lost.
+//! Long waits, and queue entries that are lost.
 
-use super::{MINUTE, SECOND, between::Between, fixture, request};
-use crate::lock::{Held, LockError, LockRequest, Locks, queue::PendingRequest};
+use super::{MINUTE, SECOND, fixture, proxy::Proxy, request};
+use crate::lock::{Held, LockError, LockRequest, Locks, acquire::PendingRequest};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::Durability::{Flush, Relaxed};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_lost_its_lock_unseen_waits_again() {
+async fn request_that_lost_its_lock_unnoticed_waits_again() {
     let f = fixture();
     let began = f.world.mono();
     f.try_acquire(&LockRequest { ttl: 60 * MINUTE, ..request("r", "a") }).await.unwrap();
     let b = f.wait_in_queue(request("r", "b")).await;
     let c = f.wait_in_queue(request("r", "c")).await;
-    // Granted to b, and taken away, before b has run.
+    // The lock is granted to b and forcibly released before b has run.
     f.release("r", "a").await;
     f.locks.force("r", f.within(SECOND)).await.unwrap();
     assert_eq!(f.holders("r").await, ["c"]);
@@ -24,11 +24,11 @@ async fn a_request_that_lost_its_lock_unseen_waits_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_lasts_while_its_request_waits_and_else_a_minute() {
+async fn queue_entry_is_renewed_or_expires_after_a_minute() {
     let f = fixture();
     let hours = |hours: u32| Deadline::after(&*f.world, hours * 60 * MINUTE);
     f.try_acquire(&LockRequest { ttl: 2 * 60 * MINUTE, ..request("r", "a") }).await.unwrap();
-    // In the queue, but its process is gone: a process that was killed.
+    // A queue entry of a process that was killed.
     let dead = Locks::new(f.locks.space.clone(), "locks");
     let pending = PendingRequest::new(&dead, &request("r", "dead"));
     let until = dead.entry_expiry(hours(3));
@@ -38,7 +38,7 @@ async fn an_entry_lasts_while_its_request_waits_and_else_a_minute() {
             .unwrap()
             .is_none()
     );
-    pending.end();
+    pending.disarm();
     let (locks, deadline) = (f.locks.clone(), hours(3));
     #[expect(clippy::disallowed_methods, reason = "a test's own task")]
     let still_waiting =
@@ -59,13 +59,13 @@ async fn an_entry_lasts_while_its_request_waits_and_else_a_minute() {
 #[tokio::test(start_paused = true)]
 async fn a_lock_waits_for_the_disk_and_an_entry_in_the_queue_does_not() {
     let mut f = fixture();
-    let (seen, locks) = Between::of(&f, Duration::ZERO);
+    let (proxy, locks) = Proxy::of(&f, Duration::ZERO);
     f.locks = locks;
     f.try_acquire(&request("r", "a")).await.unwrap();
-    assert_eq!(seen.promised(), [Flush]);
+    assert_eq!(proxy.durabilities(), [Flush]);
     let b = f.wait_in_queue(request("r", "b")).await;
-    assert_eq!(seen.promised(), [Relaxed]);
+    assert_eq!(proxy.durabilities(), [Relaxed]);
     f.release("r", "a").await;
     b.await.unwrap().unwrap();
-    assert_eq!(seen.promised(), [Flush]);
+    assert_eq!(proxy.durabilities(), [Flush]);
 }

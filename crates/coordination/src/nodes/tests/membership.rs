@@ -1,4 +1,4 @@
-//! Several nodes in one thread: whatever one sends comes to the others a few milliseconds later, if it comes.
+//! Several nodes in one thread: a heartbeat reaches its receiver a few milliseconds later, unless it is dropped.
 
 use crate::nodes::{Heartbeat, HeartbeatSettings, Membership, NodeFault, SuspicionChange};
 use outrigger_kernel::{Mono, Wall};
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 const STEP: u64 = 5;
 
-/// Nodes that are heard every second, each with its clock and its fate.
-struct World {
+/// Nodes that send heartbeats every second, each with its own clock offset and faults.
+struct Cluster {
     now: u64,
     nodes: Vec<Node>,
 }
@@ -15,23 +15,31 @@ struct World {
 struct Node {
     membership: Membership,
     ahead: i64,
-    look_at: u64,
+    check_at: u64,
     stopped: bool,
     mute: bool,
     inbox: Vec<Heartbeat>,
     changes: Vec<SuspicionChange>,
 }
 
-impl World {
+impl Cluster {
     fn new(ahead: &[i64]) -> Self {
         let names: Vec<String> = (0..ahead.len()).map(|index| format!("n{index}")).collect();
         let node = |(index, ahead): (usize, &i64)| {
             let mut membership = Membership::new(&names[index], HeartbeatSettings::default());
             let all = names.iter().zip(1..).map(|(name, incarnation)| (&**name, incarnation));
-            membership.follow(all, Mono(0));
-            let look_at = index as u64 * 130;
+            membership.set_nodes(all, Mono(0));
+            let check_at = index as u64 * 130;
             let (inbox, changes) = (Vec::new(), Vec::new());
-            Node { membership, ahead: *ahead, look_at, stopped: false, mute: false, inbox, changes }
+            Node {
+                membership,
+                ahead: *ahead,
+                check_at,
+                stopped: false,
+                mute: false,
+                inbox,
+                changes,
+            }
         };
         Self { now: 0, nodes: ahead.iter().enumerate().map(node).collect() }
     }
@@ -44,24 +52,24 @@ impl World {
             for node in self.nodes.iter_mut().filter(|node| !node.stopped) {
                 let mono = Mono(self.now * 1_000_000);
                 let wall = Wall((1_000_000 + self.now).saturating_add_signed(node.ahead));
-                if self.now >= node.look_at {
-                    node.changes.extend(node.membership.judge(wall, mono));
+                if self.now >= node.check_at {
+                    node.changes.extend(node.membership.check(wall, mono));
                 }
                 for heartbeat in std::mem::take(&mut node.inbox) {
-                    node.changes.extend(node.membership.hear(&heartbeat, wall, mono));
+                    node.changes.extend(node.membership.receive(&heartbeat, wall, mono));
                 }
-                if self.now >= node.look_at {
+                if self.now >= node.check_at {
                     let outgoing = node.membership.heartbeats(wall);
                     sent.extend(outgoing.into_iter().filter(|_| !node.mute));
-                    let pause = node.membership.next_look(mono).as_millis();
-                    node.look_at = self.now + u64::try_from(pause).unwrap();
+                    let pause = node.membership.next_check(mono).as_millis();
+                    node.check_at = self.now + u64::try_from(pause).unwrap();
                 }
             }
             for (to, heartbeat) in sent {
                 let to: usize = to[1..].parse().unwrap();
                 let heartbeat = Heartbeat::read(&heartbeat.write()).unwrap();
                 let inbox = &mut self.nodes[to].inbox;
-                // As much as the kernel keeps for a process that does not read.
+                // Like the kernel's buffer for a process that does not read.
                 if inbox.len() < 10 {
                     inbox.push(heartbeat);
                 }
@@ -71,7 +79,7 @@ impl World {
 
     fn changes(&mut self, node: usize) -> Vec<(String, bool)> {
         let changes = std::mem::take(&mut self.nodes[node].changes);
-        changes.into_iter().map(|turn| (turn.id, turn.suspected)).collect()
+        changes.into_iter().map(|change| (change.id, change.suspected)).collect()
     }
 }
 
@@ -79,111 +87,111 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_stopped_node_is_suspected_within_three_seconds_and_comes_back_by_itself() {
-    let mut world = World::new(&[0, 0, 0]);
-    world.run(SECOND * 60);
-    assert!((0..3).all(|node| world.changes(node).is_empty()), "no node was away");
-    world.nodes[2].stopped = true;
-    world.run(SECOND * 3);
-    assert_eq!(world.changes(0), [("n2".to_owned(), true)]);
-    assert_eq!(world.changes(1), [("n2".to_owned(), true)]);
-    world.run(SECOND * 30);
-    world.nodes[2].stopped = false;
-    world.run(SECOND * 2);
-    assert_eq!(world.changes(0), [("n2".to_owned(), false)]);
-    assert_eq!(world.changes(1), [("n2".to_owned(), false)]);
-    // It was away itself, so it suspects no other.
-    assert_eq!(world.changes(2), []);
-    assert_eq!(world.nodes[2].membership.faults(), 1);
-    assert_eq!(world.nodes[0].membership.faults(), 0);
-    world.run(SECOND * 10);
-    assert_eq!(world.nodes[2].membership.fault(), None, "and is well again");
+    let mut cluster = Cluster::new(&[0, 0, 0]);
+    cluster.run(SECOND * 60);
+    assert!((0..3).all(|node| cluster.changes(node).is_empty()), "no node was away");
+    cluster.nodes[2].stopped = true;
+    cluster.run(SECOND * 3);
+    assert_eq!(cluster.changes(0), [("n2".to_owned(), true)]);
+    assert_eq!(cluster.changes(1), [("n2".to_owned(), true)]);
+    cluster.run(SECOND * 30);
+    cluster.nodes[2].stopped = false;
+    cluster.run(SECOND * 2);
+    assert_eq!(cluster.changes(0), [("n2".to_owned(), false)]);
+    assert_eq!(cluster.changes(1), [("n2".to_owned(), false)]);
+    // The node was paused itself, so it suspects no other.
+    assert_eq!(cluster.changes(2), []);
+    assert_eq!(cluster.nodes[2].membership.faults(), 1);
+    assert_eq!(cluster.nodes[0].membership.faults(), 0);
+    cluster.run(SECOND * 10);
+    assert_eq!(cluster.nodes[2].membership.fault(), None, "and is well again");
 }
 
 #[test]
-fn a_node_that_was_away_knows_it_at_its_first_look() {
-    let mut world = World::new(&[0, 0]);
-    world.run(SECOND * 5);
-    world.nodes[1].stopped = true;
-    world.run(SECOND * 20);
-    world.nodes[1].stopped = false;
-    world.run(Duration::from_millis(STEP));
-    let fault = world.nodes[1].membership.fault();
+fn paused_node_detects_the_pause_at_its_first_check() {
+    let mut cluster = Cluster::new(&[0, 0]);
+    cluster.run(SECOND * 5);
+    cluster.nodes[1].stopped = true;
+    cluster.run(SECOND * 20);
+    cluster.nodes[1].stopped = false;
+    cluster.run(Duration::from_millis(STEP));
+    let fault = cluster.nodes[1].membership.fault();
     assert!(matches!(fault, Some(NodeFault::Paused(time)) if time > SECOND * 18), "{fault:?}");
 }
 
 #[test]
-fn a_node_that_is_not_heard_knows_it() {
-    let mut world = World::new(&[0, 0, 0]);
-    world.run(SECOND * 10);
-    world.nodes[1].mute = true;
-    world.run(SECOND * 8);
-    let fault = world.nodes[1].membership.fault();
+fn node_detects_that_its_heartbeats_are_lost() {
+    let mut cluster = Cluster::new(&[0, 0, 0]);
+    cluster.run(SECOND * 10);
+    cluster.nodes[1].mute = true;
+    cluster.run(SECOND * 8);
+    let fault = cluster.nodes[1].membership.fault();
     assert!(matches!(fault, Some(NodeFault::Unheard(_))), "{fault:?}");
-    assert_eq!(world.nodes[0].membership.fault(), None, "others hear that one");
-    assert_eq!(world.changes(1), [], "it hears the others well");
+    assert_eq!(cluster.nodes[0].membership.fault(), None, "others hear that one");
+    assert_eq!(cluster.changes(1), [], "it hears the others well");
 }
 
 #[test]
 fn clocks_that_differ_are_measured_by_all() {
-    let mut world = World::new(&[0, 2_000, 0, 0]);
-    world.run(SECOND * 10);
-    let nodes = world.nodes[0].membership.nodes(Mono(world.now * 1_000_000));
+    let mut cluster = Cluster::new(&[0, 2_000, 0, 0]);
+    cluster.run(SECOND * 10);
+    let nodes = cluster.nodes[0].membership.nodes(Mono(cluster.now * 1_000_000));
     let ahead: Vec<i64> = nodes.iter().map(|one| one.skew.unwrap().ahead_ms).collect();
     assert!((1_990..=2_010).contains(&ahead[0]), "{ahead:?}");
     assert!(ahead[1..].iter().all(|ahead| ahead.abs() <= 10), "{ahead:?}");
-    assert!(world.nodes[0].membership.skew().unwrap().ahead_ms.abs() <= 10);
-    // And the one that is wrong knows that it is the one.
-    assert!(world.nodes[1].membership.skew().unwrap().ahead_ms <= -1_990);
+    assert!(cluster.nodes[0].membership.skew().unwrap().ahead_ms.abs() <= 10);
+    // The node with the wrong clock knows that it is the wrong one.
+    assert!(cluster.nodes[1].membership.skew().unwrap().ahead_ms <= -1_990);
 
-    world.nodes[0].ahead = -700;
-    world.run(SECOND);
-    assert_eq!(world.nodes[0].membership.faults(), 1, "its clock was set, and it knows");
-    world.run(SECOND * 10);
-    assert!((690..=710).contains(&world.nodes[0].membership.skew().unwrap().ahead_ms));
+    cluster.nodes[0].ahead = -700;
+    cluster.run(SECOND);
+    assert_eq!(cluster.nodes[0].membership.faults(), 1, "its clock was set, and it knows");
+    cluster.run(SECOND * 10);
+    assert!((690..=710).contains(&cluster.nodes[0].membership.skew().unwrap().ahead_ms));
 }
 
 #[test]
-fn heartbeats_of_strangers_and_of_earlier_lives_say_nothing() {
+fn heartbeats_of_unknown_nodes_and_old_incarnations_are_ignored() {
     let mut membership = Membership::new("a", HeartbeatSettings::default());
     let heartbeat = |from: &str, incarnation| Heartbeat {
         from: from.to_owned(),
         incarnation,
         ..Heartbeat::default()
     };
-    membership.follow([("a", 1), ("b", 5), ("old", 0)], Mono(0));
+    membership.set_nodes([("a", 1), ("b", 5), ("old", 0)], Mono(0));
     let later = Mono(60_000_000_000);
     assert_eq!(
-        membership.judge(Wall(60_000), later).len(),
+        membership.check(Wall(60_000), later).len(),
         1,
         "one without heartbeats is not judged"
     );
     for stranger in [heartbeat("b", 4), heartbeat("c", 1), heartbeat("old", 0), heartbeat("a", 1)] {
-        assert_eq!(membership.hear(&stranger, Wall(60_000), later), None);
+        assert_eq!(membership.receive(&stranger, Wall(60_000), later), None);
     }
-    assert!(membership.hear(&heartbeat("b", 5), Wall(60_000), later).is_some());
+    assert!(membership.receive(&heartbeat("b", 5), Wall(60_000), later).is_some());
     assert_eq!(Heartbeat::read(b"not one"), None);
     assert_eq!(Heartbeat::read(&[0; 4096]), None);
-    membership.follow([("a", 1)], later);
+    membership.set_nodes([("a", 1)], later);
     assert!(membership.is_alone());
 }
 
 #[test]
-fn many_nodes_cost_each_of_them_no_more_than_a_few() {
-    let mut world = World::new(&[0; 50]);
-    assert_eq!(world.nodes[0].membership.heartbeats(Wall(1_000_000)).len(), 13);
-    world.run(SECOND * 60);
-    assert!((0..50).all(|node| world.changes(node).is_empty()), "no node was away");
-    assert!(world.nodes.iter().all(|node| node.membership.faults() == 0));
-    world.nodes[7].stopped = true;
-    world.run(SECOND * 12);
-    assert_eq!(world.changes(0), [("n7".to_owned(), true)]);
-    // Most leave: the rest hear each other every second again, and suspect no other meanwhile.
+fn heartbeats_per_node_are_bounded_in_a_large_cluster() {
+    let mut cluster = Cluster::new(&[0; 50]);
+    assert_eq!(cluster.nodes[0].membership.heartbeats(Wall(1_000_000)).len(), 13);
+    cluster.run(SECOND * 60);
+    assert!((0..50).all(|node| cluster.changes(node).is_empty()), "no node was away");
+    assert!(cluster.nodes.iter().all(|node| node.membership.faults() == 0));
+    cluster.nodes[7].stopped = true;
+    cluster.run(SECOND * 12);
+    assert_eq!(cluster.changes(0), [("n7".to_owned(), true)]);
+    // Most nodes leave: the rest exchange heartbeats every second again, and suspect no other meanwhile.
     let left: Vec<String> = (0..5).map(|index| format!("n{index}")).collect();
-    for node in &mut world.nodes[..5] {
+    for node in &mut cluster.nodes[..5] {
         let all = left.iter().zip(1..).map(|(name, incarnation)| (&**name, incarnation));
-        node.membership.follow(all, Mono(world.now * 1_000_000));
+        node.membership.set_nodes(all, Mono(cluster.now * 1_000_000));
     }
-    world.nodes.truncate(5);
-    world.run(SECOND * 20);
-    assert!((0..5).all(|node| world.changes(node).iter().all(|(id, _)| id == "n7")));
+    cluster.nodes.truncate(5);
+    cluster.run(SECOND * 20);
+    assert!((0..5).all(|node| cluster.changes(node).iter().all(|(id, _)| id == "n7")));
 }

@@ -1,4 +1,4 @@
-//! The machines alone, and on the trace of a year.
+//! Tests of membership, and of the failure detectors on a long trace.
 
 mod membership;
 mod traces;

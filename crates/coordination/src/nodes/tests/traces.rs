@@ -1,8 +1,8 @@
-//! How honest the detectors are: on the same trace of node-days, with 1 % of the heartbeats lost and a pause of half a second
-//! to four seconds every hour, how often is a live node suspected, and how soon is a dead one?
+//! The accuracy of the detectors: on the same trace of many days, with 1 % of the heartbeats lost and a pause of half a
+//! second to four seconds every hour, how often is a live node suspected, and how soon is a dead one?
 //!
-//! Of the false suspicions those are counted separately that hit a node that was running: a node that is paused answers no
-//! call either, so to send its traffic elsewhere is right.
+//! False suspicions of a node that was running are counted separately: a paused node answers no call either, so sending
+//! its traffic elsewhere is right.
 
 use crate::nodes::{Accrual, Detection, Detector};
 use outrigger_kernel::Mono;
@@ -13,9 +13,9 @@ const DAY: u64 = 86_400_000;
 const HOUR: u64 = DAY / 24;
 
 /// A small generator with a seed (G. Marsaglia, "Xorshift RNGs", 2003).
-struct Dice(u64);
+struct Xorshift(u64);
 
-impl Dice {
+impl Xorshift {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -24,45 +24,45 @@ impl Dice {
     }
 }
 
-/// When heartbeats come, in milliseconds, and when the node was paused.
+/// The arrival times of heartbeats, in milliseconds, and the pauses of the node.
 fn trace(seed: u64) -> (Vec<u64>, Vec<(u64, u64)>) {
-    let mut dice = Dice(seed);
-    let (mut heard, mut pauses) = (Vec::new(), Vec::new());
-    let (mut now, mut pause_at) = (0, dice.below(HOUR));
+    let mut random = Xorshift(seed);
+    let (mut arrivals, mut pauses) = (Vec::new(), Vec::new());
+    let (mut now, mut pause_at) = (0, random.below(HOUR));
     while now < DAYS * DAY {
         now += 1_000;
         if now >= pause_at {
-            let end = pause_at + 500 + dice.below(3_500);
+            let end = pause_at + 500 + random.below(3_500);
             pauses.push((pause_at, end));
             now = now.max(end);
             pause_at += HOUR;
         }
-        if dice.below(100) > 0 {
-            heard.push(now + dice.below(20));
+        if random.below(100) > 0 {
+            arrivals.push(now + random.below(20));
         }
     }
-    (heard, pauses)
+    (arrivals, pauses)
 }
 
 /// False suspicions per node-day, those of a node that was running, and the mean time after which a node that dies is
 /// suspected, in seconds.
 #[expect(clippy::cast_precision_loss, reason = "small numbers")]
-fn judged(detection: Detection) -> (f64, f64, f64) {
+fn measure(detection: Detection) -> (f64, f64, f64) {
     let at = |millis: u64| Mono(millis * 1_000_000);
-    let (heard, pauses) = trace(7);
+    let (arrivals, pauses) = trace(7);
     let mut detector = Detector::new(detection, at(0));
     let (mut suspicions, mut running, mut detected, mut deaths) = (0, 0, 0, 0);
     let mut pauses = pauses.iter().peekable();
-    for (index, now) in heard.iter().enumerate() {
-        // The last moment before it is heard is the worst.
+    for (index, now) in arrivals.iter().enumerate() {
+        // Suspicion is highest just before a heartbeat arrives.
         if detector.is_suspect(at(now - 1)) {
             suspicions += 1;
             while pauses.next_if(|(_, end)| end + 1_000 < *now).is_some() {}
             let paused = pauses.peek().is_some_and(|(start, _)| start < now);
             running += u64::from(!paused);
         }
-        detector.heard(at(*now));
-        // What if it had died right now? Half an interval ago, on average, is when no other would have known.
+        detector.record_heartbeat(at(*now));
+        // The detection time if the node died now. On average it would die half an interval after its last heartbeat.
         if index % 1_000 == 999 {
             let late = (0..).map(|step| step * 10).find(|late| detector.is_suspect(at(now + late)));
             detected += late.unwrap() - 500;
@@ -81,8 +81,9 @@ fn detectors_on_the_same_trace() {
         Detection::Accrual(Accrual { pause, ..Accrual::every(interval) })
     };
     let time_out = |seconds| Detection::TimeOut(Duration::from_secs(seconds));
-    // Two heartbeats lost in a row are what a tolerance of one costs, nine times a day; a Unix socket loses none.
-    // Most and fewest false suspicions a day, most of a running node, and the time until a death shows.
+    // With a tolerance of one lost heartbeat, two lost in a row cause a suspicion, nine times a day; a Unix socket
+    // loses none.
+    // Columns: false suspicions a day, most of them for a running node, and the time until a death is detected.
     let expected = [
         ("accrual, no pause", accrual(0), 500.0..1_000.0, 1_000.0, 1.0..1.6),
         ("accrual, the default", accrual(1_000), 15.0..30.0, 12.0, 1.8..2.6),
@@ -92,7 +93,7 @@ fn detectors_on_the_same_trace() {
         ("time-out of 5 s", time_out(5), 0.0..0.2, 0.1, 4.5..4.6),
     ];
     for (name, detection, per_day, running_max, soon) in expected {
-        let (all, running, detected) = judged(detection);
+        let (all, running, detected) = measure(detection);
         assert!(per_day.contains(&all), "{name}: {all} false suspicions a day");
         assert!(running <= running_max, "{name}: {running} a day of a node that was running");
         assert!(soon.contains(&detected), "{name}: {detected} s until a death shows");
@@ -100,7 +101,7 @@ fn detectors_on_the_same_trace() {
 }
 
 #[test]
-fn a_rhythm_that_changes_is_learned() {
+fn changed_interval_is_learned() {
     let mut detector =
         Detector::new(Detection::Accrual(Accrual::every(Duration::from_secs(1))), Mono(0));
     let second = 1_000_000_000;
@@ -108,7 +109,7 @@ fn a_rhythm_that_changes_is_learned() {
     for heartbeat in 1..=100 {
         let now = Mono(heartbeat * 2 * second);
         suspected += u64::from(detector.is_suspect(now));
-        detector.heard(now);
+        detector.record_heartbeat(now);
     }
     assert!(suspected < 3, "{suspected}");
     let silent = |seconds: u64| detector.is_suspect(Mono((200 + seconds) * second));

@@ -286,7 +286,7 @@ impl Builder<'_> {
             type_name: kind.clone(),
             version: version.clone(),
             capabilities: capabilities.iter().map(|one| (*one).to_owned()).collect(),
-            outside: addresses.is_some(),
+            external: addresses.is_some(),
             addresses: addresses.unwrap_or_default(),
         });
     }
@@ -451,7 +451,7 @@ impl Builder<'_> {
                     External::new(opened, Arc::clone(&self.node.world), &settings.whole());
                 if let Ok(space) = self.node.engines.space(Backend::Engine) {
                     // Prefixed with the app id, since other apps may use this name for another system.
-                    broker = broker.keeping(space, &format!("{}/{name}", self.app.id));
+                    broker = broker.with_store(space, &format!("{}/{name}", self.app.id));
                 }
                 (broker.or_same(self.node.broker(Some(&self.app.id), name)), in_flight)
             }

@@ -100,7 +100,7 @@ impl Hosts {
         let mut known = self.known();
         let host = known.get_mut(address)?;
         host.last_response = now;
-        host.exchanges.learn(exchange?);
+        host.exchanges.record(exchange?);
         let skew = host.exchanges.skew()?;
         let before = std::mem::replace(&mut host.is_skewed, skew.exceeds(SKEW_ALLOWED));
         (before != host.is_skewed).then_some((host.is_skewed, skew))

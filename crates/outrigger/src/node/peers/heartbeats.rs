@@ -135,7 +135,7 @@ impl Heartbeats {
         *self.others.lock().unwrap_or_else(PoisonError::into_inner) = others.to_vec();
         let others = others.iter().map(|other| (&*other.instance.id, other.incarnation));
         let mut membership = self.membership();
-        membership.follow(others.chain([(self.sockets.own(), own)]), self.world.mono());
+        membership.set_nodes(others.chain([(self.sockets.own(), own)]), self.world.mono());
         let statuses = membership.nodes(self.world.mono());
         let has_peers = !membership.is_alone();
         drop(membership);
@@ -186,13 +186,13 @@ impl Heartbeats {
 
     fn next_tick(&self) -> Option<BoxFuture<'static, ()>> {
         let membership = self.membership();
-        let next = membership.next_look(self.world.mono());
+        let next = membership.next_check(self.world.mono());
         (!membership.is_alone()).then(|| self.world.sleep(next))
     }
 
     fn receive(&self, bytes: &[u8]) {
         let Some(heartbeat) = Heartbeat::read(bytes) else { return };
-        let change = self.membership().hear(&heartbeat, self.world.wall(), self.world.mono());
+        let change = self.membership().receive(&heartbeat, self.world.wall(), self.world.mono());
         change.iter().for_each(|change| self.log_change(change));
     }
 
@@ -201,7 +201,7 @@ impl Heartbeats {
         let (wall, now) = (self.world.wall(), self.world.mono());
         let mut membership = self.membership();
         let before = membership.faults();
-        let changes = membership.judge(wall, now);
+        let changes = membership.check(wall, now);
         let doubt = membership.fault().filter(|_| membership.faults() > before);
         let heartbeats = membership.heartbeats(wall);
         drop(membership);

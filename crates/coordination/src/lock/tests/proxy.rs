@@ -1,4 +1,4 @@
-//! The store as another process has it: with a clock of its own, and an observer that notes what its commits promise.
+//! A proxy for the store, as another process sees it: it has its own clock, and records the durability of commits.
 
 use super::Fixture;
 use crate::lock::Locks;
@@ -13,29 +13,29 @@ use std::{
     time::Duration,
 };
 
-pub(super) struct Between {
+pub(super) struct Proxy {
     engine: Arc<dyn KeySpace>,
     /// How far the clock is ahead.
     ahead: Duration,
-    promised: Mutex<Vec<Durability>>,
+    durabilities: Mutex<Vec<Durability>>,
 }
 
-impl Between {
-    /// The locks of `fixture` through it.
+impl Proxy {
+    /// A proxy for the store of `fixture`, and locks that use it.
     pub(super) fn of(fixture: &Fixture, ahead: Duration) -> (Arc<Self>, Locks) {
         let engine = Arc::clone(fixture.locks.space.engine());
-        let between = Arc::new(Self { engine, ahead, promised: Mutex::default() });
+        let proxy = Arc::new(Self { engine, ahead, durabilities: Mutex::default() });
         let world = Arc::clone(&fixture.world) as Arc<dyn World>;
-        (Arc::clone(&between), Locks::new(Space::new(between, world), "locks"))
+        (Arc::clone(&proxy), Locks::new(Space::new(proxy, world), "locks"))
     }
 
-    /// What the commits since the last call of this have promised.
-    pub(super) fn promised(&self) -> Vec<Durability> {
-        std::mem::take(&mut self.promised.lock().unwrap())
+    /// The durability of the commits since the last call.
+    pub(super) fn durabilities(&self) -> Vec<Durability> {
+        std::mem::take(&mut self.durabilities.lock().unwrap())
     }
 }
 
-impl KeySpace for Between {
+impl KeySpace for Proxy {
     fn now(&self) -> Wall {
         self.engine.now().plus(self.ahead)
     }
@@ -43,7 +43,7 @@ impl KeySpace for Between {
         self.engine.snapshot(level)
     }
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        self.promised.lock().unwrap().push(transaction.durability);
+        self.durabilities.lock().unwrap().push(transaction.durability);
         self.engine.commit(transaction)
     }
     fn watch(&self, range: KeyRange) -> Watch {
