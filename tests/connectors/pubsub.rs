@@ -5,7 +5,7 @@ use crate::component::{component, due, world};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{BoxFuture, join_all};
 use outrigger_events::{
-    AnyBroker, Broker, BrokerSettings, Consumer, Delivery, External, Fate, Filter, NewMessage,
+    AnyBroker, Broker, BrokerSettings, Consumer, Delivery, External, DeadLetterAction, Filter, NewMessage,
     Once, SubscribeOptions, SubscriptionHandle, Verdict, dead_letter,
 };
 use outrigger_kernel::{Deadline, Wall, World, within};
@@ -108,7 +108,7 @@ pub(crate) fn open(kind: &str, entries: &[(&str, &str)]) -> AnyBroker {
     });
     let space = Space::new(Memory::new(world()), world());
     AnyBroker::External(
-        External::new(opened.unwrap().unwrap(), world(), "").keeping(space, "tried"),
+        External::new(opened.unwrap().unwrap(), world(), "").with_store(space, "tried"),
     )
 }
 
@@ -381,11 +381,11 @@ async fn redrive(fixture: &Fixture) -> Result<()> {
     let _other = fixture.subscribe(fixture.options("other", 1), &other).await?;
     // With an id, for which JetStream would treat the redrive as a duplicate.
     fixture.publish([r#"{"id":"1"}"#.to_owned()]).await?;
-    let again = Fate::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
-    for fate in [again, Fate::Discard] {
-        let (all, fate, dead) = (&Filter::default(), &fate, &dead);
+    let again = DeadLetterAction::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
+    for action in [again, DeadLetterAction::Discard] {
+        let (all, action, dead) = (&Filter::default(), &action, &dead);
         until("a dead letter", || async move {
-            fixture.broker.settle_dead_letters(dead, all, 10, fate).await.unwrap().moved == 1
+            fixture.broker.settle_dead_letters(dead, all, 10, action).await.unwrap().moved == 1
         })
         .await?;
     }

@@ -37,7 +37,7 @@ struct Run {
     stamps: Span,
 }
 
-/// Two stamps and whatever lies between them.
+/// An inclusive range of stamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) first: Stamp,
@@ -62,7 +62,7 @@ impl AckSet {
         self.floor
     }
 
-    /// Settles the message, or the restored run, with ordinal `ordinal`. Again is as good as once.
+    /// Settles the message, or the restored run, with ordinal `ordinal`. Idempotent.
     pub(crate) fn settle(&mut self, ordinal: u64, stamps: Span) {
         if ordinal < self.next {
             return;
@@ -100,7 +100,7 @@ impl AckSet {
     }
 }
 
-/// The stored form of `spans`, which lie above `floor`, in order and apart.
+/// The stored form of `spans`, which lie above `floor`, sorted and disjoint.
 pub(crate) fn pack(floor: Stamp, spans: impl Iterator<Item = Span>) -> Vec<u64> {
     let mut packed = Vec::new();
     let mut before = floor.revision;
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_drawing_in_the_head() {
+    fn the_example_of_the_module_comment() {
         let mut set = AckSet::new(Stamp::default());
         for ordinal in [4, 0, 6, 1, 3, 7] {
             set.settle(ordinal, one(ordinal));
@@ -187,10 +187,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the order of settling, the set holds exactly what was settled, in as few runs as can be, and its
-        /// stored form gives the same runs back.
+        /// In any order of settling, the set holds exactly the settled messages, in the fewest runs, and its stored
+        /// form round-trips.
         #[test]
-        fn is_the_set_of_what_was_settled(order in proptest::collection::vec(0..40_u64, 0..120)) {
+        fn matches_a_model_set(order in proptest::collection::vec(0..40_u64, 0..120)) {
             let mut set = AckSet::new(Stamp::default());
             let mut model = BTreeSet::new();
             for ordinal in order {

@@ -5,7 +5,7 @@ use crate::{
     claim_check::{ClaimCheck, collector},
     dispatch::{
         self, Start,
-        consumers::{Order, Orders, Subscriber, orders},
+        consumers::{Command, CommandSender, Subscriber, commands},
     },
     error::{StoreError, SubscribeError},
     later,
@@ -30,31 +30,31 @@ use std::{
 };
 use tokio::sync::{mpsc::UnboundedReceiver, oneshot};
 
-/// The first and the longest pause before a process that could not be joined is tried again.
+/// First and longest backoff before joining the dispatching process is retried.
 const HELD_PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(640));
 
-/// What can be set.
+/// Limits and times of a broker. The comment of each field ends with its default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSettings {
-    /// How long a consumer may stay silent before its messages are taken for failed. For ever.
+    /// How long a consumer may take for a verdict before the delivery counts as failed. Unlimited.
     pub delivery_timeout: Duration,
     /// How long messages of a topic without groups are kept. 7 days.
     pub retention: Duration,
     /// How many messages a dispatcher reads ahead; at most [`crate::limits::WINDOW_MAX`]. 2048.
     pub window_messages: usize,
-    /// How many bytes of messages a dispatcher reads ahead, give or take a page. 8 MiB.
+    /// How many bytes of messages a dispatcher reads ahead; may be exceeded by one page. 8 MiB.
     pub window_bytes: usize,
-    /// How many bytes of messages consumers of one group hold, give or take a message. 32 MiB.
+    /// How many bytes of messages one group may have in flight; may be exceeded by one message. 32 MiB.
     pub in_flight_bytes: usize,
-    /// How many failed messages of one group may wait to be tried again, stored but for some hundred bytes each; beyond, no
-    /// new ones are read. 1,000,000.
+    /// How many failed messages of one group may wait for a retry (stored, with a few hundred bytes of memory each);
+    /// beyond, no new messages are read. 1,000,000.
     pub parked_max: usize,
     /// How many messages of one group may wait for others of their key; beyond, no new ones are read. At most, and by
     /// default, [`crate::limits::HELD_MAX`].
     pub held_max: usize,
-    /// Whether a message is stored while its topic has no subscription, for later groups. Yes.
-    pub keeps_unheard: bool,
-    /// How long to gather work before the front of a log is deleted. 1 s.
+    /// Whether messages are stored, for future groups, while their topic has no subscription. Yes.
+    pub keeps_without_subscribers: bool,
+    /// How long the sweeper collects requests before it deletes the front of a log. 1 s.
     pub sweep_pause: Duration,
 }
 
@@ -68,41 +68,42 @@ impl Default for BrokerSettings {
             in_flight_bytes: 32 * 1024 * 1024,
             parked_max: 1_000_000,
             held_max: crate::limits::HELD_MAX,
-            keeps_unheard: true,
+            keeps_without_subscribers: true,
             sweep_pause: Duration::from_secs(1),
         }
     }
 }
 
-/// What a topic keeps of the messages that every group has handled. By default it is nothing.
+/// Retention of messages that every group has handled. By default none are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeepHandled {
-    /// For so long after their publish.
+    /// How long they are kept after their publish.
     pub time: Duration,
-    /// No longer than there are more messages than this in the topic.
+    /// They are deleted earlier while the topic has more messages than this.
     pub messages: Option<u64>,
-    /// No more bytes of them than this.
+    /// They are deleted earlier while they take more bytes than this.
     pub bytes: Option<u64>,
-    /// In these topics the newest message of each key stays after all that, until one [removes](NewMessage::removes) it.
+    /// Compacted topics: the newest message of each key stays beyond these limits, until a tombstone
+    /// [removes](NewMessage::removes) it.
     pub newest_of: BTreeSet<String>,
 }
 
-/// Durable topics under one name. Dropping it stops everything at once, as a crash does: nothing acknowledged is lost,
-/// what is being handled is delivered again. [`Broker::close`] ends it in order.
+/// Durable topics under one name. Dropping the broker stops it at once, like a crash: nothing acknowledged is lost, and
+/// messages in flight are delivered again. [`Broker::close`] shuts it down gracefully.
 pub struct Broker {
     pub(crate) shared: Arc<Shared>,
-    /// The sweeper, the collector of blobs, and what moves messages into their topics when they are due.
+    /// The sweeper, the blob collector, and the task that publishes delayed messages.
     tasks: Vec<TaskHandle>,
 }
 
-/// What the broker and its tasks share.
+/// State shared by the broker and its tasks.
 pub(crate) struct Shared {
     pub(crate) space: Space,
     pub(crate) name: Arc<str>,
     pub(crate) settings: BrokerSettings,
     pub(crate) sweep: Sweep,
     peers: Option<Arc<dyn Peers>>,
-    groups: Mutex<HashMap<GroupName, Running>>,
+    groups: Mutex<HashMap<GroupName, RunningDispatcher>>,
     pub(crate) known_topics: KnownTopics,
     kept_handled: Mutex<Arc<KeepHandled>>,
     claim_check: Mutex<Option<ClaimCheck>>,
@@ -114,24 +115,23 @@ pub(crate) struct Shared {
 type GroupName = (Arc<str>, Arc<str>);
 
 /// A dispatcher that was started.
-struct Running {
-    orders: Orders,
+struct RunningDispatcher {
+    commands: CommandSender,
     counters: Arc<Counters>,
     task: TaskHandle,
 }
 
 impl Broker {
-    /// The broker `name` in `space`. There must be at most one of a name in one space at a time: of two dispatchers of
-    /// one group, the later one makes the earlier one stop. Where several processes share the space, see
-    /// [`Broker::open_among`].
+    /// Opens the broker `name` in `space`. A space must have at most one open broker of a name: of two dispatchers of
+    /// one group, the later makes the earlier stop. For a space that processes share, see [`Broker::open_among`].
     #[must_use]
     pub fn open(space: Space, name: &str, settings: BrokerSettings) -> Arc<Self> {
         Self::start(space, name, settings, None)
     }
 
-    /// The broker `name` in a `space` that processes share, one broker of the name in each. A group that consumers of
-    /// several processes are in is dispatched to by one of them, where the others subscribe: every message goes to one
-    /// consumer, wherever it is. When the dispatching process goes, another one takes over.
+    /// Opens the broker `name` in a `space` that processes share, one broker of the name in each. If a group has
+    /// consumers in several processes, one process dispatches and the others subscribe there, so each message goes to
+    /// one consumer. When the dispatching process ends, another takes over.
     #[must_use]
     pub fn open_among(
         space: Space,
@@ -167,20 +167,20 @@ impl Broker {
         Arc::new(Self { shared, tasks: vec![sweeper, mover, collector] })
     }
 
-    /// From now on keeps messages as `kept` says also when every group has handled them, so that a group can be set back to
-    /// them ([`Broker::replay`]) and a new one begins with them.
+    /// Sets the retention of handled messages. A group can be reset to retained messages ([`Broker::replay`]), and a
+    /// new group begins with them.
     pub fn keep_handled(&self, kept: KeepHandled) {
         *self.shared.lock_kept_handled() = Arc::new(kept);
     }
 
-    /// From now on keeps large payloads in a blob store. With `None` no more go there, and those that did stay readable.
+    /// Sets the blob store for large payloads. With `None` no more are uploaded, and earlier ones stay readable.
     pub fn set_claim_check(&self, settings: Option<ClaimCheck>) {
         let mut current = self.shared.claim_check();
         let read_only = current.take().map(|old| ClaimCheck { threshold_bytes: usize::MAX, ..old });
         *current = settings.or(read_only);
     }
 
-    /// Its name.
+    /// The broker's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.shared.name
@@ -192,9 +192,8 @@ impl Broker {
         Arc::ptr_eq(self.shared.space.engine(), space.engine())
     }
 
-    /// Has `consumer` handed the messages of a topic, as one of a group. When this returns, the group is durably
-    /// registered: it gets every message published from now on, and a group that is new gets first whatever the topic
-    /// still holds.
+    /// Subscribes `consumer` to a topic as a member of a group. When this returns, the group is durably registered: it
+    /// gets every message published from now on, and a new group first gets the messages that are still stored.
     ///
     /// # Errors
     /// See [`SubscribeError`].
@@ -212,9 +211,9 @@ impl Broker {
         let mut pause = HELD_PAUSES.0;
         loop {
             let refused = match self.join_holder(&**peers, &options, &consumer).await? {
-                Found::There(handle) => return Ok(handle),
-                Found::Unclear(why) => SubscribeError::Store(StoreError::Held(why)),
-                Found::Free(over) => {
+                Holder::Joined(handle) => return Ok(handle),
+                Holder::Unclear(why) => SubscribeError::Store(StoreError::Held(why)),
+                Holder::Free(over) => {
                     let here = self.subscribe_here(options.clone(), Arc::clone(&consumer), over);
                     match here.await {
                         Err(error @ SubscribeError::Store(StoreError::Held(_))) => error,
@@ -230,32 +229,32 @@ impl Broker {
         }
     }
 
-    /// Looks whether another process dispatches to the group, and subscribes there if so.
+    /// Checks whether another process dispatches to the group, and subscribes there if so.
     async fn join_holder(
         &self,
         peers: &dyn Peers,
         options: &SubscribeOptions,
         consumer: &Arc<dyn Consumer>,
-    ) -> Result<Found, SubscribeError> {
+    ) -> Result<Holder, SubscribeError> {
         let shared = &self.shared;
         if shared.closed.load(Ordering::Relaxed) {
             return Err(SubscribeError::Closed);
         }
         if shared.counters(&options.topic, &options.group).is_some() {
-            return Ok(Found::Free(None));
+            return Ok(Holder::Free(None));
         }
         let keys = GroupKeys::new(&shared.name, &options.topic, &options.group);
         let held = member::holder(&shared.space, &keys, peers.own()).await?;
-        let Some(held) = held else { return Ok(Found::Free(None)) };
+        let Some(held) = held else { return Ok(Holder::Free(None)) };
         let subscriber = self.subscriber(options.clone(), Arc::clone(consumer));
         let world = shared.space.world();
         Ok(match member::join(peers, &held, &shared.name, subscriber, world).await {
-            Ok(handle) => Found::There(handle),
+            Ok(handle) => Holder::Joined(handle),
             Err(Refused::NotThere(reason)) => {
                 tracing::debug!(group = options.group, ?held, reason, "a claim is taken over");
-                Found::Free(Some(held))
+                Holder::Free(Some(held))
             }
-            Err(Refused::Unclear(why)) => Found::Unclear(why),
+            Err(Refused::Unclear(why)) => Holder::Unclear(why),
         })
     }
 
@@ -271,7 +270,7 @@ impl Broker {
         self.subscribe_here(options, consumer, None).await
     }
 
-    /// Subscribes at the dispatcher of this process, which is started if need be.
+    /// Subscribes at this process's dispatcher, starting it if necessary.
     async fn subscribe_here(
         &self,
         options: SubscribeOptions,
@@ -280,13 +279,13 @@ impl Broker {
     ) -> Result<SubscriptionHandle, SubscribeError> {
         let subscriber = self.subscriber(options, consumer);
         let (reply, joined) = oneshot::channel();
-        let order = Order::Join { subscriber: Arc::clone(&subscriber), reply };
+        let command = Command::Join { subscriber: Arc::clone(&subscriber), reply };
         let SubscribeOptions { topic, group, .. } = &subscriber.options;
         let name = (Arc::from(&**topic), Arc::from(&**group));
-        let orders = join(&self.shared, name, order, over).ok_or(SubscribeError::Closed)?;
-        // Made before the wait, so that a caller who gives up leaves the group again.
+        let commands = join(&self.shared, name, command, over).ok_or(SubscribeError::Closed)?;
+        // Created before the wait, so that a cancelled caller leaves the group again.
         let world = Arc::clone(self.shared.space.world());
-        let handle = SubscriptionHandle::new(subscriber, orders, world);
+        let handle = SubscriptionHandle::new(subscriber, commands, world);
         joined.await.map_err(|_| SubscribeError::Closed)??;
         Ok(handle)
     }
@@ -300,18 +299,18 @@ impl Broker {
         Subscriber::new(name, options, consumer, settings.delivery_timeout)
     }
 
-    /// Ends all subscriptions, each as [`SubscriptionHandle::stop`] does, and takes no new ones. Publishing goes on.
+    /// Ends all subscriptions as [`SubscriptionHandle::stop`] does, and refuses new ones. Publishing still works.
     pub async fn close(&self, grace: Duration) {
-        let dispatchers: Vec<Orders> = {
+        let dispatchers: Vec<CommandSender> = {
             let groups = self.shared.groups();
             self.shared.closed.store(true, Ordering::Relaxed);
-            groups.values().map(|running| running.orders.clone()).collect()
+            groups.values().map(|running| running.commands.clone()).collect()
         };
         let mut gone = Vec::with_capacity(dispatchers.len());
-        for orders in &dispatchers {
+        for commands in &dispatchers {
             let (done, dropped) = oneshot::channel();
-            // One that is gone drops it at once.
-            drop(orders.send(Order::Close { done }));
+            // A dispatcher that has ended drops `done` at once.
+            drop(commands.send(Command::Close { done }));
             gone.push(dropped);
         }
         let world = &**self.shared.space.world();
@@ -320,8 +319,8 @@ impl Broker {
         if within(world, deadline, &mut all).await.is_ok() {
             return;
         }
-        for orders in &dispatchers {
-            drop(orders.send(Order::TakeBackAll));
+        for commands in &dispatchers {
+            drop(commands.send(Command::TakeBackAll));
         }
         let deadline = Deadline::after(world, crate::subscription::SETTLING_MAX);
         if within(world, deadline, all).await.is_err() {
@@ -360,8 +359,8 @@ impl Broker {
         stats::without_consumers(&self.shared, prefix).await
     }
 
-    /// Forgets a group for good: what it has not handled is not kept for it any more. A subscription of the group that
-    /// is open ends; see [`SubscriptionHandle::ended`]. A consumer that subscribes while this goes on keeps the group.
+    /// Deletes a group: its unhandled messages are no longer kept for it. Its open subscriptions end; see
+    /// [`SubscriptionHandle::ended`]. If a consumer subscribes during the deletion, the group stays.
     ///
     /// # Errors
     /// When the store cannot be read or written.
@@ -370,50 +369,55 @@ impl Broker {
     }
 }
 
-/// Gives `order` to the dispatcher of `name`, starting it if there is none; not in a closed broker.
-fn join(shared: &Arc<Shared>, name: GroupName, order: Order, over: Option<Held>) -> Option<Orders> {
+/// Sends `command` to the dispatcher of `name`, starting one if necessary. `None` if the broker is closed.
+fn join(
+    shared: &Arc<Shared>,
+    name: GroupName,
+    command: Command,
+    over: Option<Held>,
+) -> Option<CommandSender> {
     let mut groups = shared.groups();
     if shared.closed.load(Ordering::Relaxed) {
         return None;
     }
     // Ended dispatchers are removed only before the map grows: amortised constant time.
     if groups.len() == groups.capacity() {
-        groups.retain(|_, running| !running.orders.is_closed());
+        groups.retain(|_, running| !running.commands.is_closed());
     }
-    // A dispatcher that ends in order closes its queue under this lock.
-    if let Some(running) = groups.get(&name).filter(|running| !running.orders.is_closed()) {
-        drop(running.orders.send(order));
-        return Some(running.orders.clone());
+    // A dispatcher that ends normally closes its queue under this lock.
+    if let Some(running) = groups.get(&name).filter(|running| !running.commands.is_closed()) {
+        drop(running.commands.send(command));
+        return Some(running.commands.clone());
     }
-    let ((orders, inbox), counters) = (orders(), Arc::<Counters>::default());
-    drop(orders.send(order));
+    let ((commands, inbox), counters) = (commands(), Arc::<Counters>::default());
+    drop(commands.send(command));
     let (topic, group) = name.clone();
     let start = Start {
         shared: Arc::clone(shared),
         topic,
         group,
-        orders: orders.clone(),
+        commands: commands.clone(),
         counters: Arc::clone(&counters),
         over,
     };
     let dispatcher = Box::pin(dispatch::run(start, inbox));
     let task = shared.space.world().spawn("events dispatcher", dispatcher);
-    groups.insert(name, Running { orders: orders.clone(), counters, task });
-    Some(orders)
+    groups.insert(name, RunningDispatcher { commands: commands.clone(), counters, task });
+    Some(commands)
 }
 
 /// Which process dispatches to a group.
-enum Found {
-    /// Another one, and the consumer is subscribed there now.
-    There(SubscriptionHandle),
-    /// None, this one, or one that is gone and whose claim this is.
+enum Holder {
+    /// Another process; the consumer is now subscribed there.
+    Joined(SubscriptionHandle),
+    /// No process, this process, or a process that is gone and left this claim.
     Free(Option<Held>),
-    /// It cannot be said.
+    /// Unknown, for this reason.
     Unclear(String),
 }
 
 impl Shared {
-    /// What is kept though every group has handled it.
+    /// The retention of handled messages.
     pub(crate) fn kept_handled(&self) -> Arc<KeepHandled> {
         Arc::clone(&self.lock_kept_handled())
     }
@@ -431,8 +435,8 @@ impl Shared {
         self.peers.as_ref().map(|peers| peers.own())
     }
 
-    /// Closes the queue of a dispatcher that is done, unless orders are in it. Answers whether it did.
-    pub(crate) fn close_unless_ordered(&self, inbox: &mut UnboundedReceiver<Order>) -> bool {
+    /// Closes the queue of a finished dispatcher, unless it holds commands. Returns whether it was closed.
+    pub(crate) fn close_if_empty(&self, inbox: &mut UnboundedReceiver<Command>) -> bool {
         let _groups = self.groups();
         let done = inbox.is_empty();
         if done {
@@ -445,19 +449,19 @@ impl Shared {
     pub(crate) fn counters(&self, topic: &str, group: &str) -> Option<Arc<Counters>> {
         let name = (Arc::from(topic), Arc::from(group));
         let groups = self.groups();
-        let running = groups.get(&name).filter(|running| !running.orders.is_closed());
+        let running = groups.get(&name).filter(|running| !running.commands.is_closed());
         running.map(|running| Arc::clone(&running.counters))
     }
 
     /// Whether messages of `topic` are stored.
     pub(crate) fn keeps(&self, topic: &str) -> bool {
-        let hears = |((one, _), running): (&GroupName, &Running)| {
-            **one == *topic && !running.orders.is_closed()
+        let subscribes = |((one, _), running): (&GroupName, &RunningDispatcher)| {
+            **one == *topic && !running.commands.is_closed()
         };
-        self.settings.keeps_unheard || self.groups().iter().any(hears)
+        self.settings.keeps_without_subscribers || self.groups().iter().any(subscribes)
     }
 
-    fn groups(&self) -> MutexGuard<'_, HashMap<GroupName, Running>> {
+    fn groups(&self) -> MutexGuard<'_, HashMap<GroupName, RunningDispatcher>> {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,23 +6,23 @@
 //!                                          floor
 //! ```
 //!
-//! What stays keeps its place in the log, so a new group reads it as it reads the rest. A table tells where the newest one
-//! of each key is: when a newer one crosses the floor, the older one goes, and nothing else is looked at. While a group reads
-//! what lies before the floor, that does not move.
+//! Retained messages keep their positions in the log, so a new group reads them like the rest. A table records the
+//! newest message of each key: when a newer one crosses the floor, the older one is deleted, without a scan. The floor
+//! does not move while a group reads below it.
 
 use crate::{
     error::StoreError,
-    tables::{Message, NEWEST, PARTITION, Place, TopicKeys, Trim, key_of, stamp_of, stamped},
+    tables::{Message, NEWEST, PARTITION, StoredStamp, TopicKeys, Trim, key_of, stamp_of, stamped},
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, Entry, KeyRange, Record, Snapshot, Stamp, Write};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most messages let go in one commit once nothing is to stay.
-const PIECE: usize = 1_000;
+/// Most messages deleted in one commit after compaction was turned off.
+const DELETE_BATCH: usize = 1_000;
 
-/// Deletes `leaving`, which are next to each other in the log, but for the newest of each key; and those that were the newest
-/// before.
+/// Deletes the consecutive messages `leaving`, except the newest of each key, and deletes the older messages that these
+/// supersede.
 pub(crate) async fn keep_newest(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
@@ -40,7 +40,7 @@ pub(crate) async fn keep_newest(
         let removes = Message::decode_record(leaving[index].value.bytes.clone())
             .is_ok_and(|message| message.removes);
         if let Some(before) = before {
-            let stamp = Place::decode_record(before.bytes)?.into();
+            let stamp = StoredStamp::decode_record(before.bytes)?.into();
             writes.push(Write::Delete { key: stamped(&keys.messages, stamp) });
             trim.newest = trim.newest.saturating_sub(1);
             if removes {
@@ -48,13 +48,13 @@ pub(crate) async fn keep_newest(
             }
         }
         if !removes {
-            let value = Place::from(stamp_of(&leaving[index].key)?).encode_record();
+            let value = StoredStamp::from(stamp_of(&leaving[index].key)?).encode_record();
             writes.push(Write::Put { key: row, value, expires_at: None });
             trim.newest += 1;
             staying.insert(index);
         }
     }
-    // Whatever lies between two that stay goes in one step.
+    // One range deletion for each gap between retained messages.
     let mut from = 0;
     for until in staying.into_iter().chain([leaving.len()]) {
         let between = &leaving[from..until];
@@ -67,7 +67,7 @@ pub(crate) async fn keep_newest(
     Ok(writes)
 }
 
-/// Lets the next ones go that stayed in a topic of which nothing is to stay any more. Answers whether there are others.
+/// Deletes the next retained messages of a topic that is no longer compacted. Returns whether there are more.
 pub(crate) async fn end(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
@@ -76,7 +76,7 @@ pub(crate) async fn end(
     trim: &mut Trim,
 ) -> Result<(Vec<Write>, bool), StoreError> {
     let range = keys.through(Stamp::default(), done.min(trim.floor.into()));
-    let page = snapshot.scan(&range, PIECE, Direction::Forward).await?;
+    let page = snapshot.scan(&range, DELETE_BATCH, Direction::Forward).await?;
     let mut writes = Vec::new();
     for entry in &page.entries {
         let row = key_of(&entry.value.bytes).map(|key| row(names, key));
@@ -89,7 +89,7 @@ pub(crate) async fn end(
     Ok((writes, page.more || trim.newest == 0))
 }
 
-/// Where it is written which message of `key` is the newest.
+/// The key of the row that records the newest message of `key`.
 fn row(names: &(String, String), key: &str) -> Bytes {
     NEWEST.key(&(names.0.clone(), names.1.clone(), PARTITION, key.to_owned()))
 }

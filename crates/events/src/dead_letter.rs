@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// Metadata of a dead letter: why it was given up, in one word of [`Cause`].
 pub const CAUSE: &str = "dead-letter.cause";
-/// Metadata of a dead letter: why the last attempt failed, in the consumer's words.
+/// Metadata of a dead letter: the consumer's reason for the last failure.
 pub const REASON: &str = "dead-letter.reason";
 /// Metadata of a dead letter: the topic it was published to first.
 pub const TOPIC: &str = "dead-letter.topic";
@@ -34,14 +34,14 @@ pub const FIRST_TIME: &str = "dead-letter.first-time-ms";
 /// Metadata of a failed message that may become a dead letter: when and why it failed first. Consumers do not see it.
 pub(crate) const FIRST_FAILURE: &str = "failed.first";
 
-/// What a dead letter tells of itself.
+/// The origin and cause of a dead letter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notes {
     /// Why it was given up, in one word of [`Cause`].
     pub cause: String,
     /// Why the last attempt failed.
     pub reason: String,
-    /// Why the first one did.
+    /// Why the first attempt failed.
     pub first_reason: String,
     /// When the first attempt failed, if there was more than one.
     pub first_at: Option<Wall>,
@@ -58,7 +58,7 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Takes the notes out of `metadata`; `None` where there are none.
+    /// Removes the notes from `metadata` and returns them; `None` if there are none.
     pub(crate) fn take(metadata: &mut BTreeMap<String, String>) -> Option<Self> {
         let mut text = |name| metadata.remove(name);
         let (topic, group, event) = (text(TOPIC)?, text(GROUP)?, text(ID)?);
@@ -73,8 +73,8 @@ impl Notes {
     }
 }
 
-/// The stored message `value` with a note that it failed first now, for `reason`.
-pub(crate) fn failed_first(value: &Bytes, reason: &str, now: Wall) -> Bytes {
+/// Adds a note of its first failure, `now` and for `reason`, to the stored message `value`.
+pub(crate) fn note_first_failure(value: &Bytes, reason: &str, now: Wall) -> Bytes {
     let Ok(mut message) = Message::decode_record(value.clone()) else { return value.clone() };
     let note = format!("{} {}", now.0, clipped(reason));
     message.metadata.insert(FIRST_FAILURE.to_owned(), note);
@@ -84,20 +84,20 @@ pub(crate) fn failed_first(value: &Bytes, reason: &str, now: Wall) -> Bytes {
 /// Why a message was given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The consumer said so.
+    /// The consumer rejected it.
     Dropped,
     /// Every retry failed.
     Exhausted,
-    /// The consumer died at it several times.
+    /// The consumer crashed on it several times.
     Crashed,
-    /// Its time ran out before it was delivered.
+    /// It expired before it was delivered.
     Expired,
     /// Its stored bytes are not a message.
     Damaged,
 }
 
 impl Cause {
-    /// The word that [`CAUSE`] has for it.
+    /// Its value in the metadata entry [`CAUSE`].
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -145,17 +145,17 @@ impl Provenance<'_> {
 }
 
 /// The stored form of the dead letter made of the stored message `value`.
-pub(crate) fn write(value: &Bytes, story: Provenance<'_>, now: Wall) -> Bytes {
+pub(crate) fn write(value: &Bytes, provenance: Provenance<'_>, now: Wall) -> Bytes {
     let mut letter = Message::decode_record(value.clone()).unwrap_or_else(|_| Message {
         data: value.clone(),
         content_type: "application/octet-stream".to_owned(),
         ..Message::default()
     });
-    // An expired message must not expire again in the place where people look at it.
+    // A dead letter must not expire before it can be inspected.
     letter.expires_at_ms = None;
     letter.published_at_ms = now.0;
     letter.published_count = 0;
-    story.note(&mut letter.metadata, now);
+    provenance.note(&mut letter.metadata, now);
     letter.encode_record()
 }
 
@@ -164,7 +164,7 @@ const NOTES_BYTES_MAX: usize = 4 * 1024;
 const _: () =
     assert!(MESSAGE_BYTES_MAX + NOTES_BYTES_MAX < outrigger_keyspace::limits::VALUE_BYTES_MAX);
 
-/// As much of `reason` as is kept, cut between characters.
+/// `reason`, truncated to the limit at a character boundary.
 pub(crate) fn clipped(reason: &str) -> &str {
     &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)]
 }
@@ -180,7 +180,7 @@ mod tests {
     use outrigger_kernel::Wall;
     use outrigger_keyspace::Record;
 
-    fn story<'a>(cause: Cause, reason: &'a str, name: &'a str) -> Provenance<'a> {
+    fn provenance<'a>(cause: Cause, reason: &'a str, name: &'a str) -> Provenance<'a> {
         Provenance {
             cause,
             reason,
@@ -197,17 +197,17 @@ mod tests {
             Message { data: vec![1; MESSAGE_BYTES_MAX - 16].into(), ..Message::default() };
         let value = message.encode_record();
         let (name, reason) = ("n".repeat(NAME_BYTES_MAX), "\u{fc}".repeat(REASON_BYTES_MAX));
-        let letter = write(&value, story(Cause::Exhausted, &reason, &name), Wall(u64::MAX));
+        let letter = write(&value, provenance(Cause::Exhausted, &reason, &name), Wall(u64::MAX));
         assert!(letter.len() <= value.len() + NOTES_BYTES_MAX);
-        // Moved on, it replaces its notes instead of adding to them.
-        let again = write(&letter, story(Cause::Exhausted, &reason, &name), Wall(u64::MAX));
+        // A second move replaces the notes instead of adding to them.
+        let again = write(&letter, provenance(Cause::Exhausted, &reason, &name), Wall(u64::MAX));
         assert_eq!(again.len(), letter.len());
     }
 
     #[test]
     fn a_damaged_message_is_kept_as_bytes() {
         let value = Bytes::from_static(b"\x0a\xff");
-        let letter = write(&value, story(Cause::Damaged, "no record", "t"), Wall(9));
+        let letter = write(&value, provenance(Cause::Damaged, "no record", "t"), Wall(9));
         let letter = Message::decode_record(letter).unwrap();
         assert_eq!(letter.data, value);
         assert_eq!(letter.metadata[CAUSE], "damaged");

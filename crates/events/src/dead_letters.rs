@@ -5,8 +5,8 @@
 //!                     --discard--> nowhere
 //! ```
 //!
-//! What was moved leaves a row without a value in the dead-letter topic, which consumers skip: places in the log stay what
-//! they were, and so do the figures of its groups.
+//! A moved dead letter leaves a row with an empty value, which consumers skip, so that offsets and group statistics do
+//! not change.
 
 use crate::{
     Broker,
@@ -27,15 +27,15 @@ use std::{
     time::Duration,
 };
 
-/// Most dead letters of one answer or one call.
-pub const LETTERS_MAX: usize = 1_000;
-/// Most bytes they take, and one more letter.
-const LETTERS_BYTES: usize = 8 * 1024 * 1024;
-/// Most messages that are looked at in one call.
-const LOOKED_AT_MAX: usize = 100_000;
-/// A download from the blob store counts as so many of them.
+/// Most dead letters that one call lists or moves.
+pub const DEAD_LETTERS_MAX: usize = 1_000;
+/// Most bytes of them; the last dead letter may exceed this.
+const DEAD_LETTERS_BYTES: usize = 8 * 1024 * 1024;
+/// Most messages scanned in one call.
+const SCANNED_MAX: usize = 100_000;
+/// A download from the blob store counts as this many scanned messages.
 const DOWNLOAD_COST: usize = 1_000;
-/// What goes into one commit: so many letters, or so many bytes and one more letter.
+/// Most dead letters, and most bytes, of one commit; the last may exceed the bytes.
 const BATCH: (usize, usize) = (500, 2 * 1024 * 1024);
 
 /// An event that a group gave up.
@@ -45,24 +45,24 @@ pub struct DeadLetter {
     pub id: String,
     /// The size of its payload; see [`Broker::payload`].
     pub bytes: u64,
-    /// What the payload is.
+    /// The media type of the payload.
     pub content_type: String,
-    /// What the publisher attached.
+    /// The publisher's metadata.
     pub metadata: BTreeMap<String, String>,
-    /// Why it is here.
+    /// Its origin and cause.
     pub notes: Notes,
     stamp: Stamp,
     stored: Message,
 }
 
-/// Which dead letters are meant: all that fit everything given here.
+/// Selects the dead letters that match all given fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Only those with these ids; any where it is empty.
+    /// One of these ids; any id if empty.
     pub ids: Vec<String>,
-    /// What is in the message.
+    /// A substring of the payload.
     pub text: Option<String>,
-    /// What is in the first or the last reason, or its cause.
+    /// A substring of the first or last reason, or of the cause.
     pub reason: Option<String>,
     /// The group that gave it up.
     pub group: Option<String>,
@@ -70,41 +70,41 @@ pub struct Filter {
     pub from: Option<Wall>,
     /// Given up before this time.
     pub until: Option<Wall>,
-    /// Only those after this id.
+    /// Only dead letters after this id.
     pub after: Option<String>,
 }
 
-/// Dead letters, and after which id to go on where there may be more.
+/// A page of dead letters.
 #[derive(Clone, Debug, Default)]
 pub struct DeadLetterPage {
-    /// In the order in which they came.
+    /// Oldest first.
     pub letters: Vec<DeadLetter>,
-    /// For [`Filter::after`].
+    /// The [`Filter::after`] of the next page, if there may be one.
     pub next: Option<String>,
 }
 
-/// What becomes of dead letters.
+/// The action to apply to dead letters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// The group that gave them up gets them again, with all its attempts.
+pub enum DeadLetterAction {
+    /// They are delivered again to the group that gave them up, with the attempt count reset.
     Redrive {
-        /// When the first may be delivered, from now.
+        /// The delay before the first is delivered.
         delay: Duration,
-        /// How long after each the next one may be.
+        /// The interval between deliveries.
         pause: Duration,
-        /// What is delivered instead of what was published.
+        /// A payload that replaces the published one.
         data: Option<Bytes>,
     },
     /// They are deleted.
     Discard,
 }
 
-/// What was done.
+/// The result of a redrive or a discard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
     /// How many were moved or deleted.
     pub moved: usize,
-    /// How many stay because their group is not there any more.
+    /// How many stay because their group no longer exists.
     pub stayed: usize,
     /// As in [`DeadLetterPage::next`].
     pub next: Option<String>,
@@ -113,13 +113,13 @@ pub struct Moved {
 /// Why dead letters could not be handled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeadLetterError {
-    /// No topic can be called so.
+    /// The topic name is invalid.
     #[error(transparent)]
     Name(#[from] IllegalName),
-    /// No id of a message.
+    /// A malformed message id.
     #[error("{0:?} is no id of a dead letter: expected 20 hexadecimal digits")]
     NoId(String),
-    /// Another system's broker would not take the message back.
+    /// The external broker rejected the message.
     #[error("a dead letter cannot be redriven: {0}")]
     Refused(crate::PublishError),
     /// The store failed.
@@ -131,7 +131,7 @@ pub enum DeadLetterError {
 }
 
 impl Broker {
-    /// What was published as `letter`.
+    /// The payload of `letter`.
     ///
     /// # Errors
     /// When it is in the blob store and cannot be read.
@@ -142,18 +142,18 @@ impl Broker {
         }
     }
 
-    /// The dead letter in `entry`, if it fits `filter`. Adds the work that this took to `looked_at`.
+    /// The dead letter in `entry`, if it matches `filter`. Adds the cost of the check to `scanned`.
     async fn select(
         &self,
         entry: Entry,
         filter: &Filter,
-        looked_at: &mut usize,
+        scanned: &mut usize,
     ) -> Result<Option<DeadLetter>, DeadLetterError> {
-        *looked_at += 1;
+        *scanned += 1;
         let letter = DeadLetter::of(entry).filter(|letter| filter.fits(&letter.notes));
         let (Some(candidate), Some(text)) = (&letter, &filter.text) else { return Ok(letter) };
         if candidate.stored.blob.is_some() {
-            *looked_at += DOWNLOAD_COST;
+            *scanned += DOWNLOAD_COST;
         }
         match self.payload(candidate).await {
             Ok(data) => Ok(letter.filter(|_| String::from_utf8_lossy(&data).contains(text))),
@@ -162,7 +162,7 @@ impl Broker {
         }
     }
 
-    /// Dead letters in `topic` that fit `filter`, up to `limit` of them. What came into the topic otherwise is none.
+    /// Lists up to `limit` dead letters in `topic` that match `filter`. Other messages in the topic are skipped.
     ///
     /// # Errors
     /// See [`DeadLetterError`].
@@ -175,12 +175,12 @@ impl Broker {
         check_name("topic", topic)?;
         let stamp = |id: &String| parse_id(id).ok_or_else(|| DeadLetterError::NoId(id.clone()));
         let keys = TopicKeys::new(&self.shared.name, topic);
-        let limit = limit.clamp(1, LETTERS_MAX);
+        let limit = limit.clamp(1, DEAD_LETTERS_MAX);
         let snapshot = self.shared.space.snapshot(Level::Linearizable).await;
         let snapshot = snapshot.map_err(StoreError::from)?;
         let mut found = DeadLetterPage::default();
         if !filter.ids.is_empty() {
-            for id in filter.ids.iter().take(LETTERS_MAX) {
+            for id in filter.ids.iter().take(DEAD_LETTERS_MAX) {
                 let key = stamped(&keys.messages, stamp(id)?);
                 let value = snapshot.get(&key).await.map_err(StoreError::from)?;
                 let Some(value) = value else { continue };
@@ -189,20 +189,20 @@ impl Broker {
             return Ok(found);
         }
         let mut after = filter.after.as_ref().map(stamp).transpose()?.unwrap_or_default();
-        let (mut bytes, mut looked_at) = (0, 0);
+        let (mut bytes, mut scanned) = (0, 0);
         loop {
             let range = keys.between(after, None);
             let page = snapshot.scan(&range, SCAN_PAGE, Direction::Forward).await;
             let page = page.map_err(StoreError::from)?;
             for entry in page.entries {
                 after = stamp_of(&entry.key).map_err(StoreError::from)?;
-                if let Some(letter) = self.select(entry, filter, &mut looked_at).await? {
+                if let Some(letter) = self.select(entry, filter, &mut scanned).await? {
                     bytes += letter.stored.data.len();
                     found.letters.push(letter);
                 }
                 if found.letters.len() >= limit
-                    || bytes > LETTERS_BYTES
-                    || looked_at > LOOKED_AT_MAX
+                    || bytes > DEAD_LETTERS_BYTES
+                    || scanned > SCANNED_MAX
                 {
                     found.next = Some(id(after));
                     return Ok(found);
@@ -214,8 +214,8 @@ impl Broker {
         }
     }
 
-    /// Puts dead letters of `topic` back, or discards them: up to `limit` that fit `filter`. Each batch is one commit, so a
-    /// letter is never in both places nor in neither.
+    /// Redrives or discards up to `limit` dead letters of `topic` that match `filter`. Each batch is one commit, so a
+    /// redriven message is always in exactly one of the two places.
     ///
     /// # Errors
     /// See [`DeadLetterError`]. Some may have been moved.
@@ -224,7 +224,7 @@ impl Broker {
         topic: &str,
         filter: &Filter,
         limit: usize,
-        fate: &Fate,
+        action: &DeadLetterAction,
     ) -> Result<Moved, DeadLetterError> {
         let DeadLetterPage { letters, next } = self.dead_letters(topic, filter, limit).await?;
         let keys = TopicKeys::new(&self.shared.name, topic);
@@ -238,7 +238,7 @@ impl Broker {
                 fits
             });
             let (batch, others) = rest.split_at(count.count());
-            let (moved, stayed) = self.settle_batch(&keys, batch, fate, done.moved).await?;
+            let (moved, stayed) = self.settle_batch(&keys, batch, action, done.moved).await?;
             done.moved += moved;
             done.stayed += stayed;
             rest = others;
@@ -249,12 +249,12 @@ impl Broker {
         Ok(done)
     }
 
-    /// Answers how many were moved, and how many stay.
+    /// Returns how many were moved, and how many stay.
     async fn settle_batch(
         &self,
         keys: &TopicKeys,
         batch: &[DeadLetter],
-        fate: &Fate,
+        action: &DeadLetterAction,
         before: usize,
     ) -> Result<(usize, usize), StoreError> {
         let space = &self.shared.space;
@@ -265,7 +265,7 @@ impl Broker {
             let trim = trim.map(|value| Trim::decode_record(value.bytes)).transpose()?;
             let mut trim = trim.unwrap_or_default();
             let weight = trim.weight;
-            let redriven = if *fate == Fate::Discard { 0 } else { batch.len() };
+            let redriven = if *action == DeadLetterAction::Discard { 0 } else { batch.len() };
             let mut groups = BTreeMap::new();
             for DeadLetter { notes: Notes { topic, group, .. }, .. } in batch.iter().take(redriven)
             {
@@ -281,7 +281,7 @@ impl Broker {
                 if stored == 0 {
                     continue;
                 }
-                if let Fate::Redrive { delay, pause, data } = fate {
+                if let DeadLetterAction::Redrive { delay, pause, data } = action {
                     let Notes { topic, group, event, .. } = &letter.notes;
                     let event = parse_id(event).filter(|event| *event != Stamp::default());
                     let (Some(event), Some(group)) = (event, &groups[&(topic, group)]) else {
@@ -306,7 +306,7 @@ impl Broker {
                 let (key, value) = (keys.trim.clone(), trim.encode_record());
                 tx.write(Write::Put { key, value, expires_at: None });
             }
-            if *fate == Fate::Discard {
+            if *action == DeadLetterAction::Discard {
                 tx.making_room();
             }
             Ok::<_, TransactError<StoreError>>((moved, stayed))
@@ -317,7 +317,7 @@ impl Broker {
 }
 
 impl DeadLetter {
-    /// `None` for what is no dead letter, or was moved.
+    /// `None` if the message is not a dead letter, or was moved.
     fn of(entry: Entry) -> Option<Self> {
         if entry.value.bytes.is_empty() {
             return None;
@@ -336,7 +336,7 @@ impl DeadLetter {
         })
     }
 
-    /// The writes that put it among the failed messages of its group, as one that was never tried.
+    /// The writes that add it to its group's failed messages, with no attempts.
     fn put_back(
         &self,
         group: &GroupKeys,
@@ -357,7 +357,7 @@ impl DeadLetter {
             reason: String::new(),
             first_failed_ms: now.0,
             message_bytes: u64::try_from(message.len()).unwrap_or(u64::MAX),
-            // Its turn among those of its key is over: it waits for none of them, and they do not wait for it.
+            // A redriven message is no longer ordered with the others of its key.
             key: String::new(),
         };
         let put =
@@ -373,9 +373,9 @@ impl DeadLetter {
 }
 
 impl Filter {
-    /// Whether it leaves out anything.
+    /// Whether the filter matches every dead letter; `after` is ignored.
     #[must_use]
-    pub fn is_any(&self) -> bool {
+    pub fn matches_all(&self) -> bool {
         *self == Self { after: self.after.clone(), ..Self::default() }
     }
 

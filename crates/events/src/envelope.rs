@@ -1,11 +1,11 @@
 //! Envelopes: CloudEvents 1.0 in JSON.
 //!
-//! A publisher's payload is wrapped, unless it is a CloudEvent already; then only what is missing is added. Consumers
-//! get the envelope as it was stored, byte for byte: embedded JSON is kept as text, so numbers keep all their digits and
-//! members their order, and fields that are not known here survive.
+//! A publisher's payload is wrapped, unless it is a CloudEvent already; then only missing attributes are added.
+//! Consumers get the envelope as it was stored, byte for byte: embedded JSON is kept as text, so numbers keep all their
+//! digits and members their order, and unknown fields survive.
 //!
-//! The content type of the payload says what becomes of it, whatever the bytes look like ([`Form`]); only
-//! `application/cloudevents+json` is the envelope itself, to which what is missing is added.
+//! The payload's content type, never its bytes, decides how it is embedded ([`Form`]); only
+//! `application/cloudevents+json` is taken as the envelope itself.
 //!
 //! Source: <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md>.
 
@@ -33,14 +33,14 @@ pub fn is_content_type(content_type: &str, media_type: &str) -> bool {
     bare.trim().eq_ignore_ascii_case(media_type)
 }
 
-/// How a payload stands in its envelope. Its content type decides, never its bytes, so that a consumer finds all payloads of a
-/// type in the same place.
+/// How a payload is embedded in its envelope. The content type decides, never the bytes, so that a consumer finds all
+/// payloads of a type in the same member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// `data`, as the JSON it is: `application/json` and types that end in `+json`.
+    /// `data`, as JSON: `application/json` and types that end in `+json`.
     Json,
-    /// `data`, a string: `text/*`, XML, forms and other types that are text, whatever names a `charset`, and payloads without a
-    /// type. What is no UTF-8 nevertheless is kept like [`Form::Base64`].
+    /// `data`, as a string: `text/*`, XML, forms and other textual types, any type with a `charset`, and payloads
+    /// without a type. Invalid UTF-8 falls back to [`Form::Base64`].
     Text,
     /// `data_base64`: everything else.
     Base64,
@@ -81,7 +81,7 @@ impl Form {
 
 /// `json` without the byte order mark that some editors and shells put before it.
 #[must_use]
-pub fn without_mark(json: &[u8]) -> &[u8] {
+pub fn without_bom(json: &[u8]) -> &[u8] {
     json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
 }
 
@@ -92,7 +92,7 @@ pub fn fresh_id(world: &dyn World) -> String {
     uuid::Builder::from_random_bytes(random.to_be_bytes()).into_uuid().to_string()
 }
 
-/// What stands in an envelope where the publisher says nothing; foreign names, so they come in from outside.
+/// Defaults for attributes that the publisher omits. They are vendor names, so the caller supplies them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
     /// The default `type`.
@@ -101,7 +101,7 @@ pub struct Names {
     pub source: String,
 }
 
-/// Where and when an event comes into being.
+/// Where and when an event is published.
 #[derive(Clone, Debug)]
 pub struct Origin<'a> {
     /// Its `id`, unless the publisher gives one; see [`fresh_id`].
@@ -114,20 +114,20 @@ pub struct Origin<'a> {
     pub broker: &'a str,
     /// The publisher's position in its trace, as a `traceparent`.
     pub trace_parent: Option<&'a str>,
-    /// What goes with it.
+    /// The `tracestate`.
     pub trace_state: Option<&'a str>,
-    /// What the publisher's `baggage` says; passed on as it is.
+    /// The publisher's `baggage`, unchanged.
     pub baggage: Option<&'a str>,
     /// When it was published.
     pub time: Wall,
-    /// When it is to be dropped, for brokers that cannot see to that themselves. This one can: see
+    /// When it expires, for brokers without their own expiry. The embedded broker uses
     /// [`crate::NewMessage::expires_at`].
     pub expires_at: Option<Wall>,
 }
 
-/// An envelope that is written here.
+/// The serialized form of a new envelope.
 #[derive(Default, Serialize)]
-struct Written<'a> {
+struct NewEnvelope<'a> {
     id: &'a str,
     source: &'a str,
     r#type: &'a str,
@@ -139,7 +139,7 @@ struct Written<'a> {
     time: Option<String>,
     topic: &'a str,
     pubsubname: &'a str,
-    /// Two names for one thing: the older one is what older consumers look for.
+    /// The older name of `traceparent`, which older consumers look for.
     #[serde(skip_serializing_if = "Option::is_none")]
     traceid: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -166,11 +166,12 @@ enum Data<'a> {
 }
 
 impl Names {
-    /// The envelope of a payload. `metadata` may override attributes and add others: `cloudevent.id`, `cloudevent.source`,
-    /// `cloudevent.mine`, in any letter case; not those of a payload that is a CloudEvent already, which speaks for itself.
+    /// Wraps a payload in an envelope. `metadata` may override attributes and add others: `cloudevent.id`,
+    /// `cloudevent.source`, `cloudevent.mine`, in any letter case; it is ignored if the payload is a CloudEvent
+    /// already.
     ///
     /// # Errors
-    /// When the payload is not what its content type says.
+    /// When the payload does not match its content type.
     pub fn wrap(
         &self,
         origin: &Origin<'_>,
@@ -182,7 +183,7 @@ impl Names {
             return self.complete(origin, data);
         }
         let content_type = if content_type.is_empty() { "text/plain" } else { content_type };
-        let mut out = Written {
+        let mut out = NewEnvelope {
             id: origin.id,
             source: self.source(origin),
             r#type: &self.event_type,
@@ -194,7 +195,7 @@ impl Names {
             tracestate: origin.trace_state,
             baggage: origin.baggage,
             expiration: origin.expires_at.map(rfc3339),
-            ..Written::default()
+            ..NewEnvelope::default()
         };
         let mut others = Vec::new();
         for (key, value) in metadata.iter().filter(|(_, value)| !value.is_empty()) {
@@ -214,12 +215,12 @@ impl Names {
         out.traceid = out.traceparent;
         match (Form::of(content_type), std::str::from_utf8(data)) {
             (Form::Json, _) if !data.is_empty() => {
-                let json = serde_json::from_slice(without_mark(data));
+                let json = serde_json::from_slice(without_bom(data));
                 out.data =
                     Some(Data::Json(json.map_err(|e| EnvelopeError::NotJson(e.to_string()))?));
             }
             (Form::Json | Form::Text, Ok(text)) => out.data = Some(Data::Text(text)),
-            // A string would have to replace what is no text, and the reader would not know.
+            // Also invalid UTF-8, which a string would alter unnoticed.
             _ => out.data_base64 = Some(STANDARD.encode(data)),
         }
         let json = json_of(&out, 512 + data.len());
@@ -231,11 +232,11 @@ impl Names {
         Ok(envelope.to_json())
     }
 
-    /// The envelope of a payload that was published without one, made on the consumer's side: nothing is known about
-    /// it, so it is bytes. `id` should be the same at every attempt; [`crate::Delivery::id`] is.
+    /// Wraps a raw payload on the consumer's side. Its type is unknown, so it is embedded as Base64. `id` should be the
+    /// same at every attempt, as [`crate::Delivery::id`] is.
     #[must_use]
     pub fn wrap_raw(&self, id: &str, topic: &str, broker: &str, data: &[u8]) -> Bytes {
-        let out = Written {
+        let out = NewEnvelope {
             id,
             source: &self.source,
             r#type: &self.event_type,
@@ -244,20 +245,20 @@ impl Names {
             topic,
             pubsubname: broker,
             data_base64: Some(STANDARD.encode(data)),
-            ..Written::default()
+            ..NewEnvelope::default()
         };
         json_of(&out, 256 + data.len() * 4 / 3)
     }
 
-    /// A CloudEvent with what is missing added.
+    /// Adds missing attributes to a CloudEvent.
     fn complete(&self, origin: &Origin<'_>, event: &Bytes) -> Result<Bytes, EnvelopeError> {
-        let mut envelope = Envelope::parse(without_mark(event))?;
+        let mut envelope = Envelope::parse(without_bom(event))?;
         if envelope.raw("id") == Some("\"\"") {
             return Err(EnvelopeError::NoId);
         }
         envelope.set_text("topic", origin.topic);
         envelope.set_text("pubsubname", origin.broker);
-        // A publisher that is part of a trace has said so; ours would take the event out of it.
+        // Keep the event's own trace context: ours would take it out of its trace.
         let traced = envelope.has("traceparent");
         let (parent, state) = (origin.trace_parent, origin.trace_state);
         let (time, expiration) = (rfc3339(origin.time), origin.expires_at.map(rfc3339));
@@ -287,26 +288,26 @@ impl Names {
     }
 }
 
-/// An envelope: members in their order, each value as the JSON text it came as. Reading one of them cannot fail the
-/// whole, whatever the others are.
+/// A parsed envelope: members in their order, each value as its original JSON text. A member with an unexpected value
+/// does not affect reading the others.
 #[derive(Clone, Debug)]
 pub struct Envelope {
-    /// All names and values, one after the other: every delivery parses an envelope, and this takes two allocations.
+    /// All names and values, concatenated: every delivery parses an envelope, and this way it takes two allocations.
     text: String,
     /// Where in `text` each member's name and value are.
     members: Vec<(Range<usize>, Range<usize>)>,
 }
 
-/// Why something is not an envelope.
+/// Why an envelope could not be built or read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
     /// Not a JSON object.
     #[error("not a CloudEvent: {0}")]
     NotAnObject(String),
-    /// A payload that is said to be JSON is none.
+    /// The content type is JSON, but the payload is not.
     #[error("the payload is said to be JSON and is not: {0}")]
     NotJson(String),
-    /// Its `id` is empty, by which consumers know it.
+    /// Its `id` is empty.
     #[error("the attribute id of the CloudEvent is empty: give it one, or leave it out")]
     NoId,
     /// Its `data_base64` is not base64.
@@ -315,7 +316,7 @@ pub enum EnvelopeError {
 }
 
 impl Envelope {
-    /// Parses an envelope. Any JSON object will do: what it lacks is for the reader to decide on.
+    /// Parses an envelope. Any JSON object is accepted; the caller decides about missing attributes.
     ///
     /// # Errors
     /// When it is not a JSON object.
@@ -355,7 +356,7 @@ impl Envelope {
         self.raw(name).and_then(|json| serde_json::from_str(json).ok())
     }
 
-    /// The `id`; empty where it is missing or no string. Likewise the others.
+    /// The `id`; empty if it is missing or not a string. The same holds for the other attributes.
     #[must_use]
     pub fn id(&self) -> String {
         self.text("id").unwrap_or_default()
@@ -397,8 +398,8 @@ impl Envelope {
         self.text("tracestate")
     }
 
-    /// The payload as bytes: `data_base64` decoded, the text of a string, or the JSON of anything else. A string in an
-    /// event that says it is JSON is JSON, and keeps its quotes.
+    /// The payload as bytes: `data_base64` decoded, the text of a string, or the JSON of any other value. If the
+    /// content type is JSON, a string keeps its quotes.
     ///
     /// # Errors
     /// When `data_base64` is not base64.
@@ -415,23 +416,23 @@ impl Envelope {
         Ok(text.map_or_else(|| Bytes::copy_from_slice(json.as_bytes()), Bytes::from))
     }
 
-    /// Members that are neither required attributes nor the payload, with their JSON text.
+    /// The members other than the standard attributes and the payload, with their JSON text.
     pub fn extensions(&self) -> impl Iterator<Item = (&str, &str)> {
         const KNOWN: [&str; 7] =
             ["id", "source", "type", "specversion", "datacontenttype", "data", "data_base64"];
         self.members().filter(|(name, _)| !KNOWN.contains(name))
     }
 
-    /// Whether its `expiration` lies before `now`. One that is no instant does not count.
+    /// Whether its `expiration` lies before `now`. An invalid timestamp is ignored.
     #[must_use]
     pub fn is_expired(&self, now: Wall) -> bool {
         let instant = self.text("expiration").and_then(|text| text.parse::<jiff::Timestamp>().ok());
-        // One before 1970 is 1970.
+        // A time before 1970 counts as 1970.
         instant.is_some_and(|at| u64::try_from(at.as_millisecond()).unwrap_or(0) < now.0)
     }
 
-    /// Takes its `expiration` away.
-    pub(crate) fn keep_for_ever(&mut self) {
+    /// Removes the `expiration`.
+    pub(crate) fn remove_expiration(&mut self) {
         self.remove("expiration");
     }
 
@@ -447,7 +448,7 @@ impl Envelope {
         self.push(name, &to_raw_value(text).expect("a string is JSON"));
     }
 
-    /// Replaces the payload. What is no string makes an envelope one of JSON, if it was none.
+    /// Replaces the payload. A value that is not a string makes the content type JSON.
     pub fn set_data(&mut self, data: &RawValue) {
         let is_text = data.get().starts_with('"');
         if !is_text && Form::of(&self.content_type()) != Form::Json {
@@ -487,7 +488,7 @@ impl Envelope {
         out.into()
     }
 
-    /// The envelope as a tree, for [`crate::routes`]. Members that are nested too deeply for one are left out.
+    /// The envelope as a JSON tree, for [`crate::routes`]. Members that are nested too deeply are omitted.
     #[must_use]
     pub fn to_value(&self) -> serde_json::Value {
         let tree =
@@ -515,23 +516,24 @@ impl<'de> Visitor<'de> for &mut Envelope {
     }
 }
 
-/// The attribute that `cloudevent.name` in lower case adds, if an attribute may be called so and is not decided here.
+/// The extension attribute that the lower-case metadata key `cloudevent.name` adds; `None` for an invalid or reserved
+/// name.
 fn extension(key: &str) -> Option<&str> {
-    const OURS: [&str; 7] =
+    const RESERVED: [&str; 7] =
         ["specversion", "datacontenttype", "data", "topic", "pubsubname", "expiration", "baggage"];
     let name = key.strip_prefix("cloudevent.")?;
     let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric());
-    (is_name && !OURS.contains(&name)).then_some(name)
+    (is_name && !RESERVED.contains(&name)).then_some(name)
 }
 
-/// `value` as JSON, which takes about so many bytes.
+/// Serializes `value`; `bytes` is the expected size.
 fn json_of(value: &impl Serialize, bytes: usize) -> Bytes {
     let mut json = Vec::with_capacity(bytes);
     serde_json::to_writer(&mut json, value).expect("names and texts can be written to memory");
     json.into()
 }
 
-/// `at` as envelopes write it: to the second, or to the millisecond where it has some.
+/// `at` in RFC 3339 form, with milliseconds unless they are zero.
 fn rfc3339(at: Wall) -> String {
     let instant =
         i64::try_from(at.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());

@@ -3,55 +3,55 @@
 use crate::limits;
 use outrigger_keyspace::{CommitError, Corrupt, ReadError, StoreFault, TransactError};
 
-/// Why nothing was published. Except for [`PublishError::Unknown`], nothing was.
+/// Why a publish failed. Nothing was published, except possibly with [`PublishError::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
-    /// The topic's name cannot be one.
+    /// The topic name is invalid.
     #[error(transparent)]
     Topic(#[from] IllegalName),
     /// The key or the id of a message is too long.
     #[error("the {what} of message {index} has {bytes} bytes, more than {max}", max = limits::NAME_BYTES_MAX)]
     TooLong {
-        /// Which of the two.
+        /// `key` or `id`.
         what: &'static str,
-        /// Which message of the bulk, from 0.
+        /// The message's index in the bulk.
         index: usize,
-        /// How long it is.
+        /// Its length.
         bytes: usize,
     },
     /// A message is too large.
     #[error("message {index} takes {bytes} bytes, more than {max}", max = limits::MESSAGE_BYTES_MAX)]
     MessageTooLarge {
-        /// Which message of the bulk, from 0.
+        /// The message's index in the bulk.
         index: usize,
-        /// What it would take, with content type and metadata.
+        /// Its stored size, with content type and metadata.
         bytes: usize,
     },
     /// Too many messages at once.
     #[error("{count} messages in one bulk are more than {max}", max = limits::BULK_MESSAGES_MAX)]
     BulkTooMany {
-        /// How many.
+        /// The number of messages.
         count: usize,
     },
     /// The messages are too large together.
     #[error("a bulk of {bytes} bytes is larger than {max}", max = limits::BULK_BYTES_MAX)]
     BulkTooLarge {
-        /// What they would take.
+        /// Their stored size.
         bytes: usize,
     },
-    /// The connector of another system cannot make a message of it.
+    /// An external broker's connector cannot encode the message.
     #[error("{0}")]
     Invalid(String),
-    /// The store has no room for more.
+    /// The store is full.
     #[error("the store is full: {0}")]
     Full(String),
     /// Trying again may help.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
-    /// Another system keeps the topic, and refused; trying again does not help.
+    /// The external broker refused; a retry does not help.
     #[error("{0}")]
     External(String),
-    /// The deadline passed, or the store failed, while the commit was under way: published or not, that is unknown.
+    /// The deadline passed, or the store failed, during the commit: the messages may or may not be published.
     #[error("the outcome of the publish is unknown: {0}")]
     Unknown(String),
 }
@@ -81,7 +81,7 @@ impl From<StoreFault> for PublishError {
 /// Why a consumer was not subscribed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubscribeError {
-    /// A topic or group name cannot be one.
+    /// A topic or group name is invalid.
     #[error(transparent)]
     Name(#[from] IllegalName),
     /// Messages of the topic would be dead-lettered into the topic itself, for ever.
@@ -90,7 +90,7 @@ pub enum SubscribeError {
     /// The broker is closed.
     #[error("the broker is closed")]
     Closed,
-    /// Another system keeps the topic, and refused.
+    /// The external broker refused.
     #[error("{0}")]
     External(String),
     /// The group could not be registered or its cursor not be read; trying again may help.
@@ -98,27 +98,27 @@ pub enum SubscribeError {
     Store(#[from] StoreError),
 }
 
-/// A name that cannot be the name of a topic, group or broker.
+/// An invalid name of a topic, group or broker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IllegalName {
     /// Empty.
     #[error("the name of a {what} is empty")]
     Empty {
-        /// What was to be named.
+        /// `topic`, `group` or `broker`.
         what: &'static str,
     },
     /// Too long.
     #[error("the name of a {what} has {bytes} bytes, more than {max}", max = limits::NAME_BYTES_MAX)]
     TooLong {
-        /// What was to be named.
+        /// `topic`, `group` or `broker`.
         what: &'static str,
-        /// How long it is.
+        /// The length of the name.
         bytes: usize,
     },
     /// Contains a control character.
     #[error("the name of a {what} contains a control character: {name:?}")]
     Control {
-        /// What was to be named.
+        /// `topic`, `group` or `broker`.
         what: &'static str,
         /// The name.
         name: String,
@@ -134,7 +134,7 @@ pub enum StoreError {
     /// A commit failed.
     #[error(transparent)]
     Commit(#[from] CommitError),
-    /// Stored bytes are not what this block writes.
+    /// A stored record cannot be decoded.
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
     /// Conflicting writers, or a store too slow to answer.

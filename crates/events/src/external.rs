@@ -1,7 +1,7 @@
 //! The interface that connectors implement for external brokers such as Kafka.
 //!
-//! A connector moves messages and remembers what the group is done with. Everything else is done here, the same for every
-//! system: how many messages are in flight, when a failed one is tried again, when it is given up and where it goes then.
+//! A connector moves messages and records which of them the group has settled. The rest is done here, the same for
+//! every system: in-flight limits, retries and dead letters.
 //!
 //! ```text
 //!   system --Reader::next--> messages.rs --driver.rs--> consumer
@@ -25,8 +25,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A broker that another system runs.
 pub trait ExternalBroker: Send + Sync + 'static {
-    /// Appends messages to `topic`, in their order. The system has them durably, as far as it promises that, when this
-    /// returns.
+    /// Appends messages to `topic`, in order. When this returns they are durable, as far as the system guarantees that.
     ///
     /// # Errors
     /// See [`PublishError`]. Of several messages, some may have been published.
@@ -37,7 +36,7 @@ pub trait ExternalBroker: Send + Sync + 'static {
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), PublishError>>;
 
-    /// Checks a message that is to be published later, when its publisher can no longer be told.
+    /// Validates a delayed message now, while an error can still be returned to its publisher.
     ///
     /// # Errors
     /// Why [`ExternalBroker::publish`] would refuse it.
@@ -49,13 +48,14 @@ pub trait ExternalBroker: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
-    /// Reads `topic` as one of `group`. When this returns, the group gets every message published from now on.
+    /// Opens a reader of `topic` as a member of `group`. When this returns, the group gets every message published from
+    /// now on.
     ///
-    /// `member` names this subscription within the group: no other one has the name, and it has the same one again when its
-    /// reader failed and is replaced. A system that knows its members hands it at once what it held.
+    /// `member` is the unique name of this subscription within the group, and stays the same when a failed reader is
+    /// replaced. A system that tracks members can then redeliver the member's unsettled messages at once.
     ///
     /// # Errors
-    /// See [`SubscribeError`]; [`SubscribeError::External`] for what the system said. It is tried again.
+    /// See [`SubscribeError`]; [`SubscribeError::External`] carries the system's error. The call is retried.
     fn read<'a>(
         &'a self,
         topic: &'a str,
@@ -66,7 +66,7 @@ pub trait ExternalBroker: Send + Sync + 'static {
     /// The broker as configured by the metadata of one subscription; `None` if the metadata change nothing.
     ///
     /// # Errors
-    /// What is wrong with the metadata.
+    /// A description of the invalid metadata.
     fn for_subscription(
         &self,
         _metadata: &BTreeMap<String, String>,
@@ -79,43 +79,44 @@ pub trait ExternalBroker: Send + Sync + 'static {
         group
     }
 
-    /// How many messages of one subscription the app works on at once, where the component's settings say so.
+    /// The in-flight limit of a subscription, if the component's settings have one.
     fn in_flight(&self) -> Option<u32> {
         None
     }
 
-    /// Forgets a group that has no reader: its messages are not kept for it any more. Nothing, where the system sees to that.
+    /// Deletes a group that has no reader, so that messages are no longer kept for it. The default does nothing, for
+    /// systems that clean up themselves.
     ///
     /// # Errors
-    /// What went wrong, in words.
+    /// The system's error message.
     fn forget<'a>(&'a self, topic: &'a str, group: &'a str) -> BoxFuture<'a, Result<(), String>> {
         let _ = (topic, group);
         Box::pin(async { Ok(()) })
     }
 }
 
-/// A reader of one topic, as one of its group. Dropping it leaves the group: what it has not settled is read again, by
-/// others or later.
+/// A group member's reader of one topic. Dropping it leaves the group: its unsettled messages are read again, by other
+/// members or later.
 ///
-/// [`Reader::next`] is called once at a time; the other calls come while it waits. Unless the reader is given up, no call is
-/// dropped before it has ended.
+/// Calls of [`Reader::next`] never overlap; other calls may run while it waits. No call is cancelled unless the reader
+/// is being discarded.
 pub trait Reader: Send + Sync + 'static {
-    /// The next messages, at most `max` of them. Waits until there is one; may answer none after some seconds.
+    /// Receives up to `max` messages. Waits for the first; may return none after a few seconds.
     ///
     /// # Errors
-    /// What went wrong, in words. The reader is useless then, and another one is made after a pause.
+    /// The system's error message. The reader is then discarded, and a new one is opened after a backoff.
     fn next(&self, max: usize) -> BoxFuture<'_, Result<Vec<Received>, String>>;
 
-    /// The group is done with these messages: they are never to be read again. Messages of one lane are settled in the order
-    /// in which they were read, and others in any order: where the system knows only a position in a log, the connector moves
-    /// it up to the first message that is not settled.
+    /// Settles messages, so that the group never reads them again. Messages of one lane are settled in the order in
+    /// which they were read, others in any order: if the system stores only an offset, the connector advances it to the
+    /// first unsettled message.
     ///
     /// # Errors
     /// As for [`Reader::next`]. The messages may be read again.
     fn settle(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), String>>;
 
-    /// These messages are still being worked on. Called every [`Reader::lease`] for a system that would give them to others
-    /// otherwise.
+    /// Extends the lease of messages in flight. Called every [`Reader::lease`], for systems that would otherwise
+    /// redeliver them.
     ///
     /// # Errors
     /// As for [`Reader::next`].
@@ -129,15 +130,15 @@ pub trait Reader: Send + Sync + 'static {
         None
     }
 
-    /// The last call before the reader is dropped in order: these messages were not handled, and others of the group may have
-    /// them at once. Nothing, where the system finds that out by itself.
+    /// The last call at a graceful shutdown: releases unhandled messages to other members of the group at once. The
+    /// default does nothing, for systems that detect this themselves.
     fn give_back(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, ()> {
         drop(receipts);
         Box::pin(async {})
     }
 }
 
-/// By what a reader recognises a message that it has handed out: whatever it likes.
+/// A reader's handle of a received message; the reader chooses the meaning of the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Receipt {
     /// A partition, for example.
@@ -149,23 +150,23 @@ pub struct Receipt {
 /// A message that was read.
 #[derive(Clone, Debug, Default)]
 pub struct Received {
-    /// To settle it by.
+    /// The handle for settling it.
     pub receipt: Receipt,
-    /// Its name within the topic: the same each time it is read, and no other message's. By it a message is recognised that
-    /// comes again while it is worked on, or after it was done. Empty where the system has none.
+    /// Its unique id within the topic, the same each time it is read. Used to detect a redelivery of a message that is
+    /// in flight or already handled. Empty if the system has no ids.
     pub id: String,
-    /// What was published, byte for byte.
+    /// The published bytes.
     pub data: Bytes,
-    /// What `data` is; empty where the system does not say.
+    /// The media type of `data`; empty if the system does not carry it.
     pub content_type: String,
-    /// What the publisher attached.
+    /// The publisher's metadata.
     pub metadata: BTreeMap<String, String>,
-    /// When it was published, where the system says.
+    /// When it was published, if the system records that.
     pub published_at: Option<Wall>,
-    /// From when on it is not to be delivered any more, where the system says.
+    /// When it expires, if the system records that.
     pub expires_at: Option<Wall>,
-    /// Messages of one lane are handled one after the other, in the order in which they were read. `None` for one that
-    /// waits for no other.
+    /// Messages of one lane are handled one after the other, in the order in which they were read. `None` for an
+    /// unordered message.
     pub lane: Option<u64>,
     /// Why `data` could not be decoded. Such a message is dead-lettered without a delivery.
     pub damage: Option<String>,

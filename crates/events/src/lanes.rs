@@ -2,14 +2,14 @@
 //! store.
 //!
 //! ```text
-//!   read, or due again --> held, in the order of the log --> next to be handed out --> handed out --+
+//!   read, or due again --> held, in the order of the log --> ready for delivery ----> in flight ----+
 //!                           ^                                                                      |
 //!                           +-- blocked: failed, or its end is not committed yet <-----------------+
 //! ```
 //!
-//! A message is let through when nothing of its lane is handed out and nothing before it is held or blocked. So at most one
-//! delivery has messages of a key, and one that fails holds up those behind it and no others. What is held stays unsettled in
-//! the log; beyond a number of bytes only its place is in memory, and it is read again when its turn comes.
+//! A message is released when no message of its lane is in flight and no earlier one is held or blocked. So at most one
+//! delivery has messages of a key, and a failed message blocks only later ones of its key. Held messages stay unsettled
+//! in the log; beyond a byte limit only their positions stay in memory, and they are read again when their turn comes.
 
 use crate::ledger::Pending;
 use bytes::Bytes;
@@ -19,20 +19,20 @@ use std::{
     sync::Arc,
 };
 
-/// By which messages belong together.
+/// An ordering key.
 pub(crate) type Key = Arc<str>;
 
-/// Most messages of one lane read again at once, and most bytes of them, the first aside.
+/// Most messages, and most bytes, of one lane that are read again at once; one message may exceed the bytes.
 const READ_AGAIN: (usize, usize) = (64, 256 * 1024);
 
-/// What a change of a lane leads to.
+/// The next step after a lane has changed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
     /// Nothing.
     Wait,
-    /// This message is the next to be handed out.
+    /// This message is ready for delivery.
     Of(Pending),
-    /// These have to be read again, and given to [`Lanes::fill`]; with their bytes.
+    /// These messages (stamp and size) must be read again and passed to [`Lanes::fill`].
     Read(Vec<(Stamp, usize)>),
 }
 
@@ -40,40 +40,40 @@ pub(crate) enum Turn {
 #[derive(Default)]
 pub(crate) struct Lanes {
     lanes: HashMap<Key, Lane>,
-    /// What is being read again, and its bytes.
+    /// The key and size of each message that is being read again.
     reading: HashMap<Stamp, (Key, usize)>,
-    /// Of all lanes.
+    /// The sum over all lanes.
     load: Load,
     /// How many bytes may be held in memory.
     bytes_max: usize,
 }
 
-/// What lanes hold.
+/// Counts of held messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Load {
     messages: usize,
     /// In memory.
     bytes: usize,
-    /// Messages that could be handed out together with one that waits for it.
+    /// Messages that could join the batch of a ready message of their key.
     followers: usize,
 }
 
 #[derive(Default)]
 struct Lane {
-    /// Messages that were let through and are not judged.
+    /// Released messages without a verdict.
     out: usize,
-    /// Whether that is one which still waits to be handed out.
+    /// Whether the released message is still queued.
     waits: bool,
     blocked: BTreeSet<Stamp>,
-    held: VecDeque<Held>,
-    /// How many of these are in memory, and their bytes.
+    held: VecDeque<HeldMessage>,
+    /// The number and bytes of held messages that are in memory.
     here: (usize, usize),
 }
 
-struct Held {
+struct HeldMessage {
     /// Without its value, if that is not in memory.
     message: Pending,
-    is_here: bool,
+    in_memory: bool,
     bytes: usize,
 }
 
@@ -82,7 +82,7 @@ impl Lanes {
         Self { bytes_max, ..Self::default() }
     }
 
-    /// `text` as a key.
+    /// Interns `text`.
     pub(crate) fn key(&self, text: &str) -> Key {
         self.lanes.get_key_value(text).map_or_else(|| text.into(), |(key, _)| Arc::clone(key))
     }
@@ -92,29 +92,30 @@ impl Lanes {
         self.load.messages
     }
 
-    /// How many held messages could be handed out together with one before them.
+    /// How many held messages could join the batch of an earlier message.
     pub(crate) fn followers(&self) -> usize {
         self.load.followers
     }
 
-    /// `message` was read, or may be tried again.
+    /// Adds a message that was read, or is due for a retry.
     pub(crate) fn enter(&mut self, key: &Key, message: Pending) -> Turn {
         let room = self.bytes_max.saturating_sub(self.load.bytes);
         self.change(key, |lane| {
             lane.blocked.remove(&message.stamp);
-            // Nothing that is next is read twice, nor can be what the log is done with.
+            // Keep the value of the next message, to avoid a second read, and of a parked one, which the log may no
+            // longer have.
             let stays = lane.held.is_empty() && lane.out == 0 || message.ordinal.is_none();
             lane.hold(message, if stays { usize::MAX } else { room });
         });
         self.next(key)
     }
 
-    /// The message that was let through is handed out.
+    /// Records that the released message is in flight.
     pub(crate) fn taken(&mut self, key: &Key) {
         self.change(key, |lane| lane.waits = false);
     }
 
-    /// Another message for the delivery that the last one of its lane goes out with.
+    /// Takes the lane's next message, for the batch that has the previous one.
     pub(crate) fn follow(&mut self, key: &Key) -> Option<Pending> {
         self.change(key, |lane| {
             let message = lane.pop().ok()?;
@@ -123,7 +124,7 @@ impl Lanes {
         })
     }
 
-    /// `message` was handed out and not judged.
+    /// Requeues a message that got no verdict.
     pub(crate) fn put_back(&mut self, key: &Key, message: Pending) -> Turn {
         self.change(key, |lane| {
             lane.out -= 1;
@@ -132,13 +133,13 @@ impl Lanes {
         self.next(key)
     }
 
-    /// One that was handed out is done with.
+    /// Records that a message in flight was settled.
     pub(crate) fn done(&mut self, key: &Key) -> Turn {
         self.change(key, |lane| lane.out -= 1);
         self.next(key)
     }
 
-    /// The message `stamp` is no longer handed out, and holds up those behind it until it enters again or is unblocked.
+    /// Ends the delivery of the message `stamp`, which blocks later messages until it enters again or is unblocked.
     pub(crate) fn block(&mut self, key: &Key, stamp: Stamp) {
         self.change(key, |lane| {
             lane.out -= 1;
@@ -146,25 +147,25 @@ impl Lanes {
         });
     }
 
-    /// The same of a message that failed before a restart.
+    /// Blocks the lane for a message that failed before a restart.
     pub(crate) fn restore(&mut self, key: &Key, stamp: Stamp) {
         if !planted(Bug::ForgetFailed) {
             self.change(key, |lane| lane.blocked.insert(stamp));
         }
     }
 
-    /// The message `stamp` is done with.
+    /// Unblocks the lane: the message `stamp` is settled.
     pub(crate) fn unblock(&mut self, key: &Key, stamp: Stamp) -> Turn {
         self.change(key, |lane| lane.blocked.remove(&stamp));
         self.next(key)
     }
 
-    /// The bytes of `stamp`, if it is to be read again out of the log.
+    /// The size of the message `stamp`, if it is being read again from the log.
     pub(crate) fn reads(&self, stamp: Stamp) -> Option<usize> {
         self.reading.get(&stamp).map(|(_, bytes)| *bytes)
     }
 
-    /// A message was read again. One that is not there any more is answered, and done with.
+    /// Adds the value of a message that was read again. If it is no longer stored, the message is removed and returned.
     pub(crate) fn fill(&mut self, stamp: Stamp, value: Option<Bytes>) -> (Turn, Option<Pending>) {
         let Some((key, _)) = self.reading.remove(&stamp) else { return (Turn::Wait, None) };
         let lost = self.change(&key, |lane| lane.fill(stamp, value));
@@ -185,11 +186,11 @@ impl Lanes {
         turn
     }
 
-    /// Changes a lane, and keeps count.
+    /// Changes a lane, and updates the totals.
     fn change<T>(&mut self, key: &Key, change: impl FnOnce(&mut Lane) -> T) -> T {
         let lane = self.lanes.entry(Arc::clone(key)).or_default();
         let before = lane.load();
-        let answer = change(lane);
+        let result = change(lane);
         let after = lane.load();
         if lane.out == 0 && lane.blocked.is_empty() && lane.held.is_empty() {
             self.lanes.remove(key);
@@ -198,7 +199,7 @@ impl Lanes {
         count(&mut self.load.messages, before.messages, after.messages);
         count(&mut self.load.bytes, before.bytes, after.bytes);
         count(&mut self.load.followers, before.followers, after.followers);
-        answer
+        result
     }
 }
 
@@ -208,30 +209,30 @@ impl Lane {
         Load { messages: self.held.len(), bytes: self.here.1, followers }
     }
 
-    /// Holds `message`; its value only if there is room for it, and for those before it.
+    /// Holds `message`; its value only if it fits into `room` and all earlier values are in memory.
     fn hold(&mut self, mut message: Pending, room: usize) {
         let bytes = message.value.len();
         let at = self.held.partition_point(|held| held.message.stamp < message.stamp);
-        // Those in memory are the first ones.
+        // The messages in memory are a prefix of the queue.
         let follows = at < self.held.len() || self.here.0 == self.held.len();
-        let is_here = room == usize::MAX || (bytes <= room && follows);
-        if is_here {
+        let in_memory = room == usize::MAX || (bytes <= room && follows);
+        if in_memory {
             self.here.0 += 1;
             self.here.1 += bytes;
         } else {
             message.value = Bytes::new();
         }
-        self.held.insert(at, Held { message, is_here, bytes });
+        self.held.insert(at, HeldMessage { message, in_memory, bytes });
     }
 
-    /// The first message, if it is in memory and nothing before it is blocked; else what has to be read again for it.
+    /// Takes the first message, if it is in memory and no earlier one is blocked; the error says what to do instead.
     fn pop(&mut self) -> Result<Pending, Turn> {
         let Some(first) = self.held.front() else { return Err(Turn::Wait) };
         let blocked = self.blocked.first().is_some_and(|blocked| *blocked < first.message.stamp);
         if blocked && !planted(Bug::Overtake) {
             return Err(Turn::Wait);
         }
-        if !first.is_here {
+        if !first.in_memory {
             return Err(Turn::Read(self.unread()));
         }
         let Some(held) = self.held.pop_front() else { return Err(Turn::Wait) };
@@ -246,12 +247,12 @@ impl Lane {
         let first = self.held.iter().take(READ_AGAIN.0).take_while(|held| {
             let fits = bytes <= READ_AGAIN.1;
             bytes += held.bytes;
-            fits && !held.is_here
+            fits && !held.in_memory
         });
         first.map(|held| (held.message.stamp, held.bytes)).collect()
     }
 
-    /// Whose turn it is.
+    /// Releases the next message, if possible.
     fn next(&mut self) -> Turn {
         if self.out > 0 {
             return Turn::Wait;
@@ -265,12 +266,12 @@ impl Lane {
         }
     }
 
-    /// Takes in the value of a held message, or answers the message.
+    /// Stores the value of a held message; without a value, removes and returns the message.
     fn fill(&mut self, stamp: Stamp, value: Option<Bytes>) -> Option<Pending> {
         let at = self.held.binary_search_by_key(&stamp, |held| held.message.stamp).ok()?;
         let Some(value) = value else { return self.held.remove(at).map(|held| held.message) };
         let held = self.held.get_mut(at)?;
-        held.is_here = true;
+        held.in_memory = true;
         held.message.value = value;
         self.here.0 += 1;
         self.here.1 += held.bytes;
@@ -278,10 +279,10 @@ impl Lane {
     }
 }
 
-/// Mistakes that tests can plant here, to show that they are found.
+/// Bugs that tests can plant here, to show that they detect them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// A message that failed does not hold up those behind it.
+    /// A failed message does not block later ones.
     Overtake,
     /// After a restart it is not known which keys wait for a failed message.
     ForgetFailed,

@@ -1,7 +1,7 @@
 //! Delayed messages: they wait in a table ordered by time, and one commit moves them into their topics when they are due.
 //!
-//! Every process that has the broker open looks at the first of them and sleeps until then. When several wake, their commits
-//! conflict, and those that come second find nothing left to move.
+//! Every process that has the broker open sleeps until the first message is due. When several wake, their commits
+//! conflict, and the later ones find nothing left to move.
 
 use crate::{
     broker::Shared,
@@ -16,15 +16,15 @@ use outrigger_keyspace::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// Most messages moved in one commit, and most bytes of them, the last one aside.
-const PIECE: (usize, usize) = (1_000, 1024 * 1024);
-/// What is further away is looked at again before: the clock may be set to another time.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// The pause after the store did not do its part.
+/// Most messages, and most bytes, moved in one commit; the last message may exceed the bytes.
+const BATCH: (usize, usize) = (1_000, 1024 * 1024);
+/// The longest sleep, since the wall clock may be changed meanwhile.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
+/// The pause after a store error.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
-/// Moves what is due until it is stopped.
+/// Moves due messages into their topics until it is stopped.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let space = &shared.space;
     let mut changes = space.watch(LATER.range(&(shared.name.to_string(),)));
@@ -32,7 +32,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let moved = match wait_for_first(space, &shared.name, &mut changes).await {
             Ok(()) => {
                 let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-                let moving = space.transact(deadline, |tx| piece(&shared, tx)).await;
+                let moving = space.transact(deadline, |tx| move_batch(&shared, tx)).await;
                 moving.map(drop).map_err(TransactError::into_error)
             }
             Err(fault) => Err(fault),
@@ -66,7 +66,7 @@ pub(crate) async fn wait_for_first(
         }
         tokio::select! {
             _ = changes.changed() => {}
-            () = world.sleep(due.since(now).min(LOOK_EVERY)) => {}
+            () = world.sleep(due.since(now).min(SLEEP_MAX)) => {}
         }
     }
 }
@@ -78,7 +78,7 @@ pub(crate) fn due(broker: &str, now: Wall) -> KeyRange {
     KeyRange { start, end: Some(end) }
 }
 
-/// A stored message for later, and its topic.
+/// Decodes a delayed message and its topic.
 pub(crate) fn read(broker: &str, stored: Bytes) -> Option<(String, Message)> {
     let later = Later::decode_record(stored);
     let read = later.and_then(|later| Ok((later.topic, Message::decode_record(later.message)?)));
@@ -89,14 +89,14 @@ pub(crate) fn read(broker: &str, stored: Bytes) -> Option<(String, Message)> {
 }
 
 /// Moves the first messages that are due.
-async fn piece(shared: &Shared, tx: Tx) -> Result<(), TransactError<StoreFault>> {
+async fn move_batch(shared: &Shared, tx: Tx) -> Result<(), TransactError<StoreFault>> {
     let world = &**shared.space.world();
     let now = logical::stamp(world, world.wall());
     let mut due = due(&shared.name, world.wall());
-    let page = tx.scan(&due, PIECE.0, Direction::Forward).await?;
+    let page = tx.scan(&due, BATCH.0, Direction::Forward).await?;
     let (mut topics, mut writes, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
     for entry in page.entries {
-        if bytes > PIECE.1 {
+        if bytes > BATCH.1 {
             break;
         }
         bytes += entry.value.bytes.len();
@@ -105,7 +105,7 @@ async fn piece(shared: &Shared, tx: Tx) -> Result<(), TransactError<StoreFault>>
         if !shared.keeps(&topic) {
             continue;
         }
-        // By this time it is told how long a topic without groups has kept it.
+        // The retention of a topic without groups counts from this time.
         message.published_at_ms = now.wall().0;
         message.published_count = u32::from(now.counter());
         let keys = || (TopicKeys::new(&shared.name, &topic), 0);

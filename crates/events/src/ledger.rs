@@ -9,15 +9,13 @@
 //!            take <-- due <--load--  ... pause over ...  <-----------+
 //! ```
 //!
-//! A message that failed is copied out of the log into the tables of failed messages, and the log is done with it: the
-//! floor moves on, the front of the log can be deleted, and however long a poisonous message is retried, it holds up
-//! nothing but itself.
+//! A failed message is *parked*: copied into the tables of failed messages, and settled in the log. The floor moves on,
+//! the front of the log can be deleted, and a poison message blocks nothing else however long it is retried.
 //!
 //! Messages with a key pass a [lane](crate::lanes) before they wait: one at a time, in the order of the log.
 //!
-//! A store that is full has no room for copies and dead letters. Then these messages are *deferred*: they stay unsettled in
-//! the log and are tried again out of memory, while acknowledgements go on being committed. So consumers can drain a store
-//! that is full, and what is drained makes room.
+//! A full store has no space for copies and dead letters. Such messages are then *deferred*: they stay unsettled in the
+//! log and are retried from memory, while acknowledgements are still committed. So consumers can drain a full store.
 
 mod changes;
 mod urgent;
@@ -44,25 +42,25 @@ const CURSOR_BYTES: usize = 26 * (IN_FLIGHT_MAX + WINDOW_MAX + HELD_MAX + OVERTA
 // The change beyond the budget still has to fit: a message with its notes and keys, and the cursor.
 const _: () =
     assert!(COMMIT_BYTES + CURSOR_BYTES + MESSAGE_BYTES_MAX + 64 * 1024 < TRANSACTION_BYTES_MAX);
-/// What the key space counts for a key besides its bytes.
+/// Bytes that the key space counts for each key in addition to its length.
 const KEY_OVERHEAD: usize = 32;
 
 /// A message in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub(crate) stamp: Stamp,
-    /// Its number in the log; `None` for one that is parked, with which the log is done.
+    /// Its number in the log; `None` for a parked message, which is settled in the log.
     pub(crate) ordinal: Option<u64>,
     /// How many attempts failed so far.
     pub(crate) failed: u32,
-    /// Its bytes when there was no room to park it or to give it up, if that ever happened; see the head of this file. A
-    /// message grows by what is noted of its first failure.
+    /// Its size when it was first deferred, if it ever was. Kept because the note of its first failure makes a message
+    /// grow.
     pub(crate) deferred: Option<usize>,
     /// When it came into memory.
     pub(crate) since: Mono,
-    /// It waits for those before it that have the same.
+    /// Its ordering key.
     pub(crate) key: Option<Key>,
-    /// Whether it is handed out before those that are not.
+    /// Whether it is delivered before other messages.
     pub(crate) urgent: bool,
     /// As stored.
     pub(crate) value: Bytes,
@@ -119,7 +117,7 @@ struct Parked {
 pub(crate) struct Ledger {
     keys: GroupKeys,
     settled: AckSet,
-    /// How many messages the log is done with, since the beginning of the topic.
+    /// How many messages of the log are settled, since the beginning of the topic.
     pub(crate) settled_count: u64,
     /// Stored runs that the reader has not come to yet.
     restored: VecDeque<Span>,
@@ -128,30 +126,30 @@ pub(crate) struct Ledger {
     waiting: Queue,
     due: Queue,
     urgent: Queue,
-    /// How many urgent messages are about to leave the log unread.
+    /// How many urgent messages are being parked ahead of the read position.
     overtaking: usize,
-    /// Which of the first two queues is asked first, when both have messages.
+    /// Whether `due` or `waiting` has the next turn.
     due_first: bool,
     /// `None` until the first message with a key.
     lanes: Option<Lanes>,
     /// Memory limit for messages that wait for earlier ones of their key.
     held_bytes: usize,
     parked: BTreeMap<Stamp, Parked>,
-    /// What is to be loaded, and when: parked messages, and those of lanes that are not in memory.
+    /// Messages to load, by due time: parked messages, and messages of lanes that are not in memory.
     parked_until: BTreeSet<(Mono, Stamp)>,
     deferred_until: BTreeMap<(Mono, Stamp), Pending>,
-    /// Messages of the log that are deferred, or were and are not settled since; and their bytes. They count as read ahead, so
-    /// that a store that is full does not have memory filled with what fails.
+    /// The number and bytes of deferred messages that are not settled yet. They count as read ahead, so that failures
+    /// cannot fill memory while the store is full.
     deferred: (usize, usize),
     changes: Changes,
     cursor_dirty: bool,
-    /// Whether the commit under way has the cursor, and would have to be made up for.
+    /// Whether the running commit has the cursor, which must be written again if the commit is refused.
     cursor_underway: bool,
 }
 
 impl Ledger {
-    /// The ledger of a group that is done with what `cursor` says; `spans` are its runs, unpacked. Messages that wait for
-    /// others of their key take `held_bytes` of memory.
+    /// The ledger of a group at `cursor`; `spans` are the cursor's unpacked runs. Messages that wait for their key may
+    /// take `held_bytes` of memory.
     pub(crate) fn new(
         keys: GroupKeys,
         cursor: &Cursor,
@@ -187,7 +185,7 @@ impl Ledger {
         self.lanes.get_or_insert_with(|| Lanes::new(self.held_bytes))
     }
 
-    /// A message that was parked before a restart; it may be tried again at `due`.
+    /// Adds a message that was parked before a restart; it may be retried at `due`.
     pub(crate) fn restore(&mut self, stamp: Stamp, record: &Attempts, due: Mono) {
         let key = Some(&*record.key).filter(|key| !key.is_empty()).map(|key| self.lanes().key(key));
         if let Some(key) = &key {
@@ -203,8 +201,7 @@ impl Ledger {
         self.parked_until.insert((due, stamp));
     }
 
-    /// A message that was put among the failed ones beside this ledger, which `notice` tells; nothing, where it only tells
-    /// to look.
+    /// Adds the message that another writer parked, if `notice` names one, and deletes the notice with the next commit.
     pub(crate) fn noticed(&mut self, notice: Bytes, message: Option<(Stamp, Attempts, Mono)>) {
         if let Some((stamp, record, due)) = message
             && !self.parked.contains_key(&stamp)
@@ -216,13 +213,13 @@ impl Ledger {
 
     // Reading.
 
-    /// Where to read on: after the first stamp, and before the second where there is one.
+    /// The range to read next: after the first stamp, and before the second if there is one.
     pub(crate) fn unread(&self) -> (Stamp, Option<Stamp>) {
         (self.read_to, self.restored.front().map(|span| span.first))
     }
 
-    /// Takes in the messages of the range [`Ledger::unread`] named, as far as they were read; `more` says that the range
-    /// goes on. Answers whether there may be more to read at once.
+    /// Adds messages read from the range of [`Ledger::unread`]; `more` says that the range has more. Returns whether
+    /// another read should follow at once.
     pub(crate) fn read(&mut self, messages: Vec<(Stamp, Bytes)>, more: bool, now: Mono) -> bool {
         for (stamp, value) in messages {
             let ordinal = Some(self.next_ordinal);
@@ -244,7 +241,7 @@ impl Ledger {
         true
     }
 
-    /// A message may be handed out, if it waits for no other.
+    /// Queues a message for delivery, unless it has to wait for its key.
     fn enter(&mut self, message: Pending) {
         let turn = match message.key.clone() {
             Some(key) => self.lanes().enter(&key, message),
@@ -256,7 +253,7 @@ impl Ledger {
         }
     }
 
-    /// What others of a key waited for is over. They are older than what waits.
+    /// Queues or loads the next messages of a lane. They go first, being older than the queued messages.
     fn follow(&mut self, turn: Turn) {
         match turn {
             Turn::Wait => {}
@@ -275,12 +272,12 @@ impl Ledger {
         if is_fresh { &mut self.waiting } else { &mut self.due }
     }
 
-    /// How many messages were read and are not handed out.
+    /// How many messages were read and are not in flight.
     pub(crate) fn in_memory(&self) -> usize {
         self.urgent.len() + self.waiting.len() + self.due.len() + self.held()
     }
 
-    /// How many messages could be handed out now.
+    /// How many messages are ready for delivery.
     pub(crate) fn waiting(&self) -> usize {
         let followers = self.lanes.as_ref().map_or(0, Lanes::followers);
         self.urgent.len() + self.waiting.len() + self.due.len() + followers
@@ -291,12 +288,12 @@ impl Ledger {
         self.lanes.as_ref().map_or(0, Lanes::held)
     }
 
-    /// Whether some are about to: nothing may be read meanwhile, since they would be read as well.
+    /// Whether urgent messages are being parked. The log must not be read meanwhile, or they would be delivered twice.
     pub(crate) fn is_overtaking(&self) -> bool {
         self.overtaking > 0
     }
 
-    /// How many messages were read ahead out of the log and no consumer holds, and how many bytes they take.
+    /// The number and bytes of messages that were read ahead and are not in flight.
     pub(crate) fn read_ahead(&self) -> (usize, usize) {
         let (changes, change_bytes) = self.changes.heavy();
         let (deferred, deferred_bytes) = self.deferred;
@@ -306,7 +303,7 @@ impl Ledger {
         )
     }
 
-    /// How many failed messages are loaded again, and how many bytes they take; with the urgent ones, which may be such.
+    /// The number and bytes of reloaded failed messages, plus the urgent messages, which may be such.
     pub(crate) fn due(&self) -> (usize, usize) {
         (self.urgent.len() + self.due.len(), self.urgent.bytes() + self.due.bytes())
     }
@@ -321,11 +318,10 @@ impl Ledger {
         [self.urgent.since(), self.waiting.since(), self.due.since()].into_iter().flatten().min()
     }
 
-    // Handing out and taking back.
+    // Delivering and requeueing.
 
-    /// The next message: an urgent one, or else in turn from the log and from those whose pause is over, so that neither of these
-    /// can starve the other. `with`
-    /// is the last one that goes out in the same delivery; those of its key that follow it can be in it too.
+    /// Takes the next message to deliver: an urgent one, else alternately a new one and a retry, so that neither kind
+    /// starves. `with` is the previous message of the same batch; later messages of its key may join that batch.
     pub(crate) fn take(&mut self, with: Option<&Pending>) -> Option<Pending> {
         let key = with.and_then(|message| message.key.as_ref());
         if let Some(message) = key.and_then(|key| self.lanes().follow(key)) {
@@ -345,7 +341,7 @@ impl Ledger {
         Some(message)
     }
 
-    /// Takes back messages that were handed out and not judged; they are the next to be handed out again.
+    /// Requeues messages that got no verdict, at the front.
     pub(crate) fn put_back(&mut self, messages: Vec<Pending>) {
         for message in messages.into_iter().rev() {
             let turn = match message.key.clone() {
@@ -358,11 +354,11 @@ impl Ledger {
 
     // Verdicts.
 
-    /// The group is done with `message`, and nothing else comes of it.
+    /// Settles `message` without a dead letter.
     pub(crate) fn settle(&mut self, message: &Pending) {
         match message.ordinal {
             Some(ordinal) => {
-                self.changes.judged += 1;
+                self.changes.verdict_count += 1;
                 self.settle_in_log(ordinal, message);
                 self.cursor_dirty = true;
                 if let Some(key) = &message.key {
@@ -379,16 +375,16 @@ impl Ledger {
         }
     }
 
-    /// Holds up those of its key, until what becomes of `message` is committed: otherwise a crash could bring it back after
-    /// them.
+    /// Blocks the key of `message` until its outcome is committed: otherwise a crash could redeliver it after later
+    /// messages of the key.
     fn block(&mut self, message: &Pending) {
         if let Some(key) = &message.key {
             self.lanes().block(key, message.stamp);
         }
     }
 
-    /// The group is done with `message`, after so many failed attempts, once `writes` are committed; where there is no
-    /// room for them, it is tried again at `or_else`.
+    /// Settles `message`, after `failed` attempts, together with `writes`. If the store is full, it is retried at
+    /// `or_else`.
     pub(crate) fn give_up(
         &mut self,
         mut message: Pending,
@@ -405,7 +401,7 @@ impl Ledger {
             .push_heavy(writes, Heavy { message, due: or_else, parks: false, unread: false });
     }
 
-    /// `message` failed once more, as `record` says; it may be tried again at `due`.
+    /// Parks `message` after the failure in `record`; it may be retried at `due`.
     pub(crate) fn park(&mut self, mut message: Pending, mut record: Attempts, due: Mono) {
         let (bytes, first_failed_ms) = (message.value.len(), record.first_failed_ms);
         let new = Parked { failed: 0, first_failed_ms, bytes, key: message.key.clone() };
@@ -458,8 +454,8 @@ impl Ledger {
         [parked_until, deferred_until].into_iter().flatten().min()
     }
 
-    /// Makes messages due whose pause is over: deferred ones at once; of those that are parked, answers up to `limit` that
-    /// take up to `bytes` and one more. Each of these is to be loaded and given back with [`Ledger::load`].
+    /// Requeues the deferred messages that are due, and returns up to `limit` due parked messages, of up to `bytes`
+    /// plus one message. The caller loads each and passes it to [`Ledger::load`].
     pub(crate) fn take_due(&mut self, now: Mono, limit: usize, mut bytes: usize) -> Vec<Stamp> {
         while let Some(entry) = self.deferred_until.first_entry()
             && entry.key().0 <= now
@@ -487,7 +483,7 @@ impl Ledger {
         self.lanes.as_ref().and_then(|lanes| lanes.reads(stamp)).is_some()
     }
 
-    /// Takes in a message that was loaded; `None` when it is not there any more.
+    /// Adds a loaded message; `value` is `None` if it is no longer stored.
     pub(crate) fn load(&mut self, stamp: Stamp, value: Option<Bytes>, now: Mono) {
         if self.is_in_log(stamp) {
             let (turn, lost) = self.lanes().fill(stamp, value);
@@ -512,7 +508,7 @@ impl Ledger {
         }
     }
 
-    /// A message that was due could not be loaded: it is due again at `due`.
+    /// Reschedules a message whose load failed.
     pub(crate) fn due_again(&mut self, stamp: Stamp, due: Mono) {
         self.parked_until.insert((due, stamp));
     }
@@ -520,11 +516,11 @@ impl Ledger {
     // Committing.
 
     /// The number of the last verdict.
-    pub(crate) fn judged(&self) -> u64 {
-        self.changes.judged
+    pub(crate) fn verdict_count(&self) -> u64 {
+        self.changes.verdict_count
     }
 
-    /// Whether something is to be committed; `room` says that changes which need room may be tried.
+    /// Whether there is anything to commit; changes that need space count only with `room`.
     pub(crate) fn is_dirty(&self, room: bool) -> bool {
         self.cursor_dirty || self.changes.any(room)
     }
@@ -534,16 +530,16 @@ impl Ledger {
         self.changes.awaited
     }
 
-    /// What waits to be committed: changes with writes of their own, and their bytes.
+    /// The number and bytes of uncommitted changes, not counting the cursor.
     pub(crate) fn backlog(&self) -> (usize, usize) {
         self.changes.backlog()
     }
 
-    /// The next commit, of up to `limit` changes. Either [`Ledger::saved`] or [`Ledger::refused`] has to follow before
-    /// another plan is asked for.
+    /// Plans the next commit, of up to `limit` changes. [`Ledger::saved`] or [`Ledger::refused`] must follow before the
+    /// next plan.
     pub(crate) fn plan(&mut self, room: bool, limit: usize) -> Plan {
         let mut plan = self.changes.take(room, limit);
-        // On a copy: whether these are settled is known only when the commit is.
+        // On a copy: these messages are settled only if the commit succeeds.
         let mut settled = self.settled.clone();
         let mut count = self.settled_count;
         for (ordinal, stamp) in self.changes.underway() {
@@ -567,7 +563,7 @@ impl Ledger {
         plan
     }
 
-    /// The last plan is durable.
+    /// Applies the last plan, which was committed.
     pub(crate) fn saved(&mut self) {
         for change in self.changes.done() {
             if let Some((key, stamp)) = change.ends {
@@ -588,8 +584,8 @@ impl Ledger {
         }
     }
 
-    /// The last plan was refused. What needs room in it is tried again later, out of memory; the rest of it is in the next
-    /// plan. Where there is no room for `all` that needs some, whatever else needs room shares that fate.
+    /// Rolls back the last plan, which was refused. The messages of its heavy changes are retried later; the rest goes
+    /// into the next plan. With `all`, the queued heavy changes are rolled back too.
     pub(crate) fn refused(&mut self, all: bool) {
         self.cursor_dirty |= self.cursor_underway;
         for heavy in self.changes.back(all) {

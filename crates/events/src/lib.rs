@@ -11,50 +11,53 @@
 //!
 //! ## Guarantees
 //!
-//! - **At least once.** A message whose publish was answered is delivered to every group until a consumer of the group
-//!   acknowledged or dropped it, its retries are used up, or its time ran out, whatever crashes in between.
-//! - **In order by key.** Messages with a [key](NewMessage::key) are handled one after the other by each group, in the order
-//!   of the topic, whatever fails or restarts. One that fails holds up those of its key and no others.
-//! - **Urgent first.** A message that is [urgent](NewMessage::urgent) goes before all that wait and are not.
-//! - **Once by id.** A message whose [id](NewMessage::once) the topic has seen within its time is not published again.
-//! - **Never early.** A message [with a delay](NewMessage::not_before) goes into its topic when its time has come.
+//! - **At least once.** A message whose publish succeeded is delivered to every group until a consumer of the group
+//!   acknowledges or drops it, its retries are exhausted, or it expires, whatever crashes in between.
+//! - **In order by key.** Each group handles messages with the same [key](NewMessage::key) one after the other, in
+//!   topic order, across failures and restarts. A failed message blocks only later messages of its key.
+//! - **Urgent first.** An [urgent](NewMessage::urgent) message is delivered before all waiting messages that are not.
+//! - **Once by id.** A message whose [id](NewMessage::once) the topic has seen within the deduplication window is not
+//!   published again.
+//! - **Never early.** A [delayed](NewMessage::not_before) message is appended to its topic when it is due.
 //! - **All or nothing.** A bulk is one commit. With [`Broker::plan`] a publish is part of another block's commit.
-//! - **Nothing is given up silently.** What is given up goes to the dead-letter topic in the commit that settles it, so
-//!   it is never in both places nor in neither; without a dead-letter topic there is a warning with its id.
-//! - **A failing message holds up nothing but itself** and what has its key. Its attempts and its pause survive a restart.
-//! - **A new group starts at the earliest message that is still there**, and from the moment that
-//!   [`Broker::subscribe`] returned nothing is deleted that it has not handled.
-//! - **Bounds everywhere** ([`limits`], [`BrokerSettings`]): going over one is an error of its own, or back-pressure.
-//! - **A full store can be drained.** Publishing ends, consuming goes on, and what is consumed makes room. Failed messages
-//!   are tried again out of memory then, and dead letters wait for room.
-//! - **A subscription that is served no more says so** ([`SubscriptionHandle::ended`]).
-//! - **Nothing runs while nothing happens.** Dispatchers are woken by the key space, never by a poll.
+//! - **Nothing is given up silently.** A message that is given up goes to the dead-letter topic in the commit that
+//!   settles it, so it is always in exactly one of the two places; without a dead-letter topic a warning with its id is
+//!   logged.
+//! - **A failing message blocks only itself** and messages with its key. Its attempt count and backoff survive a
+//!   restart.
+//! - **A new group starts at the earliest stored message.** Once [`Broker::subscribe`] has returned, no message is
+//!   deleted that the group has not handled.
+//! - **Limits everywhere** ([`limits`], [`BrokerSettings`]): exceeding one causes a specific error, or back-pressure.
+//! - **A full store can be drained.** Publishing fails, consuming continues and frees space. Failed messages are then
+//!   retried from memory, and dead letters wait for space.
+//! - **A subscription reports that it has ended** ([`SubscriptionHandle::ended`]).
+//! - **An idle broker does no work.** Dispatchers are woken by watches on the key space; they never poll.
 //!
 //! ## Not guaranteed
 //!
 //! - *Exactly once.* A verdict that was not committed before a crash is forgotten, and the message delivered again;
 //!   consumers have to tolerate that. A dead letter may be published twice when the store cannot say whether a commit
 //!   happened.
-//! - *Order without a key.* Messages are handed out in the order of the log, but a retried message comes later, and several in flight
-//!   overtake each other. One consumer in the group, with one message in flight and no retries, sees the order.
-//! - *How often a message was tried*, after a crash: an attempt that was under way then is not counted, nor those made
-//!   while the store was full.
-//! - *Room.* Messages are kept for a registered group until it handled them: a group without consumers keeps its topics
-//!   growing until [`Broker::forget`]. A topic without groups keeps messages for the retention time; nothing
-//!   bounds their number within it but the disk, whose end is [`PublishError::Full`]. A broker in memory can leave out
-//!   messages of topics without a subscription ([`BrokerSettings::keeps_unheard`]).
+//! - *Order without a key.* Deliveries start in log order, but a retried message comes later, and concurrent deliveries
+//!   overtake each other. A group's only consumer, with one message in flight and no retries, sees the log order.
+//! - *Exact attempt counts* after a crash: attempts that were in progress, or made while the store was full, are not
+//!   counted.
+//! - *Bounded disk use.* Messages are kept until every registered group has handled them: a group without consumers
+//!   keeps its topics growing until [`Broker::forget`]. A topic without groups keeps messages for the retention time,
+//!   limited only by the disk ([`PublishError::Full`]). A broker in memory can discard messages of topics without a
+//!   subscription ([`BrokerSettings::keeps_without_subscribers`]).
 //!
 //! ## Several processes
 //!
-//! Where processes share a key space ([`Broker::open_among`]), a group may have consumers in each. All of the above
-//! holds for it as for one process: one of them dispatches, and the others subscribe there. When that process leaves or dies,
-//! another one takes over; what was being handled is delivered again.
+//! Where processes share a key space ([`Broker::open_among`]), a group may have consumers in each, with the same
+//! guarantees. One process dispatches, and the others subscribe there. When that process stops or dies, another takes
+//! over and redelivers the messages that were in flight.
 //!
-//! ## What it is not
+//! ## Out of scope
 //!
-//! It knows no wire: CloudEvents are built and read in [`envelope`], rules are evaluated in [`routes`], but publishers and
-//! implementations of [`Consumer`] decide to use them. A topic has no partitions:
-//! order is kept for each key.
+//! The broker does not interpret payloads: [`envelope`] builds and parses CloudEvents and [`routes`] evaluates rules,
+//! but publishers and implementations of [`Consumer`] decide whether to use them. Topics have no partitions: order is
+//! kept per key.
 #![forbid(unsafe_code)]
 
 mod ack_set;
@@ -88,7 +91,7 @@ mod tables;
 pub use broker::{Broker, BrokerSettings, KeepHandled};
 pub use claim_check::{BlobError, BlobStore, ClaimCheck};
 pub use dead_letters::{
-    DeadLetter, DeadLetterError, DeadLetterPage, Fate, Filter, LETTERS_MAX, Moved,
+    DEAD_LETTERS_MAX, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
 };
 pub use error::{IllegalName, PublishError, StoreError, SubscribeError};
 pub use external::{AnyBroker, External, ExternalBroker, ForgetError, Reader, Receipt, Received};

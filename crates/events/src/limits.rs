@@ -14,11 +14,11 @@ pub const BULK_MESSAGES_MAX: usize = 10_000;
 pub const BULK_BYTES_MAX: usize = TRANSACTION_BYTES_MAX - 64 * 1024;
 /// Most messages a dispatcher has in flight, to all consumers of its group.
 pub const IN_FLIGHT_MAX: usize = 30_000;
-/// Most messages a dispatcher reads ahead, whatever is set.
+/// Most messages a dispatcher reads ahead, whatever the settings.
 pub const WINDOW_MAX: usize = 20_000;
-/// Longest reason kept with a dead letter, in bytes; what is beyond is cut off.
+/// Longest reason kept with a dead letter, in bytes; a longer one is truncated.
 pub const REASON_BYTES_MAX: usize = 1024;
 /// Most messages of one group that wait for others of their key; beyond, no new ones are read.
 pub const HELD_MAX: usize = 20_000;
-/// Most urgent messages of one group that may have left the log before it was read up to them.
+/// Most urgent messages of one group that may be taken from the log ahead of the read position.
 pub const OVERTAKING_MAX: usize = 1_000;

@@ -9,57 +9,56 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 /// A message to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewMessage {
-    /// What consumers get, byte for byte: an envelope (see [`crate::envelope`]) or a raw payload.
+    /// The bytes that consumers get: an envelope (see [`crate::envelope`]) or a raw payload.
     pub data: Bytes,
-    /// What `data` is.
+    /// The media type of `data`.
     pub content_type: String,
-    /// Handed to consumers as it is.
+    /// Passed to consumers unchanged.
     pub metadata: BTreeMap<String, String>,
-    /// From when on the message is never delivered: it is dead-lettered where the subscription names a dead-letter
-    /// topic, and dropped otherwise.
+    /// When the message expires. It is then dead-lettered if the subscription has a dead-letter topic, and dropped
+    /// otherwise.
     pub expires_at: Option<Wall>,
-    /// Messages of one key are handled one after the other by each group, in the order of the topic; empty for one that
-    /// waits for no other.
+    /// The ordering key: each group handles messages of one key one after the other, in topic order. Empty for none.
     pub key: String,
-    /// Whether it says that there is nothing of its key any more; see [`KeepHandled::newest_of`](crate::KeepHandled).
+    /// Whether the message is a tombstone for its key; see [`KeepHandled::newest_of`](crate::KeepHandled).
     pub removes: bool,
-    /// Whether it overtakes all that waits in a group and is not urgent. One with a key does not.
+    /// Whether it is delivered before waiting messages that are not urgent. Ignored if it has a key.
     pub urgent: bool,
-    /// By which the topic recognises it, if it is published again.
+    /// The id by which the topic detects a duplicate.
     pub once: Option<Once>,
-    /// Until when it waits before it goes into its topic.
+    /// Delays the message: it is appended to its topic at this time.
     pub not_before: Option<Wall>,
 }
 
-/// The id of a message, of which a topic takes one within a time.
+/// A message id for deduplication: a topic accepts one message per id within a time window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Once {
     /// The id.
     pub id: String,
-    /// For how long it is remembered.
+    /// How long the id is remembered.
     pub within: Duration,
 }
 
 /// One attempt at delivering one message to one consumer of a group.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// The message's name within its topic: the stamp in hexadecimal. The same at every attempt.
+    /// The message's id within its topic: the stamp in hexadecimal. The same at every attempt.
     pub id: String,
     /// The topic it was published to.
     pub topic: Arc<str>,
-    /// Its place in the order of the topic.
+    /// Its position in the topic.
     pub stamp: Stamp,
-    /// What was published.
+    /// The published bytes.
     pub data: Bytes,
-    /// What `data` is.
+    /// The media type of `data`.
     pub content_type: String,
-    /// What the publisher attached; for a message in a dead-letter topic also the [`crate::dead_letter`] notes.
+    /// The publisher's metadata; in a dead-letter topic also the [`crate::dead_letter`] notes.
     pub metadata: BTreeMap<String, String>,
     /// When it was published, by the publisher's wall clock.
     pub published_at: Wall,
-    /// 1 for the first attempt. Counts judged attempts: one cut short by a stop or a crash is not counted.
+    /// 1 for the first attempt. An attempt interrupted by a stop or a crash is not counted.
     pub attempt: u32,
-    /// When the dispatcher stops waiting for the verdict and takes it for [`Verdict::Retry`].
+    /// When the dispatcher stops waiting for the verdict and assumes [`Verdict::Retry`].
     pub deadline: Deadline,
 }
 
@@ -86,12 +85,12 @@ impl Delivery {
     }
 }
 
-/// What a message is called outside.
+/// The public id of a message.
 pub(crate) fn id(stamp: Stamp) -> String {
     format!("{:016x}{:04x}", stamp.revision, stamp.index)
 }
 
-/// The stamp of a message that is called `id` outside.
+/// The inverse of [`id`].
 pub(crate) fn parse_id(id: &str) -> Option<Stamp> {
     let (revision, index) = id.split_at_checked(16).filter(|(_, index)| index.len() == 4)?;
     let is_hex = id.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -99,25 +98,25 @@ pub(crate) fn parse_id(id: &str) -> Option<Stamp> {
     Some(Stamp { revision, index: u16::from_str_radix(index, 16).ok()? })
 }
 
-/// What became of a delivery.
+/// A consumer's result for one delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Done; never again to this group.
+    /// Handled: never delivered to this group again.
     Ack,
-    /// Not done; again after the subscription's backoff, until its retries are used up.
+    /// Failed: redelivered after the subscription's backoff, until its retries are exhausted.
     Retry {
         /// Why, for logs and the dead letter.
         reason: String,
     },
-    /// Not done, because the consumer died at it. As [`Verdict::Retry`]; but such messages are handed out one at a time, and one
-    /// that does it again and again is given up, if there is a dead-letter topic, however many retries it has left.
+    /// Failed because the consumer crashed. Like [`Verdict::Retry`], but such messages are redelivered one at a time,
+    /// and after repeated crashes a message goes to the dead-letter topic, if there is one, even with retries left.
     Crash {
-        /// What was seen of it.
+        /// The observed failure.
         reason: String,
     },
-    /// Not tried: others may have it at once, and it counts as no attempt.
+    /// Not attempted: available to other consumers at once, and not counted as an attempt.
     Release,
-    /// Never to be done: to the dead-letter topic where there is one, dropped with a warning otherwise.
+    /// Rejected: sent to the dead-letter topic if there is one, dropped with a warning otherwise.
     Drop {
         /// Why, for logs and the dead letter.
         reason: String,
@@ -125,13 +124,13 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Whether it was a failed attempt, after which there may be another.
+    /// Whether this is a failed attempt that may be retried.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         matches!(self, Self::Retry { .. } | Self::Crash { .. })
     }
 
-    /// What it says of a message that was not handled.
+    /// Why the message was not handled, if the verdict has a reason.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
         match self {
@@ -155,9 +154,9 @@ impl Verdict {
 
 /// Handles messages.
 pub trait Consumer: Send + Sync + 'static {
-    /// Handles `batch` and judges each of its messages, in order. The batch has one message unless the subscription
-    /// asked for batches. Missing verdicts count as [`Verdict::Retry`], and so do a panic and the passing of the
-    /// deadline, at which the future is dropped.
+    /// Handles `batch` and returns a verdict for each message, in order. The batch has one message unless the
+    /// subscription asked for batches. A missing verdict, a panic and a timeout count as [`Verdict::Retry`]; at the
+    /// deadline the future is dropped.
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>>;
 }
 

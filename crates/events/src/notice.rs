@@ -15,26 +15,26 @@ use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, Stamp, Write
 /// Notices that are read at once.
 const PAGE: usize = 1_000;
 
-/// What the notices say.
+/// The result of reading a group's notices.
 #[derive(Debug, Default)]
 pub(crate) struct Notices {
     /// Whether the claim is gone.
     pub(crate) superseded: bool,
     /// Whether the group is paused, if that was read.
     pub(crate) paused: Option<bool>,
-    /// Keys of notices, and the failed messages that they tell of.
-    pub(crate) told: Vec<(Bytes, Option<(Stamp, Attempts)>)>,
+    /// The key of each notice, and the failed message that it names.
+    pub(crate) entries: Vec<(Bytes, Option<(Stamp, Attempts)>)>,
     /// Whether there are more.
     pub(crate) more: bool,
 }
 
-/// Tells that `stamp` is among the failed messages of the group now.
+/// A notice that `stamp` was added to the group's failed messages.
 pub(crate) fn of(group: &GroupKeys, stamp: Stamp) -> Write {
     Write::Put { key: stamped(&group.notices, stamp), value: Bytes::new(), expires_at: None }
 }
 
-/// Has the dispatcher look whether it still holds the claim, and whether the group is paused.
-pub(crate) fn ring(group: &GroupKeys) -> Write {
+/// A notice that makes the dispatcher check its claim and whether the group is paused.
+pub(crate) fn wake_up(group: &GroupKeys) -> Write {
     of(group, Stamp::default())
 }
 
@@ -56,12 +56,12 @@ pub(crate) async fn read(
     let registered = snapshot.get(&group.group).await?;
     let registered = registered.map(|value| Group::decode_record(value.bytes)).transpose()?;
     let paused = registered.map(|group| group.paused);
-    let mut told = Vec::with_capacity(page.entries.len());
+    let mut entries = Vec::with_capacity(page.entries.len());
     for entry in page.entries {
         let stamp = stamp_of(&entry.key)?;
         let attempts = snapshot.get(&stamped(&group.attempts, stamp)).await?;
         let attempts = attempts.map(|value| Attempts::decode_record(value.bytes)).transpose()?;
-        told.push((entry.key, attempts.map(|attempts| (stamp, attempts))));
+        entries.push((entry.key, attempts.map(|attempts| (stamp, attempts))));
     }
-    Ok(Notices { superseded, paused, told, more: page.more })
+    Ok(Notices { superseded, paused, entries, more: page.more })
 }

@@ -1,8 +1,8 @@
 //! Deduplication by message id (idempotent publish): within a time window a topic accepts one message per id, so a
 //! publisher that got no answer can retry.
 //!
-//! The id is a key that expires, written by the commit that has the message. It tells where the message is, so the second
-//! publish is answered as the first was. Publishes without ids read nothing, as before.
+//! The id is an expiring key, written in the commit of the message. It records the message's position, so a duplicate
+//! gets the same response as the original. Publishes without ids read nothing.
 
 use crate::{
     broker::Shared,
@@ -16,16 +16,16 @@ use outrigger_kernel::Deadline;
 use outrigger_keyspace::{Record, Stamp, StoreFault, TransactError, Tx, Write};
 use std::collections::HashMap;
 
-/// Where a message is.
+/// The position of a message.
 #[derive(Clone, Copy)]
-enum Place {
+enum Position {
     /// Published before.
     Known(Stamp),
-    /// So many stamped writes come before it in this commit.
+    /// Its index among the stamped writes of this commit.
     New(u16),
 }
 
-/// Publishes what is `prepared` for `topic`, but for messages whose ids it has seen; answers the places of all.
+/// Publishes the `prepared` messages except duplicates, and returns the stamps of all.
 pub(crate) async fn publish(
     shared: &Shared,
     topic: &str,
@@ -37,8 +37,8 @@ pub(crate) async fn publish(
     let published = shared.space.transact(deadline, body).await;
     let (places, committed) = published.map_err(TransactError::into_error)?;
     let stamp = |place| match place {
-        Place::Known(stamp) => stamp,
-        Place::New(index) => committed.stamp(index),
+        Position::Known(stamp) => stamp,
+        Position::New(index) => committed.stamp(index),
     };
     Ok(places.into_iter().map(stamp).collect())
 }
@@ -49,7 +49,7 @@ async fn write(
     topic: &str,
     prepared: &Prepared,
     announce: bool,
-) -> Result<Vec<Place>, TransactError<StoreFault>> {
+) -> Result<Vec<Position>, TransactError<StoreFault>> {
     let key = |once: &Once| IDS.key(&(shared.name.to_string(), topic.to_owned(), once.id.clone()));
     let keys: Vec<_> = prepared.ids.iter().map(|once| once.as_ref().map(key)).collect();
     let known = keys.iter().map(async |key| match key {
@@ -66,7 +66,7 @@ async fn write(
         if let Some(known) = known {
             let Published { index } = Published::decode_record(known.bytes)?;
             let index = u16::try_from(index).unwrap_or(u16::MAX);
-            places.push(Place::Known(Stamp { revision: known.revision, index }));
+            places.push(Position::Known(Stamp { revision: known.revision, index }));
             continue;
         }
         if let (Some(once), Some(key)) = (once, key) {
@@ -74,16 +74,16 @@ async fn write(
                 places.push(*first);
                 continue;
             }
-            seen.insert(&*once.id, Place::New(index));
+            seen.insert(&*once.id, Position::New(index));
             let value = Published { index: index.into() }.encode_record();
             let expires_at = Some(shared.space.now().plus(once.within));
             tx.write(Write::Put { key, value, expires_at });
         }
-        places.push(Place::New(index));
+        places.push(Position::New(index));
         writes.push(write.clone());
     }
     if !writes.is_empty() {
-        prepared.conclude(writes, announce).into_iter().for_each(|write| tx.write(write));
+        prepared.finish_writes(writes, announce).into_iter().for_each(|write| tx.write(write));
     }
     Ok(places)
 }

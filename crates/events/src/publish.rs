@@ -1,8 +1,8 @@
 //! Publishing: validates messages and encodes them as the writes of one commit.
 //!
-//! A publish without message ids never reads. The key of a message ends with the stamp of its commit, which the engine fills in; the counter
-//! of published messages is added to, which conflicts with nothing. So any number of publishers can publish to one
-//! topic, and another block can have the writes in a commit of its own.
+//! A publish without message ids never reads. The key of a message ends with the stamp of its commit, which the engine
+//! fills in, and additions to the counter of published messages never conflict. So any number of publishers can write
+//! to one topic, and another block can include the writes in its own commit.
 
 use crate::{
     broker::Broker,
@@ -25,16 +25,16 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// What the key space counts for a key besides its bytes.
+/// Bytes that the key space counts for each key in addition to its length.
 const KEY_OVERHEAD: usize = 32;
 /// Most topics in [`KnownTopics`]; beyond, it is cleared.
 const KNOWN_TOPICS_MAX: usize = 10_000;
 
 impl Broker {
-    /// Publishes `messages` to `topic` in one commit: all of them, durably and in this order, or none. Answers their
-    /// places in the topic; none for messages of topics without a subscription that are not kept for later ones
-    /// ([`crate::BrokerSettings::keeps_unheard`]). A message whose id is known has the place of the first one, and one for later the
-    /// place at which it waits.
+    /// Appends `messages` to `topic` in one commit: all of them, durably and in this order, or none. Returns their
+    /// stamps; none if the messages are discarded because the topic has no subscription
+    /// ([`crate::BrokerSettings::keeps_without_subscribers`]). A duplicate gets the stamp of the original, and a delayed message
+    /// the stamp under which it waits.
     ///
     /// # Errors
     /// See [`PublishError`].
@@ -46,7 +46,7 @@ impl Broker {
     ) -> Result<Vec<Stamp>, PublishError> {
         let count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
         let (mut prepared, announce) = self.prepare(topic, messages, deadline).await?;
-        if prepared.writes.is_empty() || prepared.is_for_now() && !self.shared.keeps(topic) {
+        if prepared.writes.is_empty() || prepared.is_immediate() && !self.shared.keeps(topic) {
             return Ok(Vec::new());
         }
         let places = if prepared.ids.iter().any(Option::is_some) {
@@ -54,7 +54,7 @@ impl Broker {
             Box::pin(once::publish(&self.shared, topic, &prepared, announce, deadline)).await?
         } else {
             let writes = std::mem::take(&mut prepared.writes);
-            let writes = prepared.conclude(writes, announce);
+            let writes = prepared.finish_writes(writes, announce);
             let world = &**self.shared.space.world();
             let commit = within(world, deadline, self.shared.space.write(writes)).await;
             let commit = commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??;
@@ -66,10 +66,10 @@ impl Broker {
         Ok(places)
     }
 
-    /// The writes of a publish, for a block that wants them in a commit of its own: the order and its event become
-    /// durable together or not at all. Each message is one stamped write, in the order given; none for messages that
-    /// [`Broker::publish`] would not keep either. Ids of messages do not count: whether the commit happens again is for the
-    /// block to see to.
+    /// Returns the writes of a publish, for a block to include in its own commit: an order and its event, for example,
+    /// become durable together or not at all. Each message is one stamped write, in the given order; there are none for
+    /// messages that [`Broker::publish`] would discard. Message ids are ignored: the caller must prevent a repeated
+    /// commit.
     ///
     /// # Errors
     /// See [`PublishError`].
@@ -80,14 +80,14 @@ impl Broker {
     ) -> Result<Vec<Write>, PublishError> {
         let (mut prepared, announce) =
             self.prepare(topic, messages, Deadline(Mono(u64::MAX))).await?;
-        if prepared.is_for_now() && !self.shared.keeps(topic) {
+        if prepared.is_immediate() && !self.shared.keeps(topic) {
             return Ok(Vec::new());
         }
         let writes = std::mem::take(&mut prepared.writes);
-        Ok(prepared.conclude(writes, announce))
+        Ok(prepared.finish_writes(writes, announce))
     }
 
-    /// What is to be written for `messages`, and whether it is to be said that the topic exists. Uploads large payloads.
+    /// Encodes `messages` and uploads large payloads. Also returns whether the topic's record has to be written.
     async fn prepare(
         &self,
         topic: &str,
@@ -127,14 +127,14 @@ impl KnownTopics {
     }
 }
 
-/// Messages as they will be written.
+/// Messages encoded as writes.
 pub(crate) struct Prepared {
     pub(crate) keys: Arc<TopicKeys>,
     /// One for each message.
     pub(crate) writes: Vec<Write>,
     /// The id of each message that has one.
     pub(crate) ids: Vec<Option<Once>>,
-    /// Whether there are urgent ones.
+    /// Whether any message is urgent.
     any_urgent: bool,
     /// Payloads that have to be in the blob store before the commit, by name.
     pub(crate) uploads: Vec<(String, Bytes)>,
@@ -166,7 +166,7 @@ impl Prepared {
                 }
             }
             if let Some(once) = &message.once {
-                // Read and written.
+                // The id is both read and written.
                 bytes += 2 * (once.id.len() + keys.messages.len() + KEY_OVERHEAD);
             }
             ids.push(message.once.take());
@@ -189,7 +189,7 @@ impl Prepared {
             bytes += size + keys.messages.len() + Stamp::BYTES + KEY_OVERHEAD;
             writes.push(match due {
                 None => append(&keys, value),
-                Some(due) => put_off(broker, topic, value, due),
+                Some(due) => store_delayed(broker, topic, value, due),
             });
         }
         if bytes > BULK_BYTES_MAX {
@@ -198,9 +198,9 @@ impl Prepared {
         Ok(Self { keys, writes, ids, any_urgent, uploads })
     }
 
-    /// All that is written along with `writes`, which are some of these. The last one is no message but says that the topic
-    /// exists; it is left out where the caller knows that it was committed before.
-    pub(crate) fn conclude(&self, mut writes: Vec<Write>, announce: bool) -> Vec<Write> {
+    /// Adds the bookkeeping writes to `writes`, a subset of the prepared messages. With `announce`, the last write is
+    /// the topic's record; callers leave that out if they know that it is committed.
+    pub(crate) fn finish_writes(&self, mut writes: Vec<Write>, announce: bool) -> Vec<Write> {
         let count = writes.iter().filter(|write| self.appends(write)).count();
         if self.any_urgent {
             let is_urgent = |write: &Write| {
@@ -226,19 +226,19 @@ impl Prepared {
         writes
     }
 
-    /// Whether a message goes into the topic at once.
+    /// Whether `write` appends to the topic now, rather than storing a delayed message.
     fn appends(&self, write: &Write) -> bool {
         matches!(write, Write::PutStamped { prefix, .. } if *prefix == self.keys.messages)
     }
 
-    /// Whether all messages go into the topic at once.
-    pub(crate) fn is_for_now(&self) -> bool {
+    /// Whether no message is delayed.
+    pub(crate) fn is_immediate(&self) -> bool {
         self.writes.iter().all(|write| self.appends(write))
     }
 }
 
-/// Keeps one stored message until it is `due`.
-pub(crate) fn put_off(broker: &str, topic: &str, message: Bytes, due: Wall) -> Write {
+/// The write that stores an encoded message until it is `due`.
+pub(crate) fn store_delayed(broker: &str, topic: &str, message: Bytes, due: Wall) -> Write {
     Write::PutStamped {
         prefix: LATER.start_with(&(broker.to_owned(), due.0)),
         suffix: Bytes::new(),
@@ -247,7 +247,7 @@ pub(crate) fn put_off(broker: &str, topic: &str, message: Bytes, due: Wall) -> W
     }
 }
 
-/// Refuses what would make a bad key, log line or metric label.
+/// Rejects names that would make a bad key, log line or metric label.
 pub(crate) fn check_name(what: &'static str, name: &str) -> Result<(), IllegalName> {
     if name.is_empty() {
         return Err(IllegalName::Empty { what });
@@ -267,12 +267,12 @@ pub(crate) fn append(keys: &TopicKeys, value: Bytes) -> Write {
         prefix: keys.messages.clone(),
         suffix: Bytes::new(),
         value,
-        // The key space could let the row vanish, but without a dead letter: expiry is for the dispatcher to see.
+        // An expiring row would vanish without a dead letter, so the dispatcher checks expiry instead.
         expires_at: None,
     }
 }
 
-/// Tells groups that the message is urgent that was written so many stamped writes `before`.
+/// The index entry that marks a message as urgent: the message `before` stamped writes earlier in the commit.
 pub(crate) fn urgent(keys: &TopicKeys, before: usize) -> Write {
     let before = u32::try_from(before).unwrap_or(u32::MAX);
     Write::PutStamped {
@@ -289,7 +289,7 @@ pub(crate) fn count(keys: &TopicKeys, messages: usize) -> Write {
     Write::Add { key: keys.tally.clone(), delta }
 }
 
-/// Says that the topic exists.
+/// The write of the topic's record.
 pub(crate) fn exists(keys: &TopicKeys) -> Write {
     Write::Put { key: keys.topic.clone(), value: Topic {}.encode_record(), expires_at: None }
 }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn every_bound_has_its_own_error() {
+    fn every_limit_has_its_own_error() {
         let empty = PublishError::Topic(IllegalName::Empty { what: "topic" });
         assert_eq!(refusal("", vec![message(1)]), empty);
         let long = "x".repeat(NAME_BYTES_MAX + 1);
@@ -350,7 +350,7 @@ mod tests {
         let plan = |messages, announce| {
             let mut prepared = Prepared::new("b", "t", None, messages, now(), |_| None).unwrap();
             let writes = std::mem::take(&mut prepared.writes);
-            prepared.conclude(writes, announce)
+            prepared.finish_writes(writes, announce)
         };
         let writes = plan(vec![message(1), message(2)], true);
         let stamped = writes.iter().filter(|write| matches!(write, Write::PutStamped { .. }));

@@ -1,13 +1,13 @@
 //! Pull consumers: receive messages under a lease, and settle each later by its receipt.
 //!
 //! ```text
-//!   receive --room for so many--> subscription --deliver--> lent: a receipt, and a lease
+//!   receive --in-flight limit---> subscription --deliver--> leased, with a receipt
 //!   settle -------------------------------------verdict---> the delivery ends
 //!   the lease runs out --------------------------retry----> the delivery ends
 //! ```
 //!
-//! The subscription has room for what is lent and asked for, and no more: nothing waits here that others of the group could
-//! have.
+//! The subscription's in-flight limit is the number of leased plus requested messages, so no message waits here that
+//! another member of the group could handle.
 
 use crate::{
     AnyBroker, Consumer, Delivery, SubscribeError, SubscribeOptions, SubscriptionHandle, Verdict,
@@ -22,137 +22,137 @@ use std::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// How long after the first message others are waited for.
-const GATHERS: Duration = Duration::from_millis(5);
-/// How long a subscription stays that is not asked for messages.
-const STAYS: Duration = Duration::from_secs(60);
+/// How long a receive waits for more messages after the first.
+const BATCH_WAIT: Duration = Duration::from_millis(5);
+/// How long an unused subscription stays in its group.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One place in a group, out of which messages are pulled.
+/// A member of a group from which messages are pulled.
 pub struct Puller {
     broker: AnyBroker,
     options: SubscribeOptions,
-    /// By which its receipts are told from those of others.
+    /// The prefix of its receipts, which distinguishes them from those of other pullers.
     id: u64,
     leases: Arc<Leases>,
     joined: tokio::sync::Mutex<Option<Arc<SubscriptionHandle>>>,
 }
 
-/// A message that was lent.
+/// A leased message.
 #[derive(Clone, Debug)]
 pub struct Pulled {
-    /// By which it is settled.
+    /// The handle for settling it or extending its lease.
     pub receipt: String,
     /// The message.
     pub delivery: Delivery,
 }
 
-/// Lends messages, and waits for their verdicts.
+/// Leases messages to receivers, and waits for their verdicts.
 struct Leases {
     world: Arc<dyn World>,
-    state: Mutex<State>,
+    state: Mutex<LeaseState>,
 }
 
 #[derive(Default)]
-struct State {
+struct LeaseState {
     subscription: Weak<SubscriptionHandle>,
-    lent: HashMap<u64, Lent>,
-    asking: VecDeque<PendingReceive>,
-    /// How many messages and questions there were.
+    leased: HashMap<u64, Lease>,
+    receiving: VecDeque<PendingReceive>,
+    /// The last number given to a message or a receive.
     count: u64,
     last_used: Mono,
 }
 
-struct Lent {
-    judge: oneshot::Sender<Verdict>,
+struct Lease {
+    verdict_sender: oneshot::Sender<Verdict>,
     until: Mono,
 }
 
-/// A question that waits for messages.
+/// A receive that waits for messages.
 struct PendingReceive {
     number: u64,
     wants: usize,
     lease: Duration,
-    answer: mpsc::Sender<(u64, Delivery)>,
+    channel: mpsc::Sender<(u64, Delivery)>,
 }
 
 impl Puller {
-    /// A place in the group that `options` name. It subscribes when it is asked for messages, and leaves when it has not been for
-    /// a while.
+    /// A member of the group in `options`. It subscribes at the first receive, and leaves after a minute or two without
+    /// use.
     #[must_use]
     pub fn new(broker: AnyBroker, options: SubscribeOptions, world: Arc<dyn World>) -> Arc<Self> {
-        // How long a message may take is a matter of its lease.
+        // The lease replaces the delivery timeout.
         let options = SubscribeOptions { delivery_timeout: Some(Duration::MAX), ..options };
         let (id, joined) = (world.random(), tokio::sync::Mutex::default());
         let leases = Arc::new(Leases { world, state: Mutex::default() });
         Arc::new(Self { broker, options, id, leases, joined })
     }
 
-    /// Up to `most` messages, each lent for `lease`. Waits for the first one until `due`.
+    /// Receives up to `max_messages` messages, each leased for `lease`. Waits for the first until `due`.
     ///
     /// # Errors
     /// When the group cannot be subscribed to.
     pub async fn receive(
         self: &Arc<Self>,
-        most: usize,
+        max_messages: usize,
         lease: Duration,
         due: Deadline,
     ) -> Result<Vec<Pulled>, SubscribeError> {
         let world = &*self.leases.world;
-        let mut asking = ReceiveGuard::new(&self.leases, most, lease);
+        let mut receiving = ReceiveGuard::new(&self.leases, max_messages, lease);
         let mut until = due;
-        while asking.got.len() < most {
+        while receiving.received.len() < max_messages {
             let handle = self.subscription().await?;
             let next = async {
                 tokio::select! {
                     biased;
-                    next = asking.answer.recv() => next,
+                    next = receiving.channel.recv() => next,
                     () = handle.ended() => None,
                 }
             };
             match within(world, until, next).await {
-                Ok(Some(lent)) => {
-                    if asking.got.is_empty() {
-                        until = Deadline::after(world, GATHERS).earliest(due);
+                Ok(Some(leased)) => {
+                    if receiving.received.is_empty() {
+                        until = Deadline::after(world, BATCH_WAIT).earliest(due);
                     }
-                    asking.got.push(lent);
+                    receiving.received.push(leased);
                 }
-                // Another process dispatches now, for example: it is subscribed to again.
+                // The subscription ended, for example because another process dispatches now: subscribe again.
                 Ok(None) => {}
                 Err(_) => break,
             }
         }
         let receipt = |number| format!("{:016x}{number:x}", self.id);
         let pulled = |(number, delivery)| Pulled { receipt: receipt(number), delivery };
-        Ok(asking.finish().into_iter().map(pulled).collect())
+        Ok(receiving.finish().into_iter().map(pulled).collect())
     }
 
-    /// Says what became of a message. Answers whether it was still lent.
+    /// Gives the verdict on a message. Returns whether it was still leased.
     pub fn settle(&self, receipt: &str, verdict: Verdict) -> bool {
         let Some(number) = self.number(receipt) else { return false };
         let mut state = self.leases.state();
-        let Some(lent) = state.lent.remove(&number) else { return false };
+        let Some(leased) = state.leased.remove(&number) else { return false };
         state.last_used = self.leases.world.mono();
-        state.make_room();
-        lent.judge.send(verdict).is_ok()
+        state.update_limit();
+        leased.verdict_sender.send(verdict).is_ok()
     }
 
-    /// Lends a message for `lease` from now on. Answers whether it was still lent.
+    /// Makes a message's lease end `lease` from now. Returns whether it was still leased.
     pub fn extend(&self, receipt: &str, lease: Duration) -> bool {
         let Some(number) = self.number(receipt) else { return false };
         let mut state = self.leases.state();
-        let lent = state.lent.get_mut(&number);
-        lent.map(|lent| lent.until = self.leases.world.mono().plus(lease)).is_some()
+        let leased = state.leased.get_mut(&number);
+        leased.map(|leased| leased.until = self.leases.world.mono().plus(lease)).is_some()
     }
 
-    /// Whether nothing is lent or asked for, and has not been for a while.
+    /// Whether no message is leased or requested, and none has been for a minute.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let state = self.leases.state();
-        let used = !state.lent.is_empty() || !state.asking.is_empty();
-        !used && state.last_used.plus(STAYS) <= self.leases.world.mono()
+        let used = !state.leased.is_empty() || !state.receiving.is_empty();
+        !used && state.last_used.plus(IDLE_TIMEOUT) <= self.leases.world.mono()
     }
 
-    /// Which message a receipt of this puller stands for.
+    /// The message number in a receipt of this puller.
     fn number(&self, receipt: &str) -> Option<u64> {
         let (id, number) = receipt.split_at_checked(16)?;
         let own = u64::from_str_radix(id, 16).is_ok_and(|id| id == self.id);
@@ -169,13 +169,13 @@ impl Puller {
         {
             let mut state = self.leases.state();
             state.subscription = Arc::downgrade(&handle);
-            state.make_room();
+            state.update_limit();
         }
         if joined.replace(Arc::clone(&handle)).is_none() {
             let (puller, world) = (Arc::downgrade(self), Arc::clone(&self.leases.world));
             let leaving = async move {
                 loop {
-                    world.sleep(STAYS).await;
+                    world.sleep(IDLE_TIMEOUT).await;
                     let Some(puller) = puller.upgrade() else { return };
                     let mut joined = puller.joined.lock().await;
                     if puller.is_idle() {
@@ -196,109 +196,110 @@ impl fmt::Debug for Puller {
     }
 }
 
-impl State {
-    /// Lets as many messages come as are lent and asked for.
-    fn make_room(&self) {
-        let wanted: usize = self.asking.iter().map(|asked| asked.wants).sum();
+impl LeaseState {
+    /// Sets the in-flight limit to the number of leased plus requested messages.
+    fn update_limit(&self) {
+        let wanted: usize = self.receiving.iter().map(|receive| receive.wants).sum();
         if let Some(subscription) = self.subscription.upgrade() {
-            let messages = u32::try_from(self.lent.len() + wanted).unwrap_or(u32::MAX);
-            subscription.hold_up_to(messages);
+            let messages = u32::try_from(self.leased.len() + wanted).unwrap_or(u32::MAX);
+            subscription.set_in_flight_limit(messages);
         }
     }
 }
 
 impl Leases {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LeaseState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lends a message to the first that wants one.
+    /// Leases a message to the first receive that wants more.
     fn lend(&self, delivery: Delivery) -> Option<(u64, oneshot::Receiver<Verdict>)> {
         let mut state = self.state();
-        let State { lent, asking, count, .. } = &mut *state;
-        let asked = asking.iter_mut().find(|asked| asked.wants > 0)?;
+        let LeaseState { leased, receiving, count, .. } = &mut *state;
+        let receive = receiving.iter_mut().find(|receive| receive.wants > 0)?;
         *count += 1;
         let number = *count;
-        // Its queue has room for all that it wants.
-        asked.answer.try_send((number, delivery)).ok()?;
-        asked.wants -= 1;
-        let (judge, judged) = oneshot::channel();
-        lent.insert(number, Lent { judge, until: self.world.mono().plus(asked.lease) });
-        Some((number, judged))
+        // The queue has capacity for all requested messages.
+        receive.channel.try_send((number, delivery)).ok()?;
+        receive.wants -= 1;
+        let (verdict_sender, receiver) = oneshot::channel();
+        leased
+            .insert(number, Lease { verdict_sender, until: self.world.mono().plus(receive.lease) });
+        Some((number, receiver))
     }
 
-    /// Lends a message, and waits for what becomes of it.
-    async fn judged(&self, delivery: Delivery) -> Verdict {
-        let Some((number, mut judged)) = self.lend(delivery) else { return Verdict::Release };
-        let _returned = Returned { leases: self, number };
+    /// Leases a message, and waits for its verdict.
+    async fn verdict_of(&self, delivery: Delivery) -> Verdict {
+        let Some((number, mut receiver)) = self.lend(delivery) else { return Verdict::Release };
+        let _returned = LeaseGuard { leases: self, number };
         let lease = || {
-            let until = self.state().lent.get(&number).map(|lent| lent.until);
+            let until = self.state().leased.get(&number).map(|leased| leased.until);
             until.filter(|until| *until > self.world.mono())
         };
         while let Some(until) = lease() {
-            if let Ok(verdict) = within(&*self.world, Deadline(until), &mut judged).await {
+            if let Ok(verdict) = within(&*self.world, Deadline(until), &mut receiver).await {
                 return verdict.unwrap_or(Verdict::Release);
             }
         }
-        judged.try_recv().unwrap_or_else(|_| Verdict::retry("its lease ran out"))
+        receiver.try_recv().unwrap_or_else(|_| Verdict::retry("its lease ran out"))
     }
 }
 
 impl Consumer for Leases {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        Box::pin(join_all(batch.into_iter().map(|delivery| self.judged(delivery))))
+        Box::pin(join_all(batch.into_iter().map(|delivery| self.verdict_of(delivery))))
     }
 }
 
-/// A delivery that has ended, however it did: the message is not lent any more.
-struct Returned<'a> {
+/// Ends a message's lease when its delivery ends.
+struct LeaseGuard<'a> {
     leases: &'a Leases,
     number: u64,
 }
 
-impl Drop for Returned<'_> {
+impl Drop for LeaseGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.leases.state();
-        if state.lent.remove(&self.number).is_some() {
-            state.make_room();
+        if state.leased.remove(&self.number).is_some() {
+            state.update_limit();
         }
     }
 }
 
-/// A question under way. What it was given and does not answer with, others get at once.
+/// A receive in progress. If it is cancelled, its messages are released at once.
 struct ReceiveGuard<'a> {
     leases: &'a Leases,
     number: u64,
-    answer: mpsc::Receiver<(u64, Delivery)>,
-    got: Vec<(u64, Delivery)>,
+    channel: mpsc::Receiver<(u64, Delivery)>,
+    received: Vec<(u64, Delivery)>,
 }
 
 impl<'a> ReceiveGuard<'a> {
     fn new(leases: &'a Leases, wants: usize, lease: Duration) -> Self {
-        let (send, answer) = mpsc::channel(wants.max(1));
+        let (send, channel) = mpsc::channel(wants.max(1));
         let mut state = leases.state();
         state.count += 1;
         let number = state.count;
-        state.asking.push_back(PendingReceive { number, wants, lease, answer: send });
-        state.make_room();
+        state.receiving.push_back(PendingReceive { number, wants, lease, channel: send });
+        state.update_limit();
         drop(state);
-        Self { leases, number, answer, got: Vec::new() }
+        Self { leases, number, channel, received: Vec::new() }
     }
 
-    /// Takes no more messages. Answers those it has.
+    /// Ends the receive, and returns its messages.
     fn finish(mut self) -> Vec<(u64, Delivery)> {
         self.end();
-        std::mem::take(&mut self.got)
+        std::mem::take(&mut self.received)
     }
 
     fn end(&mut self) {
         let mut state = self.leases.state();
-        state.asking.retain(|asked| asked.number != self.number);
+        state.receiving.retain(|receive| receive.number != self.number);
         state.last_used = self.leases.world.mono();
-        state.make_room();
+        state.update_limit();
         drop(state);
-        while let Ok(lent) = self.answer.try_recv() {
-            self.got.push(lent);
+        while let Ok(leased) = self.channel.try_recv() {
+            self.received.push(leased);
         }
     }
 }
@@ -307,13 +308,14 @@ impl Drop for ReceiveGuard<'_> {
     fn drop(&mut self) {
         self.end();
         let mut state = self.leases.state();
-        let got = self.got.iter();
-        let back: Vec<Lent> = got.filter_map(|(number, _)| state.lent.remove(number)).collect();
-        state.make_room();
+        let received = self.received.iter();
+        let back: Vec<Lease> =
+            received.filter_map(|(number, _)| state.leased.remove(number)).collect();
+        state.update_limit();
         drop(state);
-        for lent in back {
-            // A delivery that has ended has given it back already.
-            drop(lent.judge.send(Verdict::Release));
+        for leased in back {
+            // A delivery that has ended has released its message already.
+            drop(leased.verdict_sender.send(Verdict::Release));
         }
     }
 }

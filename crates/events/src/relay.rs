@@ -4,9 +4,9 @@
 //!   commit of another block ++ Relay::plan --> topic of ours --> the relay's group --> the other broker
 //! ```
 //!
-//! A message is done with when the other broker has it, so it arrives there at least once, whatever is killed in between,
-//! and waits here for as long as the other broker is away. All messages have one key here, so they arrive in their order, however
-//! many runtimes take part and however often a publish has to be tried again.
+//! A message is settled when the other broker has accepted it, so it arrives at least once despite crashes, and waits
+//! here while that broker is unavailable. All messages have the same key here, so they arrive in order, however many
+//! runtimes take part and however often a publish is retried.
 
 use crate::{
     AnyBroker, Batch, Broker, Consumer, Delivery, NewMessage, PublishError, SubscribeError,
@@ -26,18 +26,18 @@ use std::{
 
 /// The group that reads the topic of a relay.
 const GROUP: &str = "relay";
-/// The key of all messages on their way.
+/// The ordering key of all relayed messages.
 const IN_ORDER: &str = "relay";
-/// Metadata of a message on its way: its own key.
+/// The metadata entry that carries a relayed message's original key.
 const KEY: &str = "relay.key";
 /// Messages that are published at once.
 const BATCH: u32 = 100;
-/// How long the other broker may take for them.
+/// The timeout of a publish to the other broker.
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(30);
 /// The first and the longest pause after a publish that failed.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Brings one topic to another broker, until it is dropped.
+/// Forwards one topic to another broker, until it is dropped.
 pub struct Relay {
     broker: Arc<Broker>,
     topic: String,
@@ -45,7 +45,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Publishes what is committed to `topic` of `broker` to the same topic of `to`.
+    /// Starts forwarding the messages of `topic` in `broker` to the same topic of `to`.
     ///
     /// # Errors
     /// See [`SubscribeError`].
@@ -59,7 +59,7 @@ impl Relay {
         options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
         options.retry.backoff = Backoff::exponential(PAUSES.0, PAUSES.1);
         let onward =
-            Forwarder { to, topic: topic.to_owned(), world, is_away: AtomicBool::new(false) };
+            Forwarder { to, topic: topic.to_owned(), world, is_failing: AtomicBool::new(false) };
         let _subscription = broker.subscribe(options, Arc::new(onward)).await?;
         Ok(Self { broker, topic: topic.to_owned(), _subscription })
     }
@@ -91,13 +91,13 @@ impl fmt::Debug for Relay {
     }
 }
 
-/// Publishes what it is handed.
+/// The consumer that publishes to the other broker.
 struct Forwarder {
     to: AnyBroker,
     topic: String,
     world: Arc<dyn World>,
-    /// Whether the last publish failed: said once, not for every message.
-    is_away: AtomicBool,
+    /// Whether the last publish failed; an outage is logged once.
+    is_failing: AtomicBool,
 }
 
 impl Consumer for Forwarder {
@@ -114,10 +114,10 @@ impl Consumer for Forwarder {
             let messages = batch.into_iter().map(message).collect();
             let due = Deadline::after(&*self.world, PUBLISHED_WITHIN);
             let Err(error) = self.to.publish(&self.topic, messages, due).await else {
-                self.is_away.store(false, Ordering::Relaxed);
+                self.is_failing.store(false, Ordering::Relaxed);
                 return vec![Verdict::Ack; count];
             };
-            if !self.is_away.swap(true, Ordering::Relaxed) {
+            if !self.is_failing.swap(true, Ordering::Relaxed) {
                 let topic = &self.topic;
                 tracing::warn!(%topic, %error, "committed events wait: they could not be published yet");
             }

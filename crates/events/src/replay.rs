@@ -1,9 +1,9 @@
 //! Replay (moving a consumer group's cursor) and pausing of a group, while its consumers run.
 //!
-//! For a replay, one commit sets the cursor and takes the claim away. A dispatcher that runs finds its claim gone and ends, whatever it
-//! had in hand is void, and its consumers subscribe again, from the new position on.
+//! For a replay, one commit sets the cursor and deletes the claim. A running dispatcher finds its claim gone and ends,
+//! its uncommitted verdicts are discarded, and its consumers subscribe again at the new position.
 //!
-//! The consumers of a paused group finish what they have in hand, and get nothing new.
+//! The consumers of a paused group finish their deliveries in flight, and get no new ones.
 
 use crate::{
     Broker,
@@ -17,14 +17,14 @@ use crate::{
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, Level, Record, Space, Stamp, TransactError, Tx, Write};
 
-/// Where a group is to go on.
+/// The position at which a group is to continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// At the earliest message that is stored.
     Start,
     /// After the last message.
     End,
-    /// At the message that was published as number so-and-so, from 0.
+    /// At the message with this offset, counted from 0.
     Offset(u64),
     /// At the first message that was published then or later.
     Time(Wall),
@@ -32,29 +32,29 @@ pub enum Place {
     Event(String),
 }
 
-/// Where a group goes on.
+/// The position of a group after a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replayed {
-    /// The number of the first message it gets.
+    /// The offset of the first message that it gets.
     pub offset: u64,
     /// How many messages are stored from there on.
     pub messages: u64,
 }
 
-/// What came of setting a group to another position.
-enum Set {
-    /// It goes on at this message.
+/// The result of moving a group's cursor.
+enum CursorMove {
+    /// The group continues at this offset.
     At(u64),
     /// There is no such group.
     NoGroup,
-    /// What was found does not hold any more.
+    /// Compaction invalidated the position, which has to be located again.
     Outdated,
 }
 
 /// Why a group was not set to another position, paused or resumed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// No such topic or group can be.
+    /// The topic or group name is invalid.
     #[error(transparent)]
     Name(#[from] IllegalName),
     /// There is no such group.
@@ -65,7 +65,7 @@ pub enum GroupError {
         /// The group.
         group: String,
     },
-    /// No id of a message.
+    /// A malformed message id.
     #[error("{0:?} is no id of an event: expected 20 hexadecimal digits")]
     NoId(String),
     /// The store failed.
@@ -74,8 +74,8 @@ pub enum GroupError {
 }
 
 impl Broker {
-    /// Has `group` go on at `place`: earlier if what it handled is still stored, or later, which skips messages. Its failed
-    /// messages that wait to be tried again stay.
+    /// Moves the cursor of `group` to `place`: back to handled messages that are still stored, or forward, which skips
+    /// messages. Failed messages that wait for a retry stay.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -93,9 +93,9 @@ impl Broker {
         let offset = loop {
             let found = self.locate(&of_topic, place).await?;
             match set(space, &of_topic, &of_group, found).await? {
-                Set::At(offset) => break offset,
-                Set::NoGroup => return Err(no_group(topic, group)),
-                Set::Outdated => {}
+                CursorMove::At(offset) => break offset,
+                CursorMove::NoGroup => return Err(no_group(topic, group)),
+                CursorMove::Outdated => {}
             }
         };
         let snapshot = space.snapshot(Level::Linearizable).await.map_err(StoreError::from)?;
@@ -105,8 +105,8 @@ impl Broker {
         Ok(Replayed { offset, messages: published.saturating_sub(offset) })
     }
 
-    /// Pauses a group, or resumes it: its consumers get nothing new, in whatever process they are, until it is resumed. It is
-    /// remembered, and events are kept for the group meanwhile.
+    /// Pauses or resumes a group. While it is paused, its consumers in all processes get no new deliveries, and
+    /// messages are kept for it. The state is durable.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -124,7 +124,7 @@ impl Broker {
             let Some(registered) = tx.get_raw(&keys.group).await? else { return Ok(false) };
             let value = Group { paused, ..Group::decode_record(registered.bytes)? }.encode_record();
             tx.write(Write::Put { key: keys.group.clone(), value, expires_at: None });
-            tx.write(notice::ring(&keys));
+            tx.write(notice::wake_up(&keys));
             Ok::<_, TransactError<StoreError>>(true)
         };
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
@@ -132,8 +132,7 @@ impl Broker {
         if known { Ok(()) } else { Err(no_group(topic, group)) }
     }
 
-    /// The last message before `place`, and how many messages there are up to it since the beginning of the topic; with what was
-    /// deleted by then.
+    /// Returns the topic's trim record, the stamp of the last message before `place`, and the offset of `place`.
     async fn locate(
         &self,
         keys: &TopicKeys,
@@ -177,26 +176,26 @@ impl Broker {
     }
 }
 
-/// Sets a group to the place `found`, in one commit that ends its dispatcher.
+/// Moves a group's cursor to the position `found`, in one commit that also ends its dispatcher.
 async fn set(
     space: &Space,
     of_topic: &TopicKeys,
     of_group: &GroupKeys,
     found: (Trim, Stamp, u64),
-) -> Result<Set, StoreError> {
+) -> Result<CursorMove, StoreError> {
     let (seen, floor, offset) = found;
     let body = async |tx: Tx| {
         let Some(registered) = tx.get_raw(&of_group.group).await? else {
-            return Ok(Set::NoGroup);
+            return Ok(CursorMove::NoGroup);
         };
         let trim = tx.get_raw(&of_topic.trim).await?;
         let trim = trim.map(|value| Trim::decode_record(value.bytes)).transpose()?;
         let trim = trim.unwrap_or_default();
         if trim != seen && trim.newest > 0 && floor < trim.floor.into() {
-            // Some of those before the place may have gone, and the offset would be wrong.
-            return Ok(Set::Outdated);
+            // Compaction may have deleted earlier messages, which would make the offset wrong.
+            return Ok(CursorMove::Outdated);
         }
-        // What was deleted meanwhile is skipped.
+        // Skip messages that were deleted meanwhile.
         let (gone, count) = trim.start();
         let (floor, settled) = if gone > floor { (gone, count) } else { (floor, offset) };
         let cursor = Cursor { floor: floor.into(), runs: Vec::new(), settled };
@@ -204,11 +203,12 @@ async fn set(
             tx.write(Write::Put { key: key.clone(), value, expires_at: None });
         };
         put(&of_group.cursor, cursor.encode_record());
-        // The sweeper, which thinks that cursors only move on, rests on the list of groups: its commit is refused.
+        // The sweeper assumes that cursors only advance. Rewriting the group's record makes its running commit
+        // conflict.
         put(&of_group.group, registered.bytes);
         tx.write(Write::Delete { key: of_group.claim.clone() });
-        tx.write(notice::ring(of_group));
-        Ok::<_, TransactError<StoreError>>(Set::At(settled))
+        tx.write(notice::wake_up(of_group));
+        Ok::<_, TransactError<StoreError>>(CursorMove::At(settled))
     };
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
     Ok(space.transact(deadline, body).await?.0)

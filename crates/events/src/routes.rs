@@ -1,7 +1,7 @@
 //! Routing rules: CEL conditions that choose the app's path for an event.
 //!
-//! Rules are looked at in order; the first whose condition holds names the path, and where none does the default is
-//! taken. A condition that cannot be evaluated (the event lacks the field it asks for) does not hold.
+//! Rules are evaluated in order; the first that matches gives the path, and the default applies if none does. A
+//! condition that cannot be evaluated (the event lacks the field) does not match.
 //!
 //! Conditions are those of `outrigger-conditions` over the variable `event`, the envelope as a map. They are compiled once,
 //! when a subscription begins.
@@ -11,13 +11,13 @@ use outrigger_conditions::{Condition, ConditionError, Subject};
 /// The rules of a subscription.
 #[derive(Debug, Default)]
 pub struct Routes {
-    /// A rule without a condition takes everything that reaches it.
+    /// A rule without a condition matches every event.
     rules: Vec<(Option<Condition>, String)>,
     default: Option<String>,
 }
 
 impl Routes {
-    /// Compiles `rules`, each a condition and a path. A rule with an empty condition takes everything that reaches it.
+    /// Compiles `rules`, each a condition and a path. An empty condition matches every event.
     ///
     /// # Errors
     /// The first [`ConditionError`].
@@ -35,7 +35,7 @@ impl Routes {
         Ok(Self { rules: compiled, default })
     }
 
-    /// The path for the event whose envelope is `envelope`; `None` where no rule holds and there is no default.
+    /// The path for an event; `None` if no rule matches and there is no default.
     #[must_use]
     pub fn pick(&self, envelope: &serde_json::Value) -> Option<&str> {
         let event = Subject::new(envelope);

@@ -22,7 +22,7 @@ pub struct TopicStats {
     pub published: u64,
     /// How many of them are still stored.
     pub stored: u64,
-    /// Its groups, whether it has consumers or not.
+    /// Its groups, with or without consumers.
     pub groups: Vec<GroupStats>,
 }
 
@@ -31,42 +31,42 @@ pub struct TopicStats {
 pub struct GroupStats {
     /// The group.
     pub group: String,
-    /// Messages it is not done with: unread, waiting, being handled, or failed and to be tried again.
+    /// Unsettled messages: unread, waiting, in flight, or failed and waiting for a retry.
     pub lag: u64,
-    /// Those of them that failed and are to be tried again.
+    /// How many of them failed and wait for a retry.
     pub failed: u64,
     /// Whether it is paused; see [`crate::Broker::set_paused`].
     pub paused: bool,
-    /// What its dispatcher does; all zero when it has no consumers here.
+    /// The statistics of its dispatcher; all zero if it has no consumers in this process.
     pub dispatch: DispatchStats,
 }
 
-/// What a dispatcher does, and did since it started.
+/// The current state of a dispatcher, and its counts since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DispatchStats {
     /// Consumers subscribed.
     pub consumers: usize,
-    /// Messages in memory, not handed out.
+    /// Messages in memory that are not in flight.
     pub waiting: usize,
-    /// Messages handed out, not judged.
+    /// Messages in flight.
     pub in_flight: usize,
     /// Messages that failed and are to be tried again.
     pub parked: usize,
-    /// Messages handed to consumers, every attempt counted.
+    /// Deliveries of messages, counting every attempt.
     pub delivered: u64,
     /// Messages acknowledged.
     pub acked: u64,
-    /// Attempts that failed and are to be followed by another.
+    /// Failed attempts for which a retry was scheduled.
     pub retried: u64,
     /// Messages given up and published to a dead-letter topic.
     pub dead_lettered: u64,
-    /// Messages given up for good, because there is no dead-letter topic.
+    /// Messages given up and lost, because there is no dead-letter topic.
     pub dropped: u64,
-    /// Messages given up because their time ran out; these are dead-lettered or dropped besides.
+    /// Expired messages; they also count as dead-lettered or dropped.
     pub expired: u64,
 }
 
-/// The same while it is counted.
+/// The live counters behind [`DispatchStats`].
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) consumers: AtomicUsize,
@@ -79,7 +79,7 @@ pub(crate) struct Counters {
     pub(crate) dead_lettered: AtomicU64,
     pub(crate) dropped: AtomicU64,
     pub(crate) expired: AtomicU64,
-    /// How many messages of the log the group is done with, as far as the dispatcher knows.
+    /// How many messages of the log the group has settled.
     pub(crate) settled: AtomicU64,
 }
 
@@ -101,7 +101,7 @@ impl Counters {
 }
 
 /// Most keys deleted in one commit.
-const PIECE: usize = 1_000;
+const DELETE_BATCH: usize = 1_000;
 
 /// The topics whose keys are in `range`, with their groups.
 pub(crate) async fn topics(
@@ -129,7 +129,7 @@ pub(crate) async fn topics(
     Ok(topics)
 }
 
-/// The groups whose names begin with `prefix`, each with its topic, but for those with consumers here.
+/// Topic and name of the groups whose names begin with `prefix` and that have no consumers in this process.
 pub(crate) async fn without_consumers(
     shared: &Shared,
     prefix: &str,
@@ -156,25 +156,25 @@ async fn group(
     group: String,
     published: u64,
 ) -> Result<GroupStats, StoreError> {
-    // A dispatcher without consumers may not know yet what the group is done with.
+    // A dispatcher without consumers may not have published its counters yet.
     if let Some(counters) = shared.counters(topic, &group)
         && let dispatch = counters.read()
         && dispatch.consumers > 0
     {
         let settled = counters.settled.load(Ordering::Relaxed);
-        let failed = wide(dispatch.parked);
+        let failed = as_u64(dispatch.parked);
         let lag = published.saturating_sub(settled).saturating_add(failed);
         return Ok(GroupStats { group, lag, failed, dispatch, ..GroupStats::default() });
     }
     let name = (shared.name.to_string(), topic.to_owned(), PARTITION, group);
     let cursor = read::<Cursor>(snapshot, &CURSORS.key(&name)).await?.unwrap_or_default();
     let of_group = GroupKeys::new(&name.0, &name.1, &name.3);
-    let failed = wide(keys(snapshot, KeyRange::prefix(of_group.attempts)).await?.len());
+    let failed = as_u64(keys(snapshot, KeyRange::prefix(of_group.attempts)).await?.len());
     let lag = published.saturating_sub(cursor.settled).saturating_add(failed);
     Ok(GroupStats { group: name.3, lag, failed, ..GroupStats::default() })
 }
 
-fn wide(count: usize) -> u64 {
+fn as_u64(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
@@ -183,30 +183,35 @@ async fn read<R: Record>(snapshot: &dyn Snapshot, key: &[u8]) -> Result<Option<R
     Ok(value.map(|value| R::decode_record(value.bytes)).transpose()?)
 }
 
-/// Deletes everything that is kept for a group: the claim first, which stops its dispatcher, then the failed messages in
-/// bounded pieces, and the group itself at the end, so that a deletion cut short can be asked for again.
+/// Deletes a group's records: first the claim, which stops its dispatcher, then the failed messages in batches, and the
+/// group itself last, so that an interrupted deletion can be repeated.
 ///
-/// Every step but the first rests on there being no claim. A subscriber that comes meanwhile writes one, and keeps the
-/// group from then on.
+/// Every step but the first requires that there is no claim. A new subscriber writes one, which keeps the group.
 pub(crate) async fn forget(shared: &Shared, topic: &str, group: &str) -> Result<(), StoreError> {
     let of_group = GroupKeys::new(&shared.name, topic, group);
     let delete = |key: &Bytes| Write::Delete { key: key.clone() };
     shared.space.write_making_room(vec![delete(&of_group.claim)]).await?;
     for prefix in [&of_group.attempts, &of_group.parked, &of_group.notices] {
         let snapshot = shared.space.snapshot(Level::Linearizable).await?;
-        for piece in keys(&*snapshot, KeyRange::prefix(prefix.clone())).await?.chunks(PIECE) {
-            if !unclaimed(shared, &of_group, piece.iter().map(delete).collect()).await? {
+        for piece in keys(&*snapshot, KeyRange::prefix(prefix.clone())).await?.chunks(DELETE_BATCH)
+        {
+            if !write_unless_claimed(shared, &of_group, piece.iter().map(delete).collect()).await? {
                 return Ok(());
             }
         }
     }
-    unclaimed(shared, &of_group, vec![delete(&of_group.cursor), delete(&of_group.group)]).await?;
+    write_unless_claimed(
+        shared,
+        &of_group,
+        vec![delete(&of_group.cursor), delete(&of_group.group)],
+    )
+    .await?;
     shared.sweep.request(&topic.into());
     Ok(())
 }
 
-/// Commits `writes` unless the group was claimed. Answers whether it did.
-async fn unclaimed(
+/// Commits `writes` unless the group was claimed. Returns whether it committed.
+async fn write_unless_claimed(
     shared: &Shared,
     group: &GroupKeys,
     writes: Vec<Write>,

@@ -1,7 +1,7 @@
 //! The options of a subscription, and the handle by which a consumer pauses and leaves its group.
 
 use crate::{
-    dispatch::consumers::{Order, Orders, Subscriber},
+    dispatch::consumers::{Command, CommandSender, Subscriber},
     error::SubscribeError,
     publish::check_name,
 };
@@ -10,30 +10,30 @@ use outrigger_resilience::{Backoff, Matching, Retry};
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
-/// What a consumer asks for.
+/// The options of one consumer's subscription.
 #[derive(Clone, Debug)]
 pub struct SubscribeOptions {
     /// The topic.
     pub topic: String,
     /// The group. Consumers of one group share its messages; two groups each get every message.
     pub group: String,
-    /// Most messages this consumer holds unjudged; at least 1, and at least a whole batch where batches are asked for.
+    /// The consumer's in-flight limit; raised to at least 1, or to one whole batch.
     pub max_in_flight: u32,
     /// Several messages per delivery; `None` for one at a time.
     pub batch: Option<Batch>,
-    /// How often and after which pauses a failed message is delivered again. Only the backoff and the number of
-    /// retries count here: which answers are failures at all is for the consumer to judge.
+    /// The backoff and the retry limit for failed messages. `matching` is ignored: the consumer decides what is a
+    /// failure.
     pub retry: Retry,
-    /// Where messages go that were given up, in the same commit in which the group is done with them.
+    /// The topic for messages that are given up; they are published in the commit that settles them.
     pub dead_letter_topic: Option<String>,
-    /// How long a consumer may stay silent; [`crate::BrokerSettings::delivery_timeout`] where absent.
+    /// How long the consumer may take for a verdict; by default [`crate::BrokerSettings::delivery_timeout`].
     pub delivery_timeout: Option<Duration>,
     /// Settings for the connector of another system's broker.
     pub metadata: BTreeMap<String, String>,
 }
 
 impl SubscribeOptions {
-    /// One message at a time, retried for ever with a growing pause (100 ms to 1 min), no dead letters.
+    /// One message at a time, retried without limit with exponential backoff (100 ms to 1 min), no dead letters.
     #[must_use]
     pub fn new(topic: impl Into<String>, group: impl Into<String>) -> Self {
         let backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(60));
@@ -63,7 +63,7 @@ impl SubscribeOptions {
     }
 }
 
-/// When a batch is handed over: as soon as it is full, or once its oldest message has waited long enough.
+/// Batching: a batch is delivered when it is full, or when its oldest message has waited long enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// Most messages in a batch; at least 1.
@@ -72,45 +72,49 @@ pub struct Batch {
     pub max_wait: Duration,
 }
 
-/// How a consumer left.
+/// The result of leaving a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Left {
-    /// Messages it held when its time was up. They are delivered again, to others or after a restart, without the
-    /// attempt being counted.
+    /// Messages still in flight when the grace period ended. They are redelivered, to other consumers or after a
+    /// restart, without the attempt being counted.
     pub abandoned: usize,
-    /// Whether everything it judged is durably so.
+    /// Whether all of the consumer's verdicts were committed.
     pub settled: bool,
 }
 
-/// How long [`SubscriptionHandle::stop`] waits, once its consumer holds nothing any more, for the last verdicts to be
-/// committed. A store that takes longer has its verdicts lost: those messages are delivered again.
+/// How long [`SubscriptionHandle::stop`] waits after the grace period for the last verdicts to be committed. If the
+/// store takes longer, those messages are delivered again.
 pub(crate) const SETTLING_MAX: Duration = Duration::from_secs(5);
 
-/// A consumer's place in its group. Dropping it is leaving without waiting: nothing new is handed over, and what the
-/// consumer holds it may still finish.
+/// A consumer's membership in its group. Dropping it leaves without waiting: no new deliveries start, and those in
+/// flight may finish.
 pub struct SubscriptionHandle {
     subscriber: Arc<Subscriber>,
     /// To the dispatcher, or to the connection that leads to one in another process.
-    orders: Orders,
+    commands: CommandSender,
     world: Arc<dyn World>,
 }
 
 impl SubscriptionHandle {
-    pub(crate) fn new(subscriber: Arc<Subscriber>, orders: Orders, world: Arc<dyn World>) -> Self {
-        Self { subscriber, orders, world }
+    pub(crate) fn new(
+        subscriber: Arc<Subscriber>,
+        commands: CommandSender,
+        world: Arc<dyn World>,
+    ) -> Self {
+        Self { subscriber, commands, world }
     }
 
-    /// Gives an order. A dispatcher that is gone has nothing left to do, and drops the reply.
-    fn order(&self, order: impl FnOnce(Arc<Subscriber>) -> Order) {
-        drop(self.orders.send(order(Arc::clone(&self.subscriber))));
+    /// Sends a command. If the dispatcher has ended, the command's reply sender is dropped.
+    fn command(&self, command: impl FnOnce(Arc<Subscriber>) -> Command) {
+        drop(self.commands.send(command(Arc::clone(&self.subscriber))));
     }
 
     pub(crate) fn set_paused(&self, paused: bool) {
-        self.order(|subscriber| Order::Pause { subscriber, paused });
+        self.command(|subscriber| Command::Pause { subscriber, paused });
     }
 
-    /// Hands over nothing new until [`SubscriptionHandle::resume`]; what the consumer holds goes on. The other consumers
-    /// of the group take what comes meanwhile.
+    /// Stops new deliveries until [`SubscriptionHandle::resume`]; those in flight continue. Other consumers of the
+    /// group get the messages meanwhile.
     pub fn pause(&self) {
         self.set_paused(true);
     }
@@ -120,41 +124,41 @@ impl SubscriptionHandle {
         self.set_paused(false);
     }
 
-    /// Has the consumer hold up to so many messages from now on, none at all included, whatever it asked for at first.
-    pub fn hold_up_to(&self, messages: u32) {
-        self.subscriber.hold_up_to(messages);
-        self.order(|_| Order::HoldUpTo { messages });
+    /// Sets the consumer's in-flight limit, which may be zero, replacing the one in its options.
+    pub fn set_in_flight_limit(&self, messages: u32) {
+        self.subscriber.set_in_flight_limit(messages);
+        self.command(|_| Command::SetInFlightLimit { messages });
     }
 
-    /// Whether this subscription is served no more; see [`SubscriptionHandle::ended`].
+    /// Whether the subscription has ended; see [`SubscriptionHandle::ended`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.subscriber.ended.is_cancelled()
     }
 
-    /// Waits until this subscription is served no more, though it was not stopped: the group was forgotten, another broker
-    /// of the name took it over, the process that dispatched is gone, or this broker was closed. A caller that still wants
-    /// messages subscribes again.
+    /// Waits until the subscription ends without being stopped: the group was deleted, another broker of the name took
+    /// it over, the dispatching process is gone, or this broker was closed. A caller that still wants messages
+    /// subscribes again.
     pub async fn ended(&self) {
         self.subscriber.ended.cancelled().await;
     }
 
-    /// Hands over nothing new. The answer comes once the consumer holds nothing and its verdicts are committed.
+    /// Stops new deliveries. The reply comes once the consumer has none in flight and its verdicts are committed.
     pub(crate) fn leave(&self) -> oneshot::Receiver<Left> {
         let (reply, left) = oneshot::channel();
-        self.order(|subscriber| Order::Leave { subscriber, reply: Some(reply) });
+        self.command(|subscriber| Command::Leave { subscriber, reply: Some(reply) });
         left
     }
 
-    /// Takes back what the consumer holds, and drops its futures.
+    /// Cancels the consumer's deliveries in flight, and requeues their messages.
     pub(crate) fn take_back(&self) {
-        self.order(|subscriber| Order::TakeBack { subscriber });
+        self.command(|subscriber| Command::TakeBack { subscriber });
     }
 
-    /// Leaves the group: hands over nothing new, gives the consumer `grace` to finish what it holds, then takes the rest
-    /// back and drops its futures. Verdicts are committed before this returns.
+    /// Leaves the group: starts no new deliveries, gives those in flight `grace` to finish, then cancels the rest and
+    /// requeues their messages. Verdicts are committed before this returns.
     ///
-    /// A failure in the time of grace (an app that is going down fails a lot) neither counts as an attempt nor
+    /// A failure during the grace period (an app that is shutting down fails often) neither counts as an attempt nor
     /// dead-letters a message; an explicit [`crate::Verdict::Drop`] does.
     pub async fn stop(self, grace: Duration) -> Left {
         let (world, mut left) = (&*self.world, self.leave());
@@ -172,7 +176,7 @@ impl SubscriptionHandle {
 
 impl Drop for SubscriptionHandle {
     fn drop(&mut self) {
-        self.order(|subscriber| Order::Leave { subscriber, reply: None });
+        self.command(|subscriber| Command::Leave { subscriber, reply: None });
     }
 }
 

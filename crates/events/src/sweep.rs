@@ -1,12 +1,12 @@
 //! Retention: the sweeper deletes the front of a log once no group needs it, a bounded batch per commit.
 //!
-//! With groups, that is what every group is done with, after as long as it is to be kept for a replay. Without, it is what
-//! has been kept for the retention time. Of some topics [the newest message of each key](crate::compaction) stays. The
-//! record of what was deleted is part of each commit, so the next piece begins where the last one ended: deleted rows are
-//! never read again.
+//! In a topic with groups, messages are deleted once every group has settled them and their retention for replay is
+//! over. Without groups, they are deleted after the retention time. Compacted topics keep [the newest message of each
+//! key](crate::compaction). Each commit records how far it deleted, so the next batch starts there and deleted rows are
+//! never scanned again.
 //!
-//! A commit rests on the list of groups: one that registers at the same moment either sees the messages, or their
-//! deletion was committed before it came.
+//! Each commit conflicts with changes to the list of groups: a group that registers concurrently either sees the
+//! messages, or their deletion was committed before it registered.
 
 use crate::{
     broker::Shared,
@@ -30,19 +30,20 @@ use std::{
 use tokio::sync::Notify;
 
 /// Most messages deleted in one commit.
-const PIECE: usize = 1_000;
-/// How long one piece may be kept from committing.
+const DELETE_BATCH: usize = 1_000;
+/// The timeout of one transaction, including its retries after conflicts.
 pub(crate) const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// Most messages that are looked at in one page.
+/// Most messages of one scanned page.
 pub(crate) const SCAN_PAGE: usize = 1_000;
-/// All topics are looked at this often at most, and a tenth of the retention time at least.
+/// All topics are swept every tenth of the retention time, within these bounds.
 const ROUND: Duration = Duration::from_secs(60 * 60);
 const ROUND_MIN: Duration = Duration::from_secs(1);
-/// So many of them at once, and then a pause so many times as long as they took: there may be very many.
+/// There may be very many topics: they are swept in batches of this size, each followed by a pause of `PAUSE_FACTOR`
+/// times its duration.
 const TOPICS_AT_ONCE: usize = 500;
-const REST: u32 = 9;
+const PAUSE_FACTOR: u32 = 9;
 
-/// Which topics are to be looked at.
+/// The topics for which a sweep was requested.
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
     topics: Mutex<BTreeSet<Arc<str>>>,
@@ -50,7 +51,7 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    /// Asks for `topic` to be looked at. Bounded by the number of topics with dispatchers.
+    /// Requests a sweep of `topic`. The set is bounded by the number of topics with dispatchers.
     pub(crate) fn request(&self, topic: &Arc<str>) {
         let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
         if topics.insert(Arc::clone(topic)) {
@@ -69,7 +70,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let world = Arc::clone(shared.space.world());
     let settings = &shared.settings;
     let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND);
-    // The first round soon after the start: what was to be deleted before a crash is still there.
+    // The first round comes soon after the start, to finish deletions that a crash interrupted.
     let mut next_round = world.sleep(settings.sweep_pause);
     let (mut left, mut rest) = (None, world.sleep(Duration::ZERO));
     loop {
@@ -87,12 +88,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         if let Some(range) = left.take() {
             let begun = world.mono();
             left = next_topics(&shared, range).await;
-            rest = world.sleep(world.mono().since(begun) * REST);
+            rest = world.sleep(world.mono().since(begun) * PAUSE_FACTOR);
         }
     }
 }
 
-/// Sweeps the first topics of `range`, which is a part of all; answers what is left of it.
+/// Sweeps the first topics of `range`, and returns the rest of the range.
 async fn next_topics(shared: &Shared, range: KeyRange) -> Option<KeyRange> {
     let page = async {
         let snapshot = shared.space.snapshot(Level::Local).await?;
@@ -131,14 +132,14 @@ pub(crate) async fn keys(
     }
 }
 
-/// Deletes what is not needed any more at the front of `topic`.
+/// Deletes the messages at the front of `topic` that are no longer needed.
 async fn sweep(shared: &Shared, topic: &str) {
-    if let Err(error) = pieces(shared, topic).await {
+    if let Err(error) = delete_batches(shared, topic).await {
         tracing::warn!(broker = %shared.name, %topic, %error, "old messages could not be deleted");
     }
 }
 
-async fn pieces(shared: &Shared, topic: &str) -> Result<(), StoreError> {
+async fn delete_batches(shared: &Shared, topic: &str) -> Result<(), StoreError> {
     let space = &shared.space;
     let keys = TopicKeys::new(&shared.name, topic);
     let names = (shared.name.to_string(), topic.to_owned());
@@ -146,7 +147,7 @@ async fn pieces(shared: &Shared, topic: &str) -> Result<(), StoreError> {
     let before = |kept| Wall(now.saturating_sub(millis(kept)));
     let handled = shared.kept_handled();
     let kept = Retained {
-        unheard: before(shared.settings.retention),
+        without_groups: before(shared.settings.retention),
         handled: Some(handled.time).filter(|time| !time.is_zero()).map(before),
         messages: handled.messages.unwrap_or(u64::MAX),
         bytes: handled.bytes,
@@ -154,23 +155,23 @@ async fn pieces(shared: &Shared, topic: &str) -> Result<(), StoreError> {
     };
     loop {
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
-        let piece = |tx| piece(space, tx, &keys, &names, &kept);
-        let (more, _) = space.transact(deadline, piece).await?;
+        let delete_batch = |tx| delete_batch(space, tx, &keys, &names, &kept);
+        let (more, _) = space.transact(deadline, delete_batch).await?;
         if !more {
             return Ok(());
         }
     }
 }
 
-/// What is kept though no group needs it.
+/// Retention of messages that no group needs.
 struct Retained {
-    /// Of a topic without groups: what was published since then.
-    unheard: Wall,
-    /// Of one with groups: the same, or nothing.
+    /// A topic without groups keeps messages published after this time.
+    without_groups: Wall,
+    /// A topic with groups keeps handled messages published after this time; none if `None`.
     handled: Option<Wall>,
-    /// So many of these at most.
+    /// Most messages of a topic that retains handled ones.
     messages: u64,
-    /// So many bytes of these at most.
+    /// Most bytes of handled messages.
     bytes: Option<u64>,
     /// The newest message of each key.
     newest: bool,
@@ -180,8 +181,8 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Deletes one piece: what no group needs, but for what is `kept`. Answers whether there may be another.
-async fn piece(
+/// Deletes one batch of messages that no group needs and that are not `kept`. Returns whether there may be more.
+async fn delete_batch(
     space: &Space,
     tx: Tx,
     keys: &TopicKeys,
@@ -190,14 +191,15 @@ async fn piece(
 ) -> Result<bool, TransactError<StoreError>> {
     let groups = tx.scan(&keys.groups, usize::MAX, Direction::Forward).await?;
     if groups.more {
-        // More groups than a page holds: what the others need is not known.
+        // More groups than fit into a page: the positions of the others are unknown.
         return Ok(false);
     }
     let before = match tx.get_raw(&keys.trim).await? {
         Some(value) => Trim::decode_record(value.bytes)?,
         None => Trim::default(),
     };
-    // Not read through the transaction: cursors move all the time, but only forward, and the log only at its other end.
+    // Read outside the transaction, to avoid conflicts: cursors move all the time, but only forward, and the log grows
+    // only at its end.
     let snapshot = space.snapshot(Level::AtLeast(tx.read_revision())).await?;
     let snapshot = &*snapshot;
     let mut trim = before;
@@ -212,7 +214,7 @@ async fn piece(
     Ok(more)
 }
 
-/// What deletes the next piece, and whether there may be another.
+/// The writes that delete the next batch, and whether there may be more.
 async fn next(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
@@ -225,13 +227,13 @@ async fn next(
     if trim.newest > 0 && !kept.newest {
         compaction::end(snapshot, keys, names, done, trim).await
     } else if groups.is_empty() {
-        unheard(snapshot, keys, names, kept, trim).await
+        without_groups(snapshot, keys, names, kept, trim).await
     } else {
         handled(snapshot, keys, names, kept, done, trim).await
     }
 }
 
-/// Up to where all of `groups` are done; `None` if one cannot say.
+/// The lowest floor of all `groups`; `None` if a group has no cursor.
 async fn done(
     snapshot: &dyn Snapshot,
     names: &(String, String),
@@ -247,8 +249,8 @@ async fn done(
     Ok(Some(done))
 }
 
-/// The next piece of a topic without groups: what was published long ago.
-async fn unheard(
+/// The next batch of a topic without groups: messages older than the retention time.
+async fn without_groups(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
@@ -256,19 +258,19 @@ async fn unheard(
     trim: &mut Trim,
 ) -> Result<(Vec<Write>, bool), StoreError> {
     let range = keys.between(trim.floor.into(), None);
-    let is_young = |entry: &Entry| is_young(&entry.value.bytes, kept.unheard);
-    // Most often there is nothing to do, and only this is read.
+    let is_young = |entry: &Entry| is_young(&entry.value.bytes, kept.without_groups);
+    // Usually there is nothing to delete, and only this one row is read.
     let first = snapshot.scan(&range, 1, Direction::Forward).await?;
     if first.entries.iter().all(is_young) {
         return Ok((Vec::new(), false));
     }
-    let page = snapshot.scan(&range, PIECE, Direction::Forward).await?;
+    let page = snapshot.scan(&range, DELETE_BATCH, Direction::Forward).await?;
     let count = page.entries.iter().position(is_young).unwrap_or(page.entries.len());
-    let writes = cut(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
+    let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
     Ok((writes, page.more && count == page.entries.len()))
 }
 
-/// The next piece of a topic whose groups are all `done` with what comes before that.
+/// The next batch of a topic whose groups have all settled the messages up to `done`.
 async fn handled(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
@@ -282,7 +284,7 @@ async fn handled(
         return Ok((Vec::new(), false));
     }
     let weighs_more = kept.bytes.is_some() && weigh(snapshot, keys, done, trim).await?;
-    let page = snapshot.scan(&keys.through(floor, done), PIECE, Direction::Forward).await?;
+    let page = snapshot.scan(&keys.through(floor, done), DELETE_BATCH, Direction::Forward).await?;
     let mut count = page.entries.len();
     if let Some(cutoff) = kept.handled {
         let young = page.entries.iter().position(|entry| is_young(&entry.value.bytes, cutoff));
@@ -299,11 +301,11 @@ async fn handled(
         });
         count = young.unwrap_or(count).max(too_many).max(too_heavy.count());
     }
-    let writes = cut(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
+    let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
     Ok((writes, weighs_more || page.more && count == page.entries.len()))
 }
 
-/// Learns the bytes of messages that are done with, a piece at a time, each once. Answers whether there are more.
+/// Adds the sizes of the next batch of settled messages to `trim`, each once. Returns whether there are more.
 async fn weigh(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
@@ -314,7 +316,7 @@ async fn weigh(
     if done <= from {
         return Ok(false);
     }
-    let page = snapshot.scan(&keys.through(from, done), PIECE, Direction::Forward).await?;
+    let page = snapshot.scan(&keys.through(from, done), DELETE_BATCH, Direction::Forward).await?;
     if let Some(last) = page.entries.last() {
         trim.weighed_to = Some(stamp_of(&last.key)?.into());
         trim.weight += page.entries.iter().map(size).sum::<u64>();
@@ -322,8 +324,8 @@ async fn weigh(
     Ok(page.more)
 }
 
-/// Deletes `leaving`, the front of the log, but for what stays as the newest of its key.
-async fn cut(
+/// Deletes `leaving`, the front of the log, except the messages that compaction keeps.
+async fn delete_front(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
@@ -356,7 +358,7 @@ fn size(entry: &Entry) -> u64 {
     u64::try_from(full_size(&entry.value.bytes)).unwrap_or(u64::MAX)
 }
 
-/// Whether a message was published after `cutoff`. One that cannot be read is as old as can be.
+/// Whether a message was published after `cutoff`. An undecodable message counts as old.
 fn is_young(value: &Bytes, cutoff: Wall) -> bool {
     Message::decode_record(value.clone()).is_ok_and(|message| message.published_at_ms > cutoff.0)
 }

@@ -7,23 +7,23 @@
 //! | `0x0201` | broker, topic, partition, stamp | [`Message`]: one published message |
 //! | `0x0202` | broker, topic, partition | counter: how many messages were ever published |
 //! | `0x0203` | broker, topic, group | [`Group`]: the group is registered |
-//! | `0x0204` | broker, topic, partition, group | [`Cursor`]: what the group is done with |
+//! | `0x0204` | broker, topic, partition, group | [`Cursor`]: the messages that the group has settled |
 //! | `0x0205` | broker, topic, partition, group | [`Claim`]: which process dispatches to the group |
 //! | `0x0206` | broker, topic, partition, group, stamp | [`Attempts`]: a message that failed and waits to be tried again |
 //! | `0x0207` | broker, topic, partition, group, stamp | [`Message`]: the failed message itself |
 //! | `0x0208` | broker, topic, partition | [`Trim`]: what was deleted from the front of the log |
 //! | `0x0209` | broker, topic, id | [`Published`]: a message with this id was published; expires |
-//! | `0x020a` | broker, time in milliseconds since 1970, stamp | [`Later`]: a message that goes into its topic then |
-//! | `0x020b` | broker, topic, partition, key of a message | [`Place`]: where the newest one is that every group has handled; see `compaction.rs` |
-//! | `0x020c` | broker, topic, partition, stamp | [`Urgent`]: a message that overtakes others |
+//! | `0x020a` | broker, time in milliseconds since 1970, stamp | [`Later`]: a delayed message that is due then |
+//! | `0x020b` | broker, topic, partition, key of a message | [`StoredStamp`]: the newest message of the key that every group has handled; see `compaction.rs` |
+//! | `0x020c` | broker, topic, partition, stamp | [`Urgent`]: an index entry for an urgent message |
 //! | `0x020d` | broker, name of a blob | [`Upload`]: the blob may exist; see `claim_check` |
 //! | `0x020e` | name of a blob, stamp | [`Referrer`]: where a message with this blob was written |
-//! | `0x0220` | broker, topic, partition, group, stamp | nothing: a dispatcher is to look at this failed message; see `notice.rs` |
+//! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `notice.rs` |
 //!
-//! A message without a value was a dead letter that went back to its group, or was discarded: consumers skip it.
+//! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
 //!
-//! Every topic has one partition, number 0; what is kept per partition has its number in the key, so that more
-//! partitions are more keys and no migration.
+//! Every topic has one partition, number 0. Per-partition keys contain the number, so that more partitions need no
+//! migration.
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used
 //! again.
@@ -48,7 +48,7 @@ pub(crate) const TRIMS: Table<(String, String, u32), Trim> = Table::new(0x0208);
 pub(crate) const IDS: Table<(String, String, String), Published> = Table::new(0x0209);
 pub(crate) const LATER: Table<(String, u64, Stamp), Later> = Table::new(0x020a);
 pub(crate) const URGENT: Table<(String, String, u32, Stamp), Urgent> = Table::new(0x020c);
-pub(crate) const NEWEST: Table<(String, String, u32, String), Place> = Table::new(0x020b);
+pub(crate) const NEWEST: Table<(String, String, u32, String), StoredStamp> = Table::new(0x020b);
 pub(crate) const BLOBS: Table<(String, String), Upload> = Table::new(0x020d);
 pub(crate) const REFERRERS: Table<(String, Stamp), Referrer> = Table::new(0x020e);
 
@@ -71,7 +71,7 @@ impl Record for Tally {
     }
 }
 
-/// The keys of one partition of a topic, worked out once.
+/// The precomputed keys of one partition of a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicKeys {
     pub(crate) topic: Bytes,
@@ -111,7 +111,7 @@ impl TopicKeys {
         KeyRange { start: next(&self.messages, after), end }
     }
 
-    /// What tells of urgent messages after `after`, which is a stamp of these rows.
+    /// The urgent index entries after `after`, the stamp of such an entry.
     pub(crate) fn urgent_after(&self, after: Stamp) -> KeyRange {
         KeyRange {
             start: next(&self.urgent, after),
@@ -119,18 +119,18 @@ impl TopicKeys {
         }
     }
 
-    /// What tells of urgent messages up to `last`.
+    /// The urgent index entries up to and including `last`.
     pub(crate) fn urgent_through(&self, last: Stamp) -> KeyRange {
         KeyRange::new(self.urgent.clone(), next(&self.urgent, last))
     }
 
-    /// The messages after `after` up to and with `last`.
+    /// The messages after `after`, up to and including `last`.
     pub(crate) fn through(&self, after: Stamp, last: Stamp) -> KeyRange {
         KeyRange::new(next(&self.messages, after), next(&self.messages, last))
     }
 }
 
-/// The keys of one group on one partition, worked out once.
+/// The precomputed keys of one group on one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupKeys {
     pub(crate) group: Bytes,
@@ -190,7 +190,7 @@ pub(crate) struct Message {
     pub(crate) metadata: BTreeMap<String, String>,
     #[prost(uint64, optional, tag = "4")]
     pub(crate) expires_at_ms: Option<u64>,
-    /// The hybrid clock of its publisher: its time, and which of the events of that millisecond, usually the first.
+    /// The publisher's hybrid logical clock: milliseconds here, and the counter (usually 0) in the next field.
     #[prost(uint64, tag = "5")]
     pub(crate) published_at_ms: u64,
     #[prost(uint32, tag = "6")]
@@ -198,10 +198,10 @@ pub(crate) struct Message {
     /// Messages of one key are handled one after the other; empty for none.
     #[prost(string, tag = "7")]
     pub(crate) key: String,
-    /// Whether it says that there is nothing of its key any more.
+    /// Whether the message is a tombstone for its key.
     #[prost(bool, tag = "8")]
     pub(crate) removes: bool,
-    /// Whether it overtakes others.
+    /// Whether the message is delivered before others.
     #[prost(bool, tag = "9")]
     pub(crate) urgent: bool,
     /// Where the payload is, if not in `data`.
@@ -232,10 +232,10 @@ pub(crate) struct Upload {
 /// The row to which the same commit wrote a message with a blob.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Referrer {
-    /// Its key; of a stamped write, the prefix.
+    /// The row's key; for a stamped write, its prefix.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) key: Bytes,
-    /// Of a stamped write: how many stamped writes before this one it is.
+    /// For a stamped write: how many stamped writes earlier in the commit the row was written.
     #[prost(uint32, optional, tag = "2")]
     pub(crate) before: Option<u32>,
 }
@@ -262,7 +262,7 @@ pub(crate) fn full_size(stored: &[u8]) -> usize {
     stored.len() + blob.unwrap_or(0) as usize
 }
 
-/// The key of a stored [`Message`], found without taking the rest of it apart.
+/// The key of a stored [`Message`], without decoding the other fields.
 pub(crate) fn key_of(stored: &[u8]) -> Option<&str> {
     std::str::from_utf8(delimited(stored, 7)?).ok()
 }
@@ -274,13 +274,13 @@ fn delimited(stored: &[u8], wanted: u32) -> Option<&[u8]> {
     stored.get(..length)
 }
 
-/// Whether a stored [`Message`] overtakes others.
+/// Whether a stored [`Message`] is urgent.
 pub(crate) fn is_urgent(stored: &[u8]) -> bool {
-    // It is not written otherwise.
+    // Protobuf omits the field when it is false.
     field(stored, 9).is_some()
 }
 
-/// A stored record from the value of the field `wanted` on.
+/// The rest of a stored record, starting at the value of the field `wanted`.
 fn field(mut stored: &[u8], wanted: u32) -> Option<&[u8]> {
     while !stored.is_empty() {
         let (tag, wire_type) = encoding::decode_key(&mut stored).ok()?;
@@ -294,7 +294,7 @@ fn field(mut stored: &[u8], wanted: u32) -> Option<&[u8]> {
 }
 
 impl Message {
-    /// What is stored of `message`, published `now`.
+    /// The stored form of `message`, published `now`.
     pub(crate) fn new(message: NewMessage, now: HybridStamp) -> Self {
         Self {
             data: message.data,
@@ -332,40 +332,40 @@ impl From<Message> for NewMessage {
     }
 }
 
-/// A topic exists. Written blindly by every first publish, so it may hold nothing that decisions rest on.
+/// Marks that a topic exists. Every first publish overwrites it without reading, so it must hold no state.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Topic {}
 
-/// A dispatcher is to look; the key says at what.
+/// Notifies a dispatcher; the key names the failed message.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 struct Notice {}
 
-/// A group is registered.
+/// The registration of a group.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Group {
     #[prost(uint64, tag = "1")]
     pub(crate) registered_at_ms: u64,
-    /// Whether nothing is handed out until it is resumed.
+    /// Whether deliveries to the group are paused.
     #[prost(bool, tag = "2")]
     pub(crate) paused: bool,
 }
 
-/// What a group is done with on one partition: everything up to the floor, and the runs above it.
+/// The messages of one partition that a group has settled: all up to the floor, and the runs above it.
 ///
-/// "Done" means acknowledged, given up, or moved to the tables of failed messages.
+/// "Settled" means acknowledged, given up, or moved to the tables of failed messages.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Cursor {
     #[prost(message, required, tag = "1")]
-    pub(crate) floor: Place,
+    pub(crate) floor: StoredStamp,
     /// The runs, each as four numbers; see `ack_set.rs`.
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) runs: Vec<u64>,
-    /// How many messages that is, those deleted before the group was registered included.
+    /// How many messages are settled, including those deleted before the group was registered.
     #[prost(uint64, tag = "3")]
     pub(crate) settled: u64,
 }
 
-/// Which process dispatches to a group. The revision of this record is what every commit of the dispatcher rests on.
+/// Which process dispatches to a group. The revision of this record is a condition of every commit of the dispatcher.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Claim {
     /// Grows with every dispatcher.
@@ -385,8 +385,7 @@ pub(crate) struct Attempts {
     /// When it may be tried again, by the dispatcher's wall clock.
     #[prost(uint64, tag = "2")]
     pub(crate) not_before_ms: u64,
-    /// The pause that led to `not_before_ms`: what is left of it after a restart is never longer, however far the wall
-    /// clock jumped.
+    /// The backoff that led to `not_before_ms`. It caps the wait after a restart, however far the wall clock jumped.
     #[prost(uint64, tag = "3")]
     pub(crate) pause_ms: u64,
     /// Why the last attempt failed.
@@ -395,30 +394,30 @@ pub(crate) struct Attempts {
     /// When the first attempt failed.
     #[prost(uint64, tag = "5")]
     pub(crate) first_failed_ms: u64,
-    /// How large the message is as stored, so that no more are loaded at once than memory has room for.
+    /// The stored size of the message, to limit how many are loaded into memory at once.
     #[prost(uint64, tag = "6")]
     pub(crate) message_bytes: u64,
-    /// The key of the message: others that have it wait for this one.
+    /// The key of the message: later messages with this key wait for it.
     #[prost(string, tag = "7")]
     pub(crate) key: String,
 }
 
-/// A message with an id was published, by the commit that wrote this.
+/// Marks that the commit which wrote this record published a message with this id.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Published {
-    /// Which of the stamped writes of the commit it is.
+    /// The message's index among the stamped writes of the commit.
     #[prost(uint32, tag = "1")]
     pub(crate) index: u32,
 }
 
-/// A message overtakes others: the one that was written by the same commit, so many stamped writes before this.
+/// Marks as urgent the message that the same commit wrote `before` stamped writes earlier.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Urgent {
     #[prost(uint32, tag = "1")]
     pub(crate) before: u32,
 }
 
-/// A message that waits for its time.
+/// A delayed message.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Later {
     #[prost(string, tag = "1")]
@@ -428,28 +427,28 @@ pub(crate) struct Later {
     pub(crate) message: Bytes,
 }
 
-/// What was deleted from the front of a partition.
+/// Records how much was deleted from the front of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Trim {
     /// The last message deleted.
     #[prost(message, required, tag = "1")]
-    pub(crate) floor: Place,
+    pub(crate) floor: StoredStamp,
     /// How many messages there were up to the floor.
     #[prost(uint64, tag = "2")]
     pub(crate) count: u64,
-    /// How many of them stay, as the newest of their keys.
+    /// How many of them compaction keeps as the newest of their keys.
     #[prost(uint64, tag = "3")]
     pub(crate) newest: u64,
-    /// Where messages are kept up to a number of bytes: the last one above the floor whose bytes are known.
+    /// For retention by size: the last message above the floor whose size is counted in `weight`.
     #[prost(message, optional, tag = "4")]
-    pub(crate) weighed_to: Option<Place>,
-    /// The bytes of those up to it.
+    pub(crate) weighed_to: Option<StoredStamp>,
+    /// The bytes of the messages from the floor to `weighed_to`.
     #[prost(uint64, tag = "5")]
     pub(crate) weight: u64,
 }
 
 impl Trim {
-    /// After which message the first one lies that is stored, and how many are not stored any more.
+    /// The stamp before the first stored message, and the number of deleted messages.
     pub(crate) fn start(&self) -> (Stamp, u64) {
         match self.newest {
             0 => (self.floor.into(), self.count),
@@ -460,21 +459,21 @@ impl Trim {
 
 /// A stamp as a record.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(crate) struct Place {
+pub(crate) struct StoredStamp {
     #[prost(uint64, tag = "1")]
     revision: u64,
     #[prost(uint32, tag = "2")]
     index: u32,
 }
 
-impl From<Stamp> for Place {
+impl From<Stamp> for StoredStamp {
     fn from(stamp: Stamp) -> Self {
         Self { revision: stamp.revision, index: stamp.index.into() }
     }
 }
 
-impl From<Place> for Stamp {
-    fn from(place: Place) -> Self {
+impl From<StoredStamp> for Stamp {
+    fn from(place: StoredStamp) -> Self {
         Self { revision: place.revision, index: u16::try_from(place.index).unwrap_or(u16::MAX) }
     }
 }
@@ -550,7 +549,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn worked_out_keys_are_the_tables_keys(broker: String, topic: String, group: String, stamp in stamps()) {
+        fn precomputed_keys_equal_the_table_keys(broker: String, topic: String, group: String, stamp in stamps()) {
             let of_topic = TopicKeys::new(&broker, &topic);
             let key = stamped(&of_topic.messages, stamp);
             prop_assert_eq!(&key, &MESSAGES.key(&(broker.clone(), topic.clone(), 0, stamp)));

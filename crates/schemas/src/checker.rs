@@ -14,9 +14,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// Beyond this many topics all are looked up anew.
+/// Most cached topics; beyond, the cache is cleared.
 const CACHED_MAX: usize = 10_000;
-/// What the serializers of Confluent's clients put in front: a zero, and the id of the schema.
+/// The length of the prefix that Confluent's serializers write: a zero byte, and the schema id.
 const FRAME_BYTES: usize = 5;
 
 /// Checks payloads against the newest version of the subject `TOPIC-value`, where there is one.
@@ -27,7 +27,7 @@ pub struct Checker {
 
 struct SubjectCache {
     changes: Watch,
-    /// Grows whenever all is forgotten.
+    /// Incremented whenever the cache is cleared.
     generation: u64,
     subjects: HashMap<String, Option<Arc<Subject>>>,
 }
@@ -58,8 +58,8 @@ impl Subject {
         self.steps.iter().any(|(_, step)| step.is_some())
     }
 
-    /// Checks a payload that is to be published, as one of the `declared` version or else of the newest. Returns that version;
-    /// `None` for the output of a Confluent serializer, which names its schema itself.
+    /// Validates a payload for publishing, as the `declared` version or else the newest. Returns that version; `None`
+    /// for the output of a Confluent serializer, which names its schema itself.
     ///
     /// # Errors
     /// See [`Mismatch`].
@@ -111,17 +111,17 @@ impl Subject {
 /// Why a payload cannot be published or upcast.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
-    /// It is not what the schema describes.
+    /// The payload does not match the schema.
     #[error("the payload does not match version {version} of the schema {subject}: {why}")]
     Payload {
         /// The subject of the topic.
         subject: String,
         /// Its newest version.
         version: u32,
-        /// What does not match.
+        /// The validation error.
         why: String,
     },
-    /// It names a schema that is not one of the subject's.
+    /// The payload names a schema that does not belong to the subject.
     #[error("the payload names the schema {id}, which is not one of {subject}")]
     Id {
         /// The subject of the topic.
@@ -144,7 +144,7 @@ impl Checker {
         Self { registry, cache: Mutex::new(cache) }
     }
 
-    /// The schemas that it goes by.
+    /// The registry that it reads.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.registry
@@ -170,7 +170,7 @@ impl Checker {
         };
         let found = Box::pin(self.read(format!("{topic}-value"))).await?;
         let mut cache = self.cache();
-        // What was read before a change is not kept over it.
+        // Do not cache a result that was read before a change.
         if cache.generation == generation {
             cache.subjects.insert(topic.to_owned(), found.clone());
         }
@@ -195,7 +195,7 @@ impl Checker {
         match read.await {
             Ok(subject) => Ok(Some(Arc::new(subject))),
             Err(SchemaError::Store(fault)) => Err(Mismatch::Store(fault)),
-            // Taken back meanwhile, or not there at all.
+            // The subject does not exist, or was deleted meanwhile.
             Err(_) => Ok(None),
         }
     }

@@ -6,7 +6,7 @@ use std::{fmt, str::FromStr};
 /// Which data must stay readable when a subject gets a new version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compatibility {
-    /// Anything goes.
+    /// No checks.
     None,
     /// Readers with the new version can read data written with the last one.
     #[default]
@@ -40,7 +40,7 @@ impl Compatibility {
     }
 
     /// The incompatibilities of `new` with `old`; empty if there are none.
-    pub(crate) fn objections(self, new: &Parsed, old: &Parsed) -> Vec<String> {
+    pub(crate) fn incompatibilities(self, new: &Parsed, old: &Parsed) -> Vec<String> {
         let backward = match self {
             Self::None | Self::Forward | Self::ForwardTransitive => Ok(()),
             _ => {

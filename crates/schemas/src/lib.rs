@@ -15,7 +15,7 @@
 //! | `checker.rs` | [`Checker`]: validates payloads against cached schemas |
 //! | `upcast.rs` | steps that convert a payload from one version to the next |
 //!
-//! Terms and rules are those of Confluent's registry, whose clients use this one.
+//! Terms and rules follow Confluent's schema registry, whose clients work with this one.
 #![forbid(unsafe_code)]
 
 mod checker;

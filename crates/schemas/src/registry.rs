@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_128;
 const TEXT_BYTES_MAX: usize = 1024 * 1024;
 /// The longest name of a subject.
 const SUBJECT_BYTES_MAX: usize = 1024;
-/// Most schemas that one refers to, directly or through others.
+/// Most schemas that a schema may refer to, directly or indirectly.
 const REFERENCES_MAX: usize = 100;
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
 
@@ -37,8 +37,8 @@ pub struct NewSchema {
     pub text: String,
     /// The schemas that it refers to.
     pub references: Vec<Reference>,
-    /// The step that converts payloads of the previous version. It replaces that of a version which has this schema already; an
-    /// empty one removes it.
+    /// The step that converts payloads of the previous version. If a version has this schema already, its step is
+    /// replaced; an empty string removes it.
     pub upcast: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub enum SchemaError {
     /// The text is not a valid schema.
     #[error("the schema is not valid: {0}")]
     Invalid(String),
-    /// No subject can have that name.
+    /// The subject's name is empty or too long.
     #[error("the name of a subject has 1 to {SUBJECT_BYTES_MAX} bytes, not {0}")]
     Subject(usize),
     /// Data would become unreadable.
@@ -103,7 +103,8 @@ impl Registry {
         Self { space }
     }
 
-    /// Gives `subject` a new version and returns the id of its schema. One that the subject has already keeps its version.
+    /// Adds a version to `subject` and returns the id of its schema. A schema that the subject has already keeps its
+    /// version.
     ///
     /// # Errors
     /// See [`SchemaError`].
@@ -138,7 +139,7 @@ impl Registry {
             let previous = current(&all).last().map_or(0, |(number, _)| *number);
             let current: Vec<u32> = current(&all).map(|(_, version)| version.id).collect();
             let level = self.level(subject).await.map_err(refused)?;
-            let why = self.objections(&parsed, level, &current).await.map_err(refused)?;
+            let why = self.incompatibilities(&parsed, level, &current).await.map_err(refused)?;
             if !why.is_empty() {
                 let subject = subject.to_owned();
                 return Err(refused(SchemaError::Incompatible { subject, level, why }));
@@ -156,7 +157,7 @@ impl Registry {
             tx.put(&VERSIONS, &(subject.to_owned(), number), &version, None);
             Ok(id)
         };
-        let done = self.space.transact(self.soon(), body).await;
+        let done = self.space.transact(self.commit_deadline(), body).await;
         Ok(done.map_err(TransactError::into_error)?.0)
     }
 
@@ -176,10 +177,10 @@ impl Registry {
             Some(version) => vec![self.version(subject, version).await?.id],
             None => self.ids(subject).await?,
         };
-        self.objections(&parsed, self.level(subject).await?, &ids).await
+        self.incompatibilities(&parsed, self.level(subject).await?, &ids).await
     }
 
-    async fn objections(
+    async fn incompatibilities(
         &self,
         new: &Parsed,
         level: Compatibility,
@@ -193,12 +194,12 @@ impl Registry {
         let mut why = Vec::new();
         for id in earlier.iter().rev().take(count) {
             let old = self.parse(&self.schema(*id).await?).await?;
-            why.extend(level.objections(new, &old));
+            why.extend(level.incompatibilities(new, &old));
         }
         Ok(why)
     }
 
-    /// Reads a schema with all that it refers to.
+    /// Parses a schema together with the schemas that it refers to.
     pub(crate) async fn parse(&self, schema: &Schema) -> Result<Parsed, SchemaError> {
         if schema.text.len() > TEXT_BYTES_MAX {
             let message =
@@ -255,11 +256,11 @@ impl Registry {
     pub async fn version(&self, subject: &str, wanted: &str) -> Result<Registered, SchemaError> {
         let all = self.all(subject).await?;
         let number = wanted.parse::<u32>().ok();
-        let is_it = |(one, _): &&(u32, Version)| match number {
+        let is_wanted = |(one, _): &&(u32, Version)| match number {
             Some(number) => *one == number,
             None => wanted == "latest" || wanted == "-1",
         };
-        let found = current(&all).filter(is_it).last();
+        let found = current(&all).filter(is_wanted).last();
         let (version, Version { id, upcast, .. }) = found.ok_or(SchemaError::NoVersion)?.clone();
         Ok(Registered {
             subject: subject.to_owned(),
@@ -278,12 +279,12 @@ impl Registry {
         Ok(current(&self.all(subject).await?).map(|(number, _)| *number).collect())
     }
 
-    /// The ids of the schemas of these versions.
+    /// The schema ids of the versions of `subject`.
     async fn ids(&self, subject: &str) -> Result<Vec<u32>, SchemaError> {
         Ok(current(&self.all(subject).await?).map(|(_, version)| version.id).collect())
     }
 
-    /// All versions of `subject`, of which at least one counts.
+    /// All versions of `subject`, including deleted ones. Fails if it has no live version.
     pub(crate) async fn all(&self, subject: &str) -> Result<Vec<(u32, Version)>, SchemaError> {
         let snapshot = self.space.snapshot(Read::Linearizable).await?;
         let all = versions(&snapshot.scan(&of(subject), usize::MAX, Direction::Forward).await?)?;
@@ -291,7 +292,7 @@ impl Registry {
         exists.then_some(all).ok_or_else(|| SchemaError::NoSubject(subject.to_owned()))
     }
 
-    /// Every subject and version that counts, with the id of its schema.
+    /// Subject, version and schema id of every version that is not deleted.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -342,7 +343,7 @@ impl Registry {
             }
             Ok(numbers)
         };
-        let done = self.space.transact(self.soon(), body).await;
+        let done = self.space.transact(self.commit_deadline(), body).await;
         Ok(done.map_err(TransactError::into_error)?.0)
     }
 
@@ -385,11 +386,14 @@ impl Registry {
             }
             Ok::<_, TransactError<SchemaError>>(())
         };
-        self.space.transact(self.soon(), body).await.map_err(TransactError::into_error)?;
+        self.space
+            .transact(self.commit_deadline(), body)
+            .await
+            .map_err(TransactError::into_error)?;
         Ok(())
     }
 
-    fn soon(&self) -> Deadline {
+    fn commit_deadline(&self) -> Deadline {
         Deadline::after(&**self.space.world(), COMMIT_WITHIN)
     }
 }
@@ -406,7 +410,7 @@ impl NewSchema {
         Schema { kind: kind.into(), text, references }
     }
 
-    /// The same for the same schema, however its text is spaced.
+    /// A hash that identifies the schema, ignoring whitespace in JSON.
     fn digest(&self) -> Bytes {
         let mut text = format!("{:?}\0{}", self.kind, comparable(self.kind, &self.text));
         for Reference { name, subject, version } in &self.references {

@@ -42,16 +42,16 @@ pub struct Schema {
     pub references: Vec<Reference>,
 }
 
-/// Another schema that one refers to.
+/// A reference to another schema.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Reference {
-    /// What it is called there: a type in Avro, a URI in JSON Schema, a file in Protobuf.
+    /// Its name in the referring schema: a type in Avro, a URI in JSON Schema, a file in Protobuf.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Where it is registered.
+    /// The subject that has it.
     #[prost(string, tag = "2")]
     pub subject: String,
-    /// Which version.
+    /// Its version in that subject.
     #[prost(uint32, tag = "3")]
     pub version: u32,
 }
@@ -67,7 +67,7 @@ pub(crate) struct Id {
 pub(crate) struct Version {
     #[prost(uint32, tag = "1")]
     pub(crate) id: u32,
-    /// No longer listed nor compared with; its number is not given again.
+    /// A deleted version is neither listed nor compared with; its number is not reused.
     #[prost(bool, tag = "2")]
     pub(crate) is_deleted: bool,
     /// The step that converts payloads of the previous version; empty for none.

@@ -60,7 +60,7 @@ async fn versions_differ_as_the_subject_allows() {
     let without_default = avro(r#", {"name": "n", "type": "int"}"#);
     let wider = json(r#", "note": {"type": "string"}"#);
     let cases = [
-        // The earlier, the later, and whether new readers read old data and old readers new data.
+        // The old schema, the new schema, and whether new readers read old data and old readers new data.
         (avro(""), with_default, (true, true)),
         (avro(""), without_default.clone(), (false, true)),
         (without_default, avro(""), (true, false)),
@@ -104,7 +104,7 @@ async fn transitive_levels_look_at_all_versions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_version_that_was_taken_back_no_longer_counts() {
+async fn a_deleted_version_is_ignored() {
     let registry = registry();
     let id = registry.register("s", &json("")).await.unwrap();
     assert_eq!(registry.delete("s", Some("latest")).await, Ok(vec![1]));
@@ -170,7 +170,7 @@ async fn payloads_are_checked_against_the_newest_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_no_schema_is_refused() {
+async fn invalid_schemas_are_refused() {
     let nested = "message A { ".repeat(100_000);
     let deep = "[".repeat(100_000);
     for (kind, text) in [

@@ -20,7 +20,7 @@ impl Step {
         compiled.map(Self).map_err(|error| SchemaError::Invalid(format!("upcast: {error}")))
     }
 
-    /// From text to text, so that the parser's limit on nesting holds along a chain of steps.
+    /// Applies the step. Input and output are text, so that the parser's nesting limit holds along a chain of steps.
     pub(crate) fn apply(&self, payload: &[u8]) -> Result<Vec<u8>, String> {
         let mut data = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
         let patch = self.0.value(&Subject::new(&data));

@@ -15,7 +15,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use outrigger_calls::Body;
 use outrigger_events::{
-    DeadLetter, DeadLetterError, Fate, Filter, LETTERS_MAX,
+    DEAD_LETTERS_MAX, DeadLetter, DeadLetterAction, DeadLetterError, Filter,
     envelope::{self, Envelope, is_content_type},
 };
 use outrigger_kernel::World;
@@ -43,15 +43,15 @@ pub(crate) static DEAD_LETTER_ROUTES: &[Route] = &[
     ),
 ];
 
-/// Dead letters of one answer, unless the client says how many.
+/// The default page size.
 const PAGE: usize = 100;
 
-/// Which dead letters are meant, and what is to become of them.
+/// The request body that selects dead letters, with the options of a redrive.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct SelectionBody {
     ids: Vec<String>,
-    /// Has to be said where nothing else chooses.
+    /// Must be true if no other field selects.
     all: bool,
     text: Option<String>,
     reason: Option<String>,
@@ -60,11 +60,11 @@ struct SelectionBody {
     until: Option<String>,
     after: Option<String>,
     limit: Option<usize>,
-    /// Of a redrive: events in a second.
+    /// For a redrive: events per second.
     rate: Option<f64>,
-    /// Of a redrive: when the first is delivered.
+    /// For a redrive: the delay before the first delivery.
     delay_in_seconds: Option<f64>,
-    /// Of a redrive: the payload that is delivered instead.
+    /// For a redrive: a payload that replaces the published one.
     data: Option<Box<RawValue>>,
 }
 
@@ -85,11 +85,11 @@ impl SelectionBody {
 
 async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
+    let embedded = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
     let given = |name: &str| x.query.get(name).map(std::borrow::Cow::into_owned);
     let limit = given("limit").map(|text| text.parse());
     let limit = limit.transpose().map_err(|_| malformed("limit is a whole number"))?;
-    let mut asked = SelectionBody {
+    let mut selection = SelectionBody {
         ids: given("id").into_iter().collect(),
         text: given("text"),
         reason: given("reason"),
@@ -99,59 +99,59 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
         after: given("after"),
         ..SelectionBody::default()
     };
-    let filter = asked.filter(&*x.host.world)?;
-    let found = kept.broker.dead_letters(&topic, &filter, limit.unwrap_or(PAGE)).await;
+    let filter = selection.filter(&*x.host.world)?;
+    let found = embedded.broker.dead_letters(&topic, &filter, limit.unwrap_or(PAGE)).await;
     let found = found.map_err(|error| fault(&error))?;
     if let [id] = &filter.ids[..] {
-        let letter = found.letters.first().ok_or_else(|| none(id))?;
-        let data = kept.broker.payload(letter).await.map_err(|error| fault(&error))?;
-        let mut shown = shown(letter);
-        show_message(&mut shown, &letter.content_type, &data, &letter.metadata);
-        return json(&shown);
+        let letter = found.letters.first().ok_or_else(|| not_found(id))?;
+        let data = embedded.broker.payload(letter).await.map_err(|error| fault(&error))?;
+        let mut fields = to_json(letter);
+        show_message(&mut fields, &letter.content_type, &data, &letter.metadata);
+        return json(&fields);
     }
-    let letters: Vec<Value> = found.letters.iter().map(shown).collect();
+    let letters: Vec<Value> = found.letters.iter().map(to_json).collect();
     json(&json!({ "deadLetters": letters, "next": found.next }))
 }
 
 async fn settle(x: &Exchange<'_>, body: Body, redrive: bool) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
-    let mut asked: SelectionBody = object(x, body, "a choice of dead letters").await?;
-    let filter = asked.filter(&*x.host.world)?;
-    if filter.is_any() && !asked.all {
+    let embedded = EmbeddedBroker::of_dead_letters(x.host, &pubsub, &topic)?;
+    let mut selection: SelectionBody = object(x, body, "a choice of dead letters").await?;
+    let filter = selection.filter(&*x.host.world)?;
+    if filter.matches_all() && !selection.all {
         return Err(malformed(
             "choose dead letters by ids, text, reason, group, from or until, or say all: true",
         ));
     }
-    let fate = if redrive {
-        let data = match asked.data.take() {
-            Some(data) => Some(edited(x, &kept, &topic, &filter, &data).await?),
+    let action = if redrive {
+        let data = match selection.data.take() {
+            Some(data) => Some(edited(x, &embedded, &topic, &filter, &data).await?),
             None => None,
         };
         let seconds = |given: Option<f64>| {
             let time = Duration::try_from_secs_f64(given.unwrap_or_default());
             time.map_err(|_| malformed("rate is a number above 0, and delayInSeconds one from 0"))
         };
-        let pause = seconds(asked.rate.map(f64::recip))?;
-        Fate::Redrive { delay: seconds(asked.delay_in_seconds)?, pause, data }
+        let pause = seconds(selection.rate.map(f64::recip))?;
+        DeadLetterAction::Redrive { delay: seconds(selection.delay_in_seconds)?, pause, data }
     } else {
-        Fate::Discard
+        DeadLetterAction::Discard
     };
-    let limit = asked.limit.unwrap_or(LETTERS_MAX);
-    let done = kept.component.broker.settle_dead_letters(&topic, &filter, limit, &fate).await;
+    let limit = selection.limit.unwrap_or(DEAD_LETTERS_MAX);
+    let done = embedded.component.broker.settle_dead_letters(&topic, &filter, limit, &action).await;
     let done = done.map_err(|error| fault(&error))?;
     if let ([id], 0, 0) = (&filter.ids[..], done.moved, done.stayed) {
-        return Err(none(id));
+        return Err(not_found(id));
     }
     let verb = if redrive { "redriven" } else { "discarded" };
     tracing::info!(%pubsub, %topic, count = done.moved, "dead letters were {verb} by an operator");
     json(&json!({ verb: done.moved, "withoutGroup": done.stayed, "next": done.next }))
 }
 
-/// The one dead letter that `filter` names, with another payload.
+/// The message of the one dead letter that `filter` names, with its payload replaced by `data`.
 async fn edited(
     x: &Exchange<'_>,
-    kept: &EmbeddedBroker,
+    embedded: &EmbeddedBroker,
     topic: &str,
     filter: &Filter,
     data: &RawValue,
@@ -159,11 +159,12 @@ async fn edited(
     let [id] = &filter.ids[..] else {
         return Err(malformed("data is for one dead letter: name its id"));
     };
-    let found = kept.broker.dead_letters(topic, filter, 1).await.map_err(|error| fault(&error))?;
-    let letter = found.letters.first().ok_or_else(|| none(id))?;
+    let found =
+        embedded.broker.dead_letters(topic, filter, 1).await.map_err(|error| fault(&error))?;
+    let letter = found.letters.first().ok_or_else(|| not_found(id))?;
     // Editing an event counts as publishing one.
-    kept.may_publish(x.host, &letter.notes.topic)?;
-    let published = kept.broker.payload(letter).await.map_err(|error| fault(&error))?;
+    embedded.may_publish(x.host, &letter.notes.topic)?;
+    let published = embedded.broker.payload(letter).await.map_err(|error| fault(&error))?;
     if is_content_type(&letter.content_type, envelope::CONTENT_TYPE)
         && let Ok(mut event) = Envelope::parse(&published)
     {
@@ -174,7 +175,7 @@ async fn edited(
     Ok(text.map_or_else(|_| Bytes::copy_from_slice(data.get().as_bytes()), Bytes::from))
 }
 
-fn none(id: &str) -> Fault {
+fn not_found(id: &str) -> Fault {
     Fault::new(&catalogue::DEAD_LETTER_NOT_FOUND, format!("there is no dead letter {id}"))
 }
 
@@ -188,8 +189,8 @@ fn fault(error: &DeadLetterError) -> Fault {
     }
 }
 
-/// A dead letter in a list.
-fn shown(letter: &DeadLetter) -> Value {
+/// The JSON form of a dead letter in a list.
+fn to_json(letter: &DeadLetter) -> Value {
     let notes = &letter.notes;
     json!({
         "id": letter.id,
@@ -206,20 +207,20 @@ fn shown(letter: &DeadLetter) -> Value {
     })
 }
 
-/// Adds what was published: as JSON, text or Base64.
+/// Adds the published message: as JSON, text or Base64.
 pub(super) fn show_message(
-    shown: &mut Value,
+    fields: &mut Value,
     content_type: &str,
     data: &Bytes,
     metadata: &BTreeMap<String, String>,
 ) {
-    shown["contentType"] = content_type.into();
-    shown["metadata"] = json!(metadata);
+    fields["contentType"] = content_type.into();
+    fields["metadata"] = json!(metadata);
     match (serde_json::from_slice::<Value>(data), std::str::from_utf8(data)) {
         (Ok(message), _) if !is_content_type(content_type, names::OCTET_STREAM) => {
-            shown["message"] = message;
+            fields["message"] = message;
         }
-        (_, Ok(text)) => shown["message"] = text.into(),
-        _ => shown["messageBase64"] = STANDARD.encode(data).into(),
+        (_, Ok(text)) => fields["message"] = text.into(),
+        _ => fields["messageBase64"] = STANDARD.encode(data).into(),
     }
 }

@@ -6,11 +6,11 @@
 //!   app: event_processed (id, status) -->
 //! ```
 //!
-//! What a subscription is and what becomes of events that are not answered is decided in `deliver`; here messages are moved. The
-//! stream ends when either side ends it, or the port stops.
+//! This file only moves messages; subscriptions and unacknowledged events are handled in `deliver`. The stream ends
+//! when either side ends it, or the server stops.
 
 use super::{
-    deliver::{Events as Incoming, StreamOpening, StreamRefused, Verdicts},
+    deliver::{ResponseStream as Incoming, StreamOpening, StreamRefused, Verdicts},
     operation::{Topic, find, metadata_of},
 };
 use crate::{
@@ -22,8 +22,9 @@ use http::StatusCode;
 use outrigger_events::NewMessage;
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_proto::runtime::v1::{
-    self as pb, subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as Said,
-    subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as Told,
+    self as pb,
+    subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestKind,
+    subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseKind,
 };
 use std::{collections::HashSet, pin::Pin, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -39,11 +40,11 @@ pub(crate) static RPCS: &[Rpc] = &[
 ];
 
 async fn publish(x: Call, request: Request<pb::PublishEventRequest>) -> Answer<()> {
-    let asked = request.into_inner();
-    let topic = Topic::find(&x.host, &asked.pubsub_name, &asked.topic)?;
-    let (data, content_type) = (asked.data, asked.data_content_type);
+    let request = request.into_inner();
+    let topic = Topic::find(&x.host, &request.pubsub_name, &request.topic)?;
+    let (data, content_type) = (request.data, request.data_content_type);
     let event =
-        NewMessage { data, content_type, metadata: asked.metadata, ..NewMessage::default() };
+        NewMessage { data, content_type, metadata: request.metadata, ..NewMessage::default() };
     Ok(Response::new(topic.publish(event, &x.trace, x.deadline).await?))
 }
 
@@ -51,21 +52,21 @@ async fn publish_all(
     x: Call,
     request: Request<pb::BulkPublishRequest>,
 ) -> Answer<pb::BulkPublishResponse> {
-    let asked = request.into_inner();
-    let topic = Topic::find(&x.host, &asked.pubsub_name, &asked.topic)?;
+    let request = request.into_inner();
+    let topic = Topic::find(&x.host, &request.pubsub_name, &request.topic)?;
     let mut seen = HashSet::new();
-    let mut events = Vec::with_capacity(asked.entries.len());
-    for (index, entry) in asked.entries.into_iter().enumerate() {
+    let mut events = Vec::with_capacity(request.entries.len());
+    for (index, entry) in request.entries.into_iter().enumerate() {
         let id = entry.entry_id;
         if id.is_empty() || !seen.insert(id.clone()) {
             let message = format!("entry id {id:?} is missing or not unique");
             return Err(topic.fault(&catalogue::PUBSUB_MARSHAL_EVENTS, message).into());
         }
-        let metadata = metadata_of(&asked.metadata, entry.metadata, index);
+        let metadata = metadata_of(&request.metadata, entry.metadata, index);
         let (data, content_type) = (entry.event, entry.content_type);
         events.push(NewMessage { data, content_type, metadata, ..NewMessage::default() });
     }
-    // All or nothing: there is never a part that failed to report.
+    // All or nothing: there are never failed entries to report.
     topic.publish_all(events, &x.trace, x.deadline).await?;
     Ok(Response::new(pb::BulkPublishResponse::default()))
 }
@@ -73,16 +74,16 @@ async fn publish_all(
 type Message = pb::SubscribeTopicEventsResponseAlpha1;
 
 /// The response stream.
-type Events = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>>;
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<Message, Status>> + Send>>;
 
-/// How long an app may take to say what it wants.
+/// The timeout for the app's initial request.
 const OPENING_MAX: Duration = Duration::from_secs(30);
 
-/// Opens a subscription: the answer is the stream of its events.
+/// Opens a subscription; the response is the stream of its events.
 async fn subscribe(
     x: Call,
     request: Request<Streaming<pb::SubscribeTopicEventsRequestAlpha1>>,
-) -> Answer<Events> {
+) -> Answer<ResponseStream> {
     let (host, mut incoming) = (&x.host, request.into_inner());
     let (pubsub, opening) = initial(&*host.world, &mut incoming).await?;
     let opened = host.subscriptions.open_stream(find(host, &pubsub)?, opening).await;
@@ -91,18 +92,18 @@ async fn subscribe(
     let (events, verdicts) = opened;
     let listening = Box::pin(listen(incoming, verdicts, x.stop.clone()));
     let _task = host.world.spawn("event stream", listening);
-    Ok(Response::new(tell(events, x.stop)))
+    Ok(Response::new(responses(events, x.stop)))
 }
 
-/// What the app wants: the first message of its stream.
+/// Reads the initial request of a stream.
 async fn initial(
     world: &dyn World,
     incoming: &mut Streaming<pb::SubscribeTopicEventsRequestAlpha1>,
 ) -> Result<(String, StreamOpening), Status> {
     let first = within(world, Deadline::after(world, OPENING_MAX), incoming.message()).await;
     let first = first.map_err(|_| Status::deadline_exceeded("no initial request came"))??;
-    let said = first.and_then(|message| message.subscribe_topic_events_request_type);
-    let Some(Said::InitialRequest(initial)) = said else {
+    let kind = first.and_then(|message| message.subscribe_topic_events_request_type);
+    let Some(RequestKind::InitialRequest(initial)) = kind else {
         return Err(Status::invalid_argument("a stream begins with its initial request"));
     };
     let opening = StreamOpening {
@@ -128,7 +129,7 @@ fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
     Fault::new(entry, why.to_string()).about("pubsub", pubsub, true)
 }
 
-/// Takes the app's answers until it goes or the port stops. With `verdicts` goes the subscription.
+/// Receives the app's verdicts until it disconnects or the server stops. Dropping `verdicts` ends the subscription.
 async fn listen(
     mut incoming: Streaming<pb::SubscribeTopicEventsRequestAlpha1>,
     verdicts: Verdicts,
@@ -142,8 +143,8 @@ async fn listen(
         };
         let Ok(Some(message)) = message else { return };
         match message.subscribe_topic_events_request_type {
-            Some(Said::EventProcessed(processed)) => {
-                // No status is protobuf's way of writing the first one: success.
+            Some(RequestKind::EventProcessed(processed)) => {
+                // Protobuf omits the default status, which is success.
                 let status = processed.status.unwrap_or_default().status;
                 if !verdicts.settle(&processed.id, status) {
                     tracing::debug!(
@@ -152,19 +153,19 @@ async fn listen(
                     );
                 }
             }
-            Some(Said::InitialRequest(_)) | None => {
+            Some(RequestKind::InitialRequest(_)) | None => {
                 tracing::debug!("a message without an answer on a stream of events is ignored");
             }
         }
     }
 }
 
-/// The opening's answer, then the events.
-fn tell(events: Incoming, stop: CancellationToken) -> Events {
-    let opened = Told::InitialResponse(pb::SubscribeTopicEventsResponseInitialAlpha1 {});
+/// The response stream: the initial response, then the events.
+fn responses(events: Incoming, stop: CancellationToken) -> ResponseStream {
+    let opened = ResponseKind::InitialResponse(pb::SubscribeTopicEventsResponseInitialAlpha1 {});
     let opened = stream::once(std::future::ready(opened));
     let all = opened
-        .chain(events.map(Told::EventMessage))
-        .map(|told| Ok(Message { subscribe_topic_events_response_type: Some(told) }));
+        .chain(events.map(ResponseKind::EventMessage))
+        .map(|kind| Ok(Message { subscribe_topic_events_response_type: Some(kind) }));
     Box::pin(all.take_until(stop.cancelled_owned()))
 }

@@ -16,14 +16,14 @@ use http::header;
 use outrigger_calls::Body;
 use outrigger_events::{
     NewMessage,
-    envelope::{EnvelopeError, Form, without_mark},
+    envelope::{EnvelopeError, Form, without_bom},
 };
 use percent_encoding::percent_decode;
 use serde_json::{json, value::RawValue};
 use std::collections::{BTreeMap, HashSet};
 
 pub(crate) static ROUTES: &[Route] = &[
-    // The longer route has the word, so a component called "bulk" cannot be published to singly.
+    // The bulk route takes precedence, so a component called "bulk" cannot be published to singly.
     route(WRITE, V1_AND_ALPHA1, "publish/bulk/{pubsub}/{topic+}", "BulkPublishEvent", |x, body| {
         Box::pin(bulk(x, body))
     }),
@@ -55,7 +55,7 @@ async fn one(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         let Some(name) = name.as_str().strip_prefix(names::CLOUD_EVENT_HEADER) else { continue };
         let value = percent_decode(value.as_bytes()).decode_utf8_lossy().into_owned();
         if name == "id" && value.is_empty() {
-            return Err(topic.no_event(&EnvelopeError::NoId));
+            return Err(topic.invalid_event(&EnvelopeError::NoId));
         }
         metadata.entry(format!("{}{name}", names::CLOUD_EVENT_METADATA)).or_insert(value);
     }
@@ -69,7 +69,7 @@ async fn bulk(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let topic = Topic::find(x.host, &pubsub, &topic)?;
     let body = x.read(body).await?;
     let entries: Vec<BulkEntry<'_>> =
-        serde_json::from_slice(without_mark(&body)).map_err(|error| {
+        serde_json::from_slice(without_bom(&body)).map_err(|error| {
             let why = why_unread(&body, &error);
             let message = format!("could not read the entries for topic {}: {why}", topic.name);
             topic.fault(&catalogue::PUBSUB_UNMARSHAL_EVENTS, message)
@@ -79,7 +79,7 @@ async fn bulk(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     answer.map_or_else(|fault| refused(fault, &ids), |()| Ok(empty()))
 }
 
-/// What is wrong with the request answers as usual; what went wrong with publishing says it per entry.
+/// An invalid request gets the usual error response; a failed publish is reported for each entry.
 fn refused(fault: Fault, ids: &[&str]) -> Result<Reply, Fault> {
     if fault.code() != catalogue::PUBSUB_PUBLISH.code {
         return Err(fault);
@@ -119,7 +119,7 @@ fn events<'a>(
     Ok((entries.iter().map(id).collect(), events))
 }
 
-/// The bytes of an entry's event, which its content type says how to read.
+/// Decodes an entry's event according to its content type.
 fn payload(event: &str, content_type: Option<&str>) -> Result<(Bytes, String), String> {
     let json = Bytes::copy_from_slice(event.as_bytes());
     let text = serde_json::from_str::<String>(event);

@@ -15,7 +15,7 @@ use http::StatusCode;
 use outrigger_bindings::Event;
 use outrigger_events::{
     AnyBroker, NewMessage, Once, PublishError, Relay,
-    envelope::{self, Envelope, EnvelopeError, Origin, without_mark},
+    envelope::{self, Envelope, EnvelopeError, Origin, without_bom},
 };
 use outrigger_kernel::{Deadline, Mono, Wall};
 use outrigger_keyspace::{Space, Write};
@@ -26,34 +26,34 @@ use serde_json::value::RawValue;
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use tonic::Code;
 
-/// By what an event is put off.
+/// The metadata entries that delay an event.
 const DELAYS: [&str; 2] = [names::DELIVER_AT, names::DELIVER_AFTER];
-/// How far.
+/// The longest delay.
 const DELAY_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
-/// What every broker here can do.
+/// The capabilities of every pub/sub component.
 pub const CAPABILITIES: &[&str] = &["MESSAGE_TTL", "BULK_PUBSUB"];
 
-/// A broker.
+/// A pub/sub component: a broker and its settings.
 pub struct PubsubComponent {
     /// The component's name.
     pub name: Arc<str>,
-    /// Where the topics are.
+    /// The broker.
     pub broker: AnyBroker,
-    /// Which app may publish and subscribe to what.
+    /// Which apps may publish and subscribe to which topics.
     pub scopes: TopicScopes,
     /// The consumer group: `consumerID`, or the app's id.
     pub consumer_group: String,
     /// `components.<name>.outbound`.
     pub outbound: ComponentPolicy,
-    /// `components.<name>.inbound`. Without retries of its own there are a few quick ones before the dead-letter topic
-    /// where there is one, and retries for ever where there is none.
+    /// `components.<name>.inbound`. If it has no retry policy, a failed event gets a few quick retries before it is
+    /// dead-lettered, or unlimited retries if there is no dead-letter topic.
     pub inbound: Policy,
     /// The names of the resiliency resources that the policies may come from, for metrics.
     pub policies: Vec<String>,
-    /// Most messages of one subscription that the app works on at once; 0 for a number that suits most.
+    /// The in-flight limit of each subscription; 0 for the default.
     pub max_in_flight: u32,
-    /// For how long the id of an event is remembered.
+    /// How long the id of an event is remembered.
     pub deduplication_window: Duration,
 }
 
@@ -85,7 +85,7 @@ pub(super) fn find(host: &Host, name: &str) -> Result<Arc<PubsubComponent>, Faul
     Err(Fault::new(entry, message).about("pubsub", name, true))
 }
 
-/// Publishes what a binding brings, as if the app had done it.
+/// Publishes an event of an input binding on behalf of the app.
 pub(crate) async fn publish(
     host: &Host,
     to: outrigger_bindings::Topic,
@@ -118,8 +118,8 @@ impl<'a> Topic<'a> {
         Fault::new(entry, message).about("pubsub", &self.component.name, true)
     }
 
-    /// What is said of a payload that is no event.
-    pub(super) fn no_event(&self, error: &EnvelopeError) -> Fault {
+    /// The error for a payload that cannot be made into an event.
+    pub(super) fn invalid_event(&self, error: &EnvelopeError) -> Fault {
         let message = format!("could not make an event for topic {}: {error}", self.name);
         let fault = self.fault(&catalogue::PUBSUB_EVENT_CREATION, message);
         match error {
@@ -130,13 +130,13 @@ impl<'a> Topic<'a> {
         }
     }
 
-    /// The same of an entry of several.
-    fn no_entry(&self, error: &EnvelopeError) -> Fault {
+    /// The same error for an entry of a bulk publish.
+    fn invalid_entry(&self, error: &EnvelopeError) -> Fault {
         let message = format!("could not make an event for topic {}: {error}", self.name);
         self.fault(&catalogue::PUBSUB_MARSHAL_EVENTS, message)
     }
 
-    /// Publishes one event, or those of a batch.
+    /// Publishes one event, or the events of a CloudEvents batch.
     pub(super) async fn publish(
         &self,
         event: NewMessage,
@@ -146,16 +146,16 @@ impl<'a> Topic<'a> {
         if envelope::is_content_type(&event.content_type, names::CLOUD_EVENTS_BATCH) {
             return Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline)).await;
         }
-        let message = self.checked(event, trace, Self::no_event).await?;
-        let (answer, took) = self.append(vec![message], deadline).await;
-        self.host.metrics.published(&self.component.name, &self.name, answer.is_ok(), took);
-        answer
+        let message = self.checked(event, trace, Self::invalid_event).await?;
+        let (result, took) = self.append(vec![message], deadline).await;
+        self.host.metrics.published(&self.component.name, &self.name, result.is_ok(), took);
+        result
     }
 
     /// The events of a batch.
     fn of_batch(&self, batch: NewMessage) -> Result<Vec<NewMessage>, Fault> {
         let events: Vec<&RawValue> =
-            serde_json::from_slice(without_mark(&batch.data)).map_err(|error| {
+            serde_json::from_slice(without_bom(&batch.data)).map_err(|error| {
                 let why = why_unread(&batch.data, &error);
                 let message = format!("could not read the events for topic {}: {why}", self.name);
                 self.fault(&catalogue::PUBSUB_UNMARSHAL_EVENTS, message)
@@ -178,14 +178,14 @@ impl<'a> Topic<'a> {
     ) -> Result<(), Fault> {
         let messages = self.messages(events, trace).await?;
         let count = messages.len();
-        let (answer, took) = self.append(messages, deadline).await;
-        let published = if answer.is_ok() { count } else { 0 };
+        let (result, took) = self.append(messages, deadline).await;
+        let published = if result.is_ok() { count } else { 0 };
         let component = &self.component.name;
-        self.host.metrics.bulk_published(component, &self.name, published, answer.is_ok(), took);
-        answer
+        self.host.metrics.bulk_published(component, &self.name, published, result.is_ok(), took);
+        result
     }
 
-    /// The event as it is stored, after the check against the topic's schema, if it has one.
+    /// Validates an event against the topic's schema, if it has one, and builds the message to store.
     async fn checked(
         &self,
         event: NewMessage,
@@ -212,7 +212,7 @@ impl<'a> Topic<'a> {
         Ok(message)
     }
 
-    /// Several events as they are stored, each with a span of its own.
+    /// Builds the messages of several events, each with its own span.
     pub(crate) async fn messages(
         &self,
         events: Vec<NewMessage>,
@@ -226,13 +226,13 @@ impl<'a> Topic<'a> {
                 trace.parent = Some(trace.context.span_id);
                 trace.context = trace.context.child(&*self.host.world);
             }
-            messages.push(self.checked(event, &trace, Self::no_entry).await?);
+            messages.push(self.checked(event, &trace, Self::invalid_entry).await?);
         }
         Ok(messages)
     }
 
-    /// The writes by which a commit in `space` publishes `events`: right into the topic where it is in the same space, and
-    /// through `relay` otherwise.
+    /// The writes with which a commit in `space` publishes `events`: directly to the topic if it is in the same space,
+    /// and through `relay` otherwise.
     pub(crate) async fn plan(
         &self,
         events: Vec<NewMessage>,
@@ -254,39 +254,41 @@ impl<'a> Topic<'a> {
         planned.map_err(|error| self.not_published(&error))
     }
 
-    /// Counts events that another block has committed, or failed to.
+    /// Records the metrics of events that another block has committed, or failed to commit.
     pub(crate) fn planned(&self, count: usize, ok: bool, since: Mono) {
         let (component, took) = (&self.component.name, self.host.world.mono().since(since));
         let count = if ok { count } else { 0 };
         self.host.metrics.bulk_published(component, &self.name, count, ok, took);
     }
 
-    /// The event as it is stored: in an envelope, unless it travels without one.
+    /// Builds the message to store: in an envelope, unless the payload is raw.
     fn message(
         &self,
         event: NewMessage,
         trace: &Trace,
         refused: fn(&Self, &EnvelopeError) -> Fault,
     ) -> Result<NewMessage, Fault> {
-        let unread = |why: String| {
+        let invalid_metadata = |why: String| {
             let message = format!("could not read the metadata: {why}");
             self.fault(&catalogue::PUBSUB_METADATA, message)
         };
-        let raw = is_raw(&event.metadata).map_err(unread)?;
+        let raw = is_raw(&event.metadata).map_err(invalid_metadata)?;
         let now = self.host.world.wall();
         let parent = trace.passed_on(self.host.telemetry.exports()).to_string();
         let baggage = trace.baggage.as_ref().and_then(|baggage| baggage.to_str().ok());
         let NewMessage { data, content_type, mut metadata, .. } = event;
         let is_event = envelope::is_content_type(&content_type, envelope::CONTENT_TYPE);
         let event = is_event.then(|| Envelope::parse(&data).ok()).flatten();
-        let mut terms = self.terms(&metadata, event.as_ref(), now).map_err(unread)?;
-        terms.removes = !terms.key.is_empty() && is_empty(&data, event.as_ref());
+        let mut delivery_options =
+            self.delivery_options(&metadata, event.as_ref(), now).map_err(invalid_metadata)?;
+        delivery_options.removes =
+            !delivery_options.key.is_empty() && is_empty(&data, event.as_ref());
         if self.component.broker.is_external() {
-            // It gets the event when it is due, and must not put it off again.
+            // The external broker gets the event when it is due, and must not delay it again.
             metadata.retain(|name, _| !DELAYS.iter().any(|delay| name.eq_ignore_ascii_case(delay)));
         }
         if raw {
-            // Without an envelope the trace travels beside the bytes.
+            // Without an envelope the trace context goes into the metadata.
             metadata.entry(names::TRACEPARENT.to_owned()).or_insert(parent);
             for (name, text) in [(names::TRACESTATE, trace.state_text()), (names::BAGGAGE, baggage)]
             {
@@ -294,7 +296,7 @@ impl<'a> Topic<'a> {
                     metadata.entry(name.to_owned()).or_insert_with(|| text.to_owned());
                 }
             }
-            return Ok(NewMessage { data, content_type, metadata, ..terms });
+            return Ok(NewMessage { data, content_type, metadata, ..delivery_options });
         }
         let id = envelope::fresh_id(&*self.host.world);
         let origin = Origin {
@@ -306,29 +308,29 @@ impl<'a> Topic<'a> {
             trace_state: trace.state_text(),
             baggage,
             time: now,
-            // Other brokers do not see to it themselves.
-            expires_at: terms.expires_at.filter(|_| self.component.broker.is_external()),
+            // External brokers do not expire messages themselves.
+            expires_at: delivery_options.expires_at.filter(|_| self.component.broker.is_external()),
         };
         let wrapped = self.host.envelope_names.wrap(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
         let content_type = envelope::CONTENT_TYPE.to_owned();
-        Ok(NewMessage { data, content_type, metadata, ..terms })
+        Ok(NewMessage { data, content_type, metadata, ..delivery_options })
     }
 
-    /// What an event asks for: when it expires, what it belongs to, by which id it is known, and when it is due.
-    fn terms(
+    /// A message with only the delivery options of an event: priority, expiry, key, id and delay.
+    fn delivery_options(
         &self,
         metadata: &BTreeMap<String, String>,
         event: Option<&Envelope>,
         now: Wall,
     ) -> Result<NewMessage, String> {
-        // An event may say itself for how long it is of use.
-        let lasts = event.and_then(lifetime).map(|lasts| now.plus(lasts));
+        // An event may carry its own time to live.
+        let ttl = event.and_then(lifetime).map(|ttl| now.plus(ttl));
         let id = find_entry(metadata, names::MESSAGE_ID).filter(|id| !id.is_empty());
         let within = self.component.deduplication_window;
         Ok(NewMessage {
             urgent: is_urgent(metadata),
-            expires_at: expiry(metadata, now)?.into_iter().chain(lasts).min(),
+            expires_at: expiry(metadata, now)?.into_iter().chain(ttl).min(),
             key: key(metadata, event),
             once: id.map(|id| Once { id: id.to_owned(), within }),
             not_before: delivery_time(metadata, now)?,
@@ -336,7 +338,7 @@ impl<'a> Topic<'a> {
         })
     }
 
-    /// Puts messages into the topic under the broker's policy, and says how long it took.
+    /// Publishes messages under the component's outbound policy. Also returns the duration.
     async fn append(
         &self,
         mut messages: Vec<NewMessage>,
@@ -350,13 +352,13 @@ impl<'a> Topic<'a> {
         };
         let started = host.world.mono();
         let place = ("Pubsub", &*component.name);
-        let answer = component.outbound.run(host, place, deadline, class, publishing).await;
-        let answer = match answer {
+        let result = component.outbound.run(host, place, deadline, class, publishing).await;
+        let result = match result {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(self.not_published(&error)),
             Err(gave_up) => Err(given_up(self.failed(&gave_up), &gave_up)),
         };
-        (answer, host.world.mono().since(started))
+        (result, host.world.mono().since(started))
     }
 
     fn failed(&self, error: &dyn fmt::Display) -> Fault {
@@ -389,7 +391,7 @@ impl<'a> Topic<'a> {
     }
 }
 
-/// The error of a payload, which names the encoding where that is what is wrong.
+/// Adds to a payload's error that its text encoding is wrong, if that is the cause.
 fn by_encoding(error: EnvelopeError, payload: &[u8]) -> EnvelopeError {
     match error {
         EnvelopeError::NotJson(why) => EnvelopeError::NotJson(why_unread(payload, &why)),
@@ -398,8 +400,8 @@ fn by_encoding(error: EnvelopeError, payload: &[u8]) -> EnvelopeError {
     }
 }
 
-fn class<T>(answer: &Result<T, PublishError>) -> Class {
-    match answer {
+fn class<T>(result: &Result<T, PublishError>) -> Class {
+    match result {
         Ok(_) => Class::Success,
         Err(PublishError::Unavailable(_)) => Class::Failure,
         Err(PublishError::Unknown(_) | PublishError::External(_) | PublishError::Full(_)) => {
@@ -409,7 +411,7 @@ fn class<T>(answer: &Result<T, PublishError>) -> Class {
     }
 }
 
-/// Whether the payload travels without an envelope.
+/// Whether the payload is published without an envelope.
 fn is_raw(metadata: &BTreeMap<String, String>) -> Result<bool, String> {
     match find_entry(metadata, names::RAW_PAYLOAD) {
         None | Some("") => Ok(false),
@@ -424,22 +426,21 @@ fn expiry(metadata: &BTreeMap<String, String>, now: Wall) -> Result<Option<Wall>
     Ok(lifetime.flatten().map(|lifetime| now.plus(lifetime)))
 }
 
-/// For how long an event says that it is of use. One that makes no sense counts as none: the event is the app's.
+/// The time to live in an event's attribute. An invalid value is ignored, since the event belongs to the app.
 fn lifetime(event: &Envelope) -> Option<Duration> {
-    // As a number or as a text: extension attributes are either, by whom they are written.
+    // A number or a string, depending on the publisher.
     let millis = event.raw(header::EVENT_TIMEOUT_MS)?.trim_matches('"').parse().ok()?;
     // An event that has expired already is published all the same, and expires when it is read.
     Some(Duration::from_millis(millis))
 }
 
-/// Whether an event goes before others. A number is what other brokers take: the usual ones are of priority 0. Any other word
-/// is the app's own.
+/// Whether the priority is `high`, or a number above 0 as other brokers take it. Any other value is left to the app.
 fn is_urgent(metadata: &BTreeMap<String, String>) -> bool {
     let priority = find_entry(metadata, names::PRIORITY).map(str::trim).unwrap_or_default();
     priority.eq_ignore_ascii_case("high") || priority.parse().is_ok_and(|number: i64| number > 0)
 }
 
-/// When an event is to be delivered at the earliest, if it is not at once.
+/// The earliest delivery time of a delayed event.
 fn delivery_time(metadata: &BTreeMap<String, String>, now: Wall) -> Result<Option<Wall>, String> {
     let given = |name| find_entry(metadata, name).filter(|text| !text.is_empty());
     let time = match (given(names::DELIVER_AT), given(names::DELIVER_AFTER)) {
@@ -458,24 +459,25 @@ fn delivery_time(metadata: &BTreeMap<String, String>, now: Wall) -> Result<Optio
     Ok(Some(time))
 }
 
-/// The key of an event: what its publisher says beside it, or it says itself.
+/// The ordering key of an event: from its metadata, or else from its attribute.
 fn key(metadata: &BTreeMap<String, String>, event: Option<&Envelope>) -> String {
     let attribute = [names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE].concat();
-    let beside = names::PARTITION_KEYS.iter().find_map(|name| find_entry(metadata, name));
-    let inside = || event.and_then(|event| event.text(names::PARTITION_KEY_ATTRIBUTE));
-    let beside = beside.or_else(|| find_entry(metadata, &attribute).filter(|_| event.is_none()));
-    beside.map(str::to_owned).or_else(inside).unwrap_or_default()
+    let in_metadata = names::PARTITION_KEYS.iter().find_map(|name| find_entry(metadata, name));
+    let in_event = || event.and_then(|event| event.text(names::PARTITION_KEY_ATTRIBUTE));
+    let in_metadata =
+        in_metadata.or_else(|| find_entry(metadata, &attribute).filter(|_| event.is_none()));
+    in_metadata.map(str::to_owned).or_else(in_event).unwrap_or_default()
 }
 
-/// Whether an event has no payload: of its key nothing is left.
+/// Whether an event has no payload, which with a key makes it a tombstone.
 fn is_empty(data: &[u8], event: Option<&Envelope>) -> bool {
     let Some(event) = event else { return data.is_empty() };
     let payloads = ["data", "data_base64"].map(|name| event.raw(name));
     payloads.into_iter().flatten().all(|json| matches!(json, "null" | "\"\""))
 }
 
-/// The metadata of event number `index` of a request: those of the request, and its own. An id of the request is one for all of
-/// its events, so each has its own made of it; also where the client repeats the request's metadata for each event.
+/// The metadata of event number `index` of a request: the request's, plus its own. A message id of the request gets the
+/// suffix `/index`, also if the client repeats the request's metadata in each event.
 pub(super) fn metadata_of(
     request: &BTreeMap<String, String>,
     own: impl IntoIterator<Item = (String, String)>,
@@ -532,8 +534,8 @@ mod tests {
     #[test]
     fn keys_of_events() {
         let event = Envelope::parse(br#"{"partitionkey": "inside"}"#).unwrap();
-        let beside = metadata(&[("partitionkey", "beside")]);
-        assert_eq!(key(&beside, Some(&event)), "beside");
+        let in_metadata = metadata(&[("partitionkey", "beside")]);
+        assert_eq!(key(&in_metadata, Some(&event)), "beside");
         assert_eq!(key(&metadata(&[]), Some(&event)), "inside");
         assert_eq!(key(&metadata(&[("cloudevent.partitionkey", "header")]), None), "header");
         assert_eq!(key(&metadata(&[]), None), "");
@@ -564,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_of_a_request_is_one_for_each_event() {
+    fn each_event_derives_its_id_from_the_request_id() {
         let request = metadata(&[("messageId", "r"), ("a", "b")]);
         let id =
             |own: &[(&str, &str)]| metadata_of(&request, metadata(own), 3)["messageId"].clone();

@@ -37,17 +37,17 @@ pub(crate) static PULL_ROUTES: &[Route] = &[
     }),
 ];
 
-/// Most events of one answer.
+/// Most events of one response.
 const EVENTS_MAX: usize = 1_000;
-/// For how long a worker waits for the first event, and has the events, where it does not say.
+/// The default wait for the first event, and the default lease, in seconds.
 const WAIT: f64 = 10.0;
 const LEASE: f64 = 60.0;
-/// What is there takes a moment to come, also for a worker that does not want to wait.
+/// The shortest wait: even stored events take a moment to arrive.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 /// The longest lease.
 const LEASE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The groups out of which the app pulls. Those that were not asked for a while go when another one comes.
+/// The app's pull consumers. Idle ones are removed when a new one is added.
 #[derive(Default)]
 pub(crate) struct Pullers(Mutex<Vec<(PullSource, Arc<Puller>)>>);
 
@@ -73,27 +73,31 @@ impl Pullers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn at(&self, place: PullSource, make: impl FnOnce(&PullSource) -> Arc<Puller>) -> Arc<Puller> {
+    fn get_or_insert(
+        &self,
+        source: PullSource,
+        make: impl FnOnce(&PullSource) -> Arc<Puller>,
+    ) -> Arc<Puller> {
         let mut all = self.all();
-        if let Some((_, puller)) = all.iter().find(|(known, _)| known.is(&place)) {
+        if let Some((_, puller)) = all.iter().find(|(known, _)| known.is(&source)) {
             return Arc::clone(puller);
         }
         all.retain(|(_, puller)| !puller.is_idle());
-        let puller = make(&place);
-        all.push((place, Arc::clone(&puller)));
+        let puller = make(&source);
+        all.push((source, Arc::clone(&puller)));
         puller
     }
 
-    /// Those of `receipts` for which `done` holds with no puller of the topic.
-    fn without(
+    /// Applies `done` to each receipt, and returns the receipts that no puller of the topic accepted.
+    fn apply(
         &self,
         (broker, topic): (&AnyBroker, &str),
         receipts: Vec<String>,
         done: impl Fn(&Puller, &str) -> bool,
     ) -> Vec<String> {
         let all = self.all();
-        let of_topic = |place: &PullSource| place.topic == topic && place.broker.is(broker);
-        let pullers: Vec<_> = all.iter().filter(|(place, _)| of_topic(place)).collect();
+        let of_topic = |source: &PullSource| source.topic == topic && source.broker.is(broker);
+        let pullers: Vec<_> = all.iter().filter(|(source, _)| of_topic(source)).collect();
         let unknown = |receipt: &String| !pullers.iter().any(|(_, one)| done(one, receipt));
         receipts.into_iter().filter(unknown).collect()
     }
@@ -152,20 +156,20 @@ async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         malformed(&format!("waitInSeconds is a number from 0 to {}", WAIT_MAX.as_secs()))
     })?;
     let lease = lease(wanted.lease_in_seconds)?;
-    let place = PullSource {
+    let source = PullSource {
         broker: component.broker.clone(),
         topic: topic.into_owned(),
         group: wanted.group.unwrap_or_else(|| component.consumer_group.clone()),
         dead_letter_topic: wanted.dead_letter_topic,
     };
-    let puller = x.host.pullers.at(place, |place| {
-        let dead_letter_topic = place.dead_letter_topic.clone();
+    let puller = x.host.pullers.get_or_insert(source, |source| {
+        let dead_letter_topic = source.dead_letter_topic.clone();
         let options = SubscribeOptions {
             retry: retry(&component, dead_letter_topic.is_some()),
             dead_letter_topic,
-            ..SubscribeOptions::new(&place.topic, &place.group)
+            ..SubscribeOptions::new(&source.topic, &source.group)
         };
-        Puller::new(place.broker.clone(), options, Arc::clone(&x.host.world))
+        Puller::new(source.broker.clone(), options, Arc::clone(&x.host.world))
     });
     let wait = wait.max(WAIT_MIN);
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));
@@ -180,7 +184,7 @@ async fn receive(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
             .as_ref()
             .map_or(Ok(()), |subject| upcast(subject.as_deref(), &mut pulled.delivery))
         {
-            Ok(()) => events.push(shown(&pulled)),
+            Ok(()) => events.push(to_json(&pulled)),
             Err(verdict) => drop(puller.settle(&pulled.receipt, verdict)),
         }
     }
@@ -195,16 +199,16 @@ fn refused(error: &SubscribeError) -> Fault {
     }
 }
 
-fn shown(pulled: &Pulled) -> Value {
+fn to_json(pulled: &Pulled) -> Value {
     let Pulled { receipt, delivery } = pulled;
-    let mut shown = json!({
+    let mut fields = json!({
         "receipt": receipt,
         "id": delivery.id,
         "attempt": delivery.attempt,
         "time": rfc3339(delivery.published_at),
     });
-    show_message(&mut shown, &delivery.content_type, &delivery.data, &delivery.metadata);
-    shown
+    show_message(&mut fields, &delivery.content_type, &delivery.data, &delivery.metadata);
+    fields
 }
 
 async fn settle(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
@@ -219,7 +223,7 @@ async fn settle(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
         "RELEASE" => Verdict::Release,
         _ => return Err(malformed("status is SUCCESS, RETRY, DROP or RELEASE")),
     };
-    answer(x, (&component, &topic), receipts, |puller, receipt| {
+    apply_to_receipts(x, (&component, &topic), receipts, |puller, receipt| {
         puller.settle(receipt, verdict.clone())
     })
 }
@@ -227,19 +231,21 @@ async fn settle(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
 async fn extend(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
     let component = subscribable(x.host, &pubsub, &topic)?;
-    let asked: ExtendBody = object(x, body, "events and their new lease").await?;
-    let lease = lease(asked.lease_in_seconds)?;
-    answer(x, (&component, &topic), asked.receipts, |puller, receipt| puller.extend(receipt, lease))
+    let request: ExtendBody = object(x, body, "events and their new lease").await?;
+    let lease = lease(request.lease_in_seconds)?;
+    apply_to_receipts(x, (&component, &topic), request.receipts, |puller, receipt| {
+        puller.extend(receipt, lease)
+    })
 }
 
-/// Does something with events that are lent, and says with which it could not be done.
-fn answer(
+/// Applies `done` to leased events; the response lists the receipts that are unknown.
+fn apply_to_receipts(
     x: &Exchange<'_>,
     (component, topic): (&PubsubComponent, &str),
     receipts: Vec<String>,
     done: impl Fn(&Puller, &str) -> bool,
 ) -> Result<Reply, Fault> {
     let count = receipts.len();
-    let unknown = x.host.pullers.without((&component.broker, topic), receipts, done);
+    let unknown = x.host.pullers.apply((&component.broker, topic), receipts, done);
     json(&json!({ "done": count - unknown.len(), "unknown": unknown }))
 }

@@ -34,14 +34,14 @@ pub(crate) static TOPIC_ROUTES: &[Route] = &[
     }),
 ];
 
-/// A broker of our own.
+/// A component with its embedded broker.
 pub(super) struct EmbeddedBroker {
     pub(super) component: Arc<PubsubComponent>,
     pub(super) broker: Arc<Broker>,
 }
 
 impl EmbeddedBroker {
-    /// The broker called `name`; only topics of our own can be looked into.
+    /// The broker called `name`; fails for an external broker, whose topics cannot be inspected.
     pub(super) fn find(host: &Host, name: &str) -> Result<Self, Fault> {
         let component = find(host, name)?;
         let AnyBroker::Embedded(broker) = &component.broker else {
@@ -52,14 +52,14 @@ impl EmbeddedBroker {
         Ok(Self { broker: Arc::clone(broker), component })
     }
 
-    /// The same, for a topic that the app may subscribe to.
+    /// Like [`Self::find`], and checks that the app may subscribe to `topic`.
     pub(super) fn of_topic(host: &Host, name: &str, topic: &str) -> Result<Self, Fault> {
-        let kept = Self::find(host, name)?;
+        let embedded = Self::find(host, name)?;
         subscribable(host, name, topic)?;
-        Ok(kept)
+        Ok(embedded)
     }
 
-    /// The same for a dead-letter topic, which may be another system's.
+    /// Like [`Self::of_topic`] for a dead-letter topic; for an external broker, the store of its copies.
     pub(super) fn of_dead_letters(host: &Host, name: &str, topic: &str) -> Result<Self, Fault> {
         let component = subscribable(host, name, topic)?;
         match component.broker.dead_letter_store() {
@@ -68,7 +68,7 @@ impl EmbeddedBroker {
         }
     }
 
-    /// Whether the app may publish to `topic`.
+    /// Checks that the app may publish to `topic`.
     pub(super) fn may_publish(&self, host: &Host, topic: &str) -> Result<(), Fault> {
         let may = self.component.scopes.can_publish(&host.app_id, topic);
         if may { Ok(()) } else { Err(forbidden(host, &self.component.name, topic)) }
@@ -100,23 +100,23 @@ async fn list(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let stats = broker.stats().await.map_err(|error| unreadable(&error))?;
     let seen =
         stats.iter().filter(|one| component.scopes.can_subscribe(&x.host.app_id, &one.topic));
-    let topics: Vec<Value> = seen.map(shown).collect();
+    let topics: Vec<Value> = seen.map(topic_json).collect();
     json(&json!({ "topics": topics }))
 }
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
-    let found = kept.broker.topic_stats(&topic).await.map_err(|error| unreadable(&error))?;
+    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let found = embedded.broker.topic_stats(&topic).await.map_err(|error| unreadable(&error))?;
     let found = found.ok_or_else(|| {
         Fault::new(&catalogue::TOPIC_NOT_FOUND, format!("{pubsub} has no topic {topic:?}"))
     })?;
-    let mut answer = shown(&found);
+    let mut answer = topic_json(&found);
     answer["groups"] = found.groups.iter().map(group).collect();
     json(&answer)
 }
 
-fn shown(stats: &TopicStats) -> Value {
+fn topic_json(stats: &TopicStats) -> Value {
     let TopicStats { topic, published, stored, groups } = stats;
     json!({
         "topic": topic,
@@ -155,12 +155,12 @@ struct ReplayBody {
 
 impl ReplayBody {
     fn place(self, world: &dyn World) -> Result<Place, Fault> {
-        const WANTED: &str =
+        const USAGE: &str =
             "say where the group goes on, in one of: place (start or end), offset, time, event";
         let place = self.place.map(|word| match &*word {
             "start" => Ok(Place::Start),
             "end" => Ok(Place::End),
-            _ => Err(malformed(WANTED)),
+            _ => Err(malformed(USAGE)),
         });
         let time = self.time.map(|text| past(world, &text).map(Place::Time));
         let (offset, event) = (self.offset.map(Place::Offset), self.event.map(Place::Event));
@@ -168,18 +168,18 @@ impl ReplayBody {
         let mut places = places.into_iter().flatten();
         match (places.next(), places.next()) {
             (Some(place), None) => Ok(place),
-            _ => Err(malformed(WANTED)),
+            _ => Err(malformed(USAGE)),
         }
     }
 }
 
 async fn replay(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     let [pubsub, topic] = x.names()?;
-    let kept = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
-    let asked: ReplayBody = object(x, body, "what a replay needs").await?;
-    let group = asked.group.clone();
-    let place = asked.place(&*x.host.world)?;
-    let replayed = kept.broker.replay(&topic, &group, &place).await;
+    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let request: ReplayBody = object(x, body, "what a replay needs").await?;
+    let group = request.group.clone();
+    let place = request.place(&*x.host.world)?;
+    let replayed = embedded.broker.replay(&topic, &group, &place).await;
     let replayed = replayed.map_err(|error| fault(&error))?;
     tracing::info!(%pubsub, %topic, group, ?place, "an operator moved a group's cursor");
     json(&json!({ "group": group, "offset": replayed.offset, "events": replayed.messages }))
@@ -192,9 +192,9 @@ async fn pause(x: &Exchange<'_>, body: Body, paused: bool) -> Result<Reply, Faul
         group: String,
     }
     let [pubsub, topic] = x.names()?;
-    let kept = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
+    let embedded = EmbeddedBroker::of_topic(x.host, &pubsub, &topic)?;
     let PauseBody { group } = object(x, body, "the name of a group").await?;
-    let set = kept.broker.set_paused(&topic, &group, paused).await;
+    let set = embedded.broker.set_paused(&topic, &group, paused).await;
     set.map_err(|error| fault(&error))?;
     tracing::info!(%pubsub, %topic, group, paused, "a group was paused or resumed by an operator");
     json(&json!({ "group": group, "paused": paused }))
@@ -209,7 +209,7 @@ fn fault(error: &GroupError) -> Fault {
     }
 }
 
-/// A time, or how long ago it was.
+/// Parses a timestamp, or a duration that is counted back from now.
 pub(crate) fn past(world: &dyn World, text: &str) -> Result<Wall, Fault> {
     if let Some(moment) = instant(text) {
         return Ok(moment);

@@ -10,8 +10,8 @@ use outrigger_events::AnyBroker;
 use outrigger_schemas::{Kind, Registry, Schema, SchemaError};
 use serde_json::{Map, Value, json};
 
-/// What a subject is called after its topic.
-const OF_TOPIC: &str = "-value";
+/// The suffix that turns a topic's name into its subject's.
+const SUBJECT_SUFFIX: &str = "-value";
 
 pub(super) async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let (mut channels, mut operations) = (Map::new(), Map::new());
@@ -52,9 +52,9 @@ async fn add_messages(
     registry: &Registry,
     channels: &mut Map<String, Value>,
 ) -> Result<(), SchemaError> {
-    // In order of their versions: the newest stays.
+    // Versions come in ascending order, so the newest wins.
     for (subject, version, id) in registry.list().await? {
-        let Some(topic) = subject.strip_suffix(OF_TOPIC) else { continue };
+        let Some(topic) = subject.strip_suffix(SUBJECT_SUFFIX) else { continue };
         let schema = registry.schema(id).await?;
         let message = json!({ "name": subject, "payload": payload(&schema) });
         channel(channels, topic)["messages"] = json!({ format!("v{version}"): message });

@@ -23,7 +23,7 @@ pub(crate) fn check(
         None => Cow::Borrowed(&event.data[..]),
         Some(event) => match (event.raw("data"), event.text("data_base64")) {
             (Some(data), _) => Cow::Borrowed(data.as_bytes()),
-            // What is wrong with it is said when the event is made.
+            // Invalid Base64 is validated as an empty payload.
             (None, Some(data)) => Cow::Owned(BASE64_STANDARD.decode(data).unwrap_or_default()),
             (None, None) => Cow::Borrowed(&b"null"[..]),
         },

@@ -84,7 +84,7 @@ pub(crate) static ROUTES: &[Route] = &[
         ALPHA1,
         "schema-registry/config/{subject?}",
         "DeleteSchemaCompatibility",
-        |x, _| Box::pin(no_level(x)),
+        |x, _| Box::pin(delete_level(x)),
     ),
     route(GET, ALPHA1, "schema-registry/mode/{subject?}", "GetSchemaMode", |_, _| {
         Box::pin(async { json(&json!({ "mode": "READWRITE" })) })
@@ -120,7 +120,7 @@ fn find_registry(host: &Host) -> Result<&Registry, Fault> {
     schemas.ok_or_else(|| Fault::new(&catalogue::SCHEMA_STORE, "there is no store for schemas"))
 }
 
-/// The answer, or the error as clients of the protocol expect it.
+/// The JSON response, or the error in the form that Confluent's clients expect.
 pub(super) fn answer(outcome: Result<Value, SchemaError>) -> Result<Reply, Fault> {
     let error = match outcome {
         Ok(answer) => return json(&answer),
@@ -179,7 +179,7 @@ fn kind(schema: &Schema) -> &'static str {
     }
 }
 
-/// A schema in its wire form. Avro is not named, as the oldest of them expect it.
+/// The wire form of a schema. The type is omitted for Avro, as the oldest clients expect.
 fn to_json(schema: &Schema) -> Value {
     let mut out = json!({ "schema": schema.text });
     if schema.kind() != Kind::Avro {
@@ -251,7 +251,7 @@ async fn version_text(x: &Exchange<'_>) -> Result<Reply, Fault> {
     answer(found.map(|found| text(&found.schema)))
 }
 
-/// The text of a schema as an answer of its own: JSON as it is.
+/// The text of a schema as a response body: embedded as JSON if it is JSON.
 fn text(schema: &Schema) -> Value {
     serde_json::from_str(&schema.text).unwrap_or_else(|_| schema.text.as_str().into())
 }
@@ -294,7 +294,7 @@ async fn by_id(x: &Exchange<'_>) -> Result<Reply, Fault> {
 async fn level(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [subject, _] = x.names()?;
     let registry = find_registry(x.host)?;
-    let or_global = x.query.get("defaultToGlobal").is_some_and(|said| said == "true");
+    let or_global = x.query.get("defaultToGlobal").is_some_and(|value| value == "true");
     let level = if subject.is_empty() || or_global {
         registry.level(&subject).await.map(Some)
     } else {
@@ -322,7 +322,7 @@ async fn set_level(x: &Exchange<'_>, body: Body) -> Result<Reply, Fault> {
     answer(set.map(|()| json!({ "compatibility": level.to_string() })))
 }
 
-async fn no_level(x: &Exchange<'_>) -> Result<Reply, Fault> {
+async fn delete_level(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [subject, _] = x.names()?;
     let registry = find_registry(x.host)?;
     let gone = async {

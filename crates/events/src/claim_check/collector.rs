@@ -18,9 +18,9 @@ use std::{error::Error, sync::Arc, time::Duration};
 const ORPHAN_AGE: Duration = Duration::from_secs(60 * 60);
 /// The pause between two passes over all blobs.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Blobs that are examined at once. The pause after them is `REST` times as long as that took.
+/// Blobs examined at once. The pause after them is `PAUSE_FACTOR` times as long as that took.
 const PAGE: usize = 200;
-const REST: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
 
 /// Collects until it is stopped. While there are no blobs, nothing runs.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -47,7 +47,7 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let page = snapshot.scan(&range, PAGE, Direction::Forward).await?;
         let Some(last) = page.entries.last() else { return Ok(any) };
-        // Left to a process that has the store.
+        // Leave the work to a process that has the blob store configured.
         let Ok(store) = store(shared) else { return Ok(true) };
         (range, any) = (range.after(&last.key), true);
         let (mut names, mut marks, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
@@ -65,7 +65,7 @@ async fn pass(shared: &Shared, mut range: KeyRange) -> Result<bool, Box<dyn Erro
         }
         drop(snapshot);
         if names.is_empty() {
-            world.sleep(world.mono().since(begun) * REST).await;
+            world.sleep(world.mono().since(begun) * PAUSE_FACTOR).await;
             continue;
         }
         // Verdicts are committed without a flush. This flushes them, so no power failure restores a message without its blob.

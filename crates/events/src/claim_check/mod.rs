@@ -58,7 +58,7 @@ pub enum BlobError {
     /// Trying again may help.
     #[error("the claim check store is unavailable: {0}")]
     Unavailable(String),
-    /// The blob of this name is not what was stored.
+    /// The blob of this name is missing or fails its checksum.
     #[error("the payload {0} is missing from the claim check store, or damaged")]
     Lost(String),
 }
@@ -83,7 +83,7 @@ fn store(shared: &Shared) -> Result<Arc<dyn BlobStore>, BlobError> {
     store.ok_or_else(|| BlobError::Unavailable("this runtime has none configured".to_owned()))
 }
 
-/// Uploads payloads by name. The names are committed first, so that the collector finds what a failed publish leaves.
+/// Uploads payloads by name. The names are committed first, so that the collector finds the blobs of a failed publish.
 pub(crate) async fn upload(
     shared: &Shared,
     payloads: &[(String, Bytes)],
@@ -160,7 +160,7 @@ impl Downloader {
         Ok(())
     }
 
-    /// An outage costs the message no attempt.
+    /// The verdict after a failed download. An outage of the blob store does not count as an attempt.
     async fn verdict(&self, delivery: &Delivery, error: BlobError) -> Verdict {
         tracing::warn!(topic = %delivery.topic, id = delivery.id, %error, "an event cannot be delivered");
         if matches!(error, BlobError::Lost(_)) {

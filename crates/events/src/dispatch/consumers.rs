@@ -1,6 +1,7 @@
 //! Round-robin choice among the consumers of one group, with credit-based flow control. Pure: the time is an argument.
 //!
-//! A consumer that holds as many messages as it asked for is skipped, so a slow one gets less without being measured.
+//! A consumer that has reached its in-flight limit is skipped, so a slow consumer gets fewer messages without being
+//! measured.
 
 use crate::{
     error::SubscribeError,
@@ -20,21 +21,21 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// Most messages one consumer may hold, whatever it asks for: each is kept in memory until judged.
-const HELD_MAX: u32 = 10_000;
+/// Upper bound of a consumer's in-flight limit: each message stays in memory until its verdict.
+const CONSUMER_IN_FLIGHT_MAX: u32 = 10_000;
 // Two batches of the largest size fit the window.
-const _: () = assert!(2 * HELD_MAX as usize <= WINDOW_MAX);
+const _: () = assert!(2 * CONSUMER_IN_FLIGHT_MAX as usize <= WINDOW_MAX);
 
-/// A consumer and what it asked for, within the bounds.
+/// A consumer and its options, clamped to the limits.
 pub(crate) struct Subscriber {
     pub(crate) consumer: Arc<dyn Consumer>,
     pub(crate) options: SubscribeOptions,
     pub(crate) delivery_timeout: Duration,
-    /// Most messages it holds now.
-    most: AtomicU32,
+    /// Its current in-flight limit.
+    in_flight_limit: AtomicU32,
     /// Where dead letters go: the topic of [`SubscribeOptions::dead_letter_topic`].
     pub(crate) dead_letters: Option<TopicKeys>,
-    /// Cancelled once it is handed nothing more.
+    /// Cancelled when the subscription ends.
     pub(crate) ended: CancellationToken,
 }
 
@@ -45,49 +46,49 @@ impl Subscriber {
         consumer: Arc<dyn Consumer>,
         delivery_timeout: Duration,
     ) -> Arc<Self> {
-        let mut least = 1;
+        let mut min = 1;
         if let Some(batch) = &mut options.batch {
-            batch.max_messages = batch.max_messages.clamp(1, HELD_MAX);
-            least = batch.max_messages;
+            batch.max_messages = batch.max_messages.clamp(1, CONSUMER_IN_FLIGHT_MAX);
+            min = batch.max_messages;
         }
-        options.max_in_flight = options.max_in_flight.clamp(least, HELD_MAX);
+        options.max_in_flight = options.max_in_flight.clamp(min, CONSUMER_IN_FLIGHT_MAX);
         let dead_letters = options.dead_letter_topic.as_ref();
         Arc::new(Self {
             consumer,
             delivery_timeout: options.delivery_timeout.unwrap_or(delivery_timeout),
-            most: AtomicU32::new(options.max_in_flight),
+            in_flight_limit: AtomicU32::new(options.max_in_flight),
             dead_letters: dead_letters.map(|topic| TopicKeys::new(broker, topic)),
             options,
             ended: CancellationToken::new(),
         })
     }
 
-    /// Most messages it holds unjudged.
-    pub(crate) fn most(&self) -> usize {
-        as_count(self.most.load(Ordering::Relaxed))
+    /// Its current in-flight limit.
+    pub(crate) fn in_flight_limit(&self) -> usize {
+        as_count(self.in_flight_limit.load(Ordering::Relaxed))
     }
 
-    /// An order has to follow, which has the dispatcher look.
-    pub(crate) fn hold_up_to(&self, messages: u32) {
-        self.most.store(messages.min(HELD_MAX), Ordering::Relaxed);
+    /// Sets the in-flight limit. The caller must then send a command, to wake the dispatcher.
+    pub(crate) fn set_in_flight_limit(&self, messages: u32) {
+        self.in_flight_limit.store(messages.min(CONSUMER_IN_FLIGHT_MAX), Ordering::Relaxed);
     }
 }
 
-/// What a dispatcher is told.
-pub(crate) enum Order {
-    /// Hand messages to this one. Answered once the group is durably registered.
+/// A command to a dispatcher.
+pub(crate) enum Command {
+    /// Adds a consumer. Answered once the group is durably registered.
     Join { subscriber: Arc<Subscriber>, reply: oneshot::Sender<Result<(), SubscribeError>> },
-    /// Hand nothing new to it for the time being, or go on.
+    /// Pauses or resumes deliveries to a consumer.
     Pause { subscriber: Arc<Subscriber>, paused: bool },
-    /// One of them holds up to so many messages now.
-    HoldUpTo { messages: u32 },
-    /// Hand nothing new to it. Answered once it holds nothing and its verdicts are committed.
+    /// The in-flight limit of a consumer has changed.
+    SetInFlightLimit { messages: u32 },
+    /// Stops new deliveries to a consumer. Answered once it has none in flight and its verdicts are committed.
     Leave { subscriber: Arc<Subscriber>, reply: Option<oneshot::Sender<Left>> },
-    /// Take back what it still holds.
+    /// Cancels a consumer's deliveries in flight.
     TakeBack { subscriber: Arc<Subscriber> },
-    /// All leave. Answered (by dropping `done`) once the dispatcher is gone.
+    /// All consumers leave. `done` is dropped when the dispatcher has ended.
     Close { done: oneshot::Sender<()> },
-    /// Take back whatever is still held.
+    /// Cancels all deliveries in flight.
     TakeBackAll,
     /// This delivery has ended.
     Ended { delivery: u64, outcome: Outcome },
@@ -95,20 +96,20 @@ pub(crate) enum Order {
 
 /// How a delivery ended.
 pub(crate) enum Outcome {
-    /// The consumer answered.
-    Judged(Vec<Verdict>),
-    /// The consumer panicked, or stayed silent for too long; all messages are to be tried again.
+    /// The consumer returned verdicts.
+    Verdicts(Vec<Verdict>),
+    /// The consumer panicked or timed out; all messages are retried.
     Failed(String),
-    /// The dispatcher itself cut the delivery short, so it does not count.
-    Cut,
+    /// The dispatcher cancelled the delivery, so it does not count as an attempt.
+    Cancelled,
 }
 
-/// The way to a dispatcher. Not bounded by a capacity but by what is sent: one end per delivery, whose number the credits
-/// of consumers bound, and a few orders per subscription. So no sender ever waits.
-pub(crate) type Orders = mpsc::UnboundedSender<Order>;
+/// The sender of a dispatcher's commands. Senders never wait: the queue has no fixed capacity, but holds only one
+/// command per delivery, which the consumers' credits limit, and a few per subscription.
+pub(crate) type CommandSender = mpsc::UnboundedSender<Command>;
 
-#[expect(clippy::disallowed_methods, reason = "bounded by what is sent, see `Orders`")]
-pub(crate) fn orders() -> (Orders, mpsc::UnboundedReceiver<Order>) {
+#[expect(clippy::disallowed_methods, reason = "bounded by what is sent, see `CommandSender`")]
+pub(crate) fn commands() -> (CommandSender, mpsc::UnboundedReceiver<Command>) {
     mpsc::unbounded_channel()
 }
 
@@ -116,7 +117,7 @@ pub(crate) fn orders() -> (Orders, mpsc::UnboundedReceiver<Order>) {
 #[derive(Default)]
 pub(crate) struct Consumers {
     entries: Vec<Entry>,
-    /// Which of them is asked first.
+    /// The index of the consumer whose turn is next.
     next: usize,
 }
 
@@ -131,14 +132,14 @@ struct Entry {
 struct Leaving {
     replies: Vec<oneshot::Sender<Left>>,
     abandoned: usize,
-    /// The verdict that has to be durable before the consumer is told that it has left; known once it holds nothing.
+    /// The verdict that must be committed before the consumer gets its reply; known once it has nothing in flight.
     last_verdict: Option<u64>,
 }
 
-/// What there is to hand out.
+/// The messages that are ready for delivery.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stock {
-    /// How many messages wait.
+pub(crate) struct ReadyMessages {
+    /// How many there are.
     pub(crate) messages: usize,
     /// Since when the oldest waits.
     pub(crate) since: Option<Mono>,
@@ -155,21 +156,21 @@ impl Consumers {
         }
     }
 
-    /// Hands nothing more to `subscriber`. `judged` is the number of the last verdict so far.
+    /// Stops new deliveries to `subscriber`. `verdict_count` is the number of the last verdict so far.
     pub(crate) fn leave(
         &mut self,
         subscriber: &Arc<Subscriber>,
         reply: Option<oneshot::Sender<Left>>,
-        judged: u64,
+        verdict_count: u64,
     ) {
-        // For one that has left before, the reply is dropped, which tells it.
+        // If it has left already, dropping `reply` notifies the caller.
         if let Some(entry) = self.entry(subscriber) {
-            entry.leave(reply, judged);
+            entry.leave(reply, verdict_count);
         }
     }
 
-    pub(crate) fn leave_all(&mut self, judged: u64) {
-        self.entries.iter_mut().for_each(|entry| entry.leave(None, judged));
+    pub(crate) fn leave_all(&mut self, verdict_count: u64) {
+        self.entries.iter_mut().for_each(|entry| entry.leave(None, verdict_count));
     }
 
     pub(crate) fn is_leaving(&self, subscriber: &Arc<Subscriber>) -> bool {
@@ -177,18 +178,22 @@ impl Consumers {
         entry.is_none_or(|entry| entry.leaving.is_some())
     }
 
-    /// Whether any consumer waits until it has left.
+    /// Whether any consumer is leaving.
     pub(crate) fn any_leaving(&self) -> bool {
         self.entries.iter().any(|entry| entry.leaving.is_some())
     }
 
-    /// Which consumer gets the next delivery out of `stock`, and how many messages at most.
-    pub(crate) fn pick(&mut self, stock: Stock, now: Mono) -> Option<(Arc<Subscriber>, usize)> {
+    /// Chooses the consumer of the next delivery, and the most messages that it may get.
+    pub(crate) fn pick(
+        &mut self,
+        ready: ReadyMessages,
+        now: Mono,
+    ) -> Option<(Arc<Subscriber>, usize)> {
         let count = self.entries.len();
         for step in 0..count {
             let index = (self.next + step) % count;
             let entry = &self.entries[index];
-            if let Some(messages) = entry.share(stock, now) {
+            if let Some(messages) = entry.share(ready, now) {
                 self.next = (index + 1) % count;
                 return Some((Arc::clone(&entry.subscriber), messages));
             }
@@ -197,19 +202,19 @@ impl Consumers {
     }
 
     /// When the first batch has waited long enough for more messages.
-    pub(crate) fn batch_due(&self, stock: Stock) -> Option<Mono> {
-        let since = stock.since?;
+    pub(crate) fn batch_due(&self, ready: ReadyMessages) -> Option<Mono> {
+        let since = ready.since?;
         let open = self.entries.iter().filter(|entry| entry.credit() > 0);
         let batches = open.filter_map(|entry| entry.subscriber.options.batch);
         batches.map(|batch| since.plus(batch.max_wait)).min()
     }
 
-    /// Whether any consumer could be handed something.
+    /// Whether any consumer is neither paused nor leaving, and has an in-flight limit above zero.
     pub(crate) fn any_active(&self) -> bool {
         self.entries.iter().any(Entry::is_active)
     }
 
-    /// Whether any consumer has room for another message.
+    /// Whether any consumer has credit for another message.
     pub(crate) fn any_open(&self) -> bool {
         self.entries.iter().any(|entry| entry.credit() > 0)
     }
@@ -220,20 +225,20 @@ impl Consumers {
         batches.map(|batch| as_count(batch.max_messages)).max().unwrap_or(1)
     }
 
-    /// `subscriber` was handed `messages`.
+    /// Counts `messages` as in flight to `subscriber`.
     pub(crate) fn handed(&mut self, subscriber: &Arc<Subscriber>, messages: usize) {
         if let Some(entry) = self.entry(subscriber) {
             entry.in_flight += messages;
         }
     }
 
-    /// `subscriber` holds `messages` less, `abandoned` of them because they were taken back.
+    /// Counts `messages` of `subscriber` as finished, `abandoned` of them without an attempt being counted.
     pub(crate) fn returned(
         &mut self,
         subscriber: &Arc<Subscriber>,
         messages: usize,
         abandoned: usize,
-        judged: u64,
+        verdict_count: u64,
     ) {
         let Some(entry) = self.entry(subscriber) else { return };
         entry.in_flight -= messages;
@@ -241,12 +246,13 @@ impl Consumers {
         if let Some(leaving) = &mut entry.leaving {
             leaving.abandoned += abandoned;
             if empty {
-                leaving.last_verdict = Some(judged);
+                leaving.last_verdict = Some(verdict_count);
             }
         }
     }
 
-    /// Removes those that leave, hold nothing, and have nothing left to be committed; all verdicts up to `saved` are.
+    /// Removes leaving consumers whose deliveries have ended and whose verdicts are committed. `saved` is the last
+    /// committed verdict.
     pub(crate) fn remove_left(&mut self, saved: u64) {
         let gone = |entry: &mut Entry| {
             let leaving = entry.leaving.as_ref();
@@ -273,43 +279,43 @@ impl Consumers {
 }
 
 impl Drop for Consumers {
-    /// Whatever ended the dispatcher, its consumers are told.
+    /// Notifies the consumers, however the dispatcher ended.
     fn drop(&mut self) {
         self.entries.iter().for_each(|entry| entry.subscriber.ended.cancel());
     }
 }
 
 impl Entry {
-    fn leave(&mut self, reply: Option<oneshot::Sender<Left>>, judged: u64) {
+    fn leave(&mut self, reply: Option<oneshot::Sender<Left>>, verdict_count: u64) {
         let leaving = self.leaving.get_or_insert_default();
         leaving.replies.extend(reply);
         if self.in_flight == 0 {
-            leaving.last_verdict.get_or_insert(judged);
+            leaving.last_verdict.get_or_insert(verdict_count);
         }
     }
 
     fn is_active(&self) -> bool {
-        self.leaving.is_none() && !self.paused && self.subscriber.most() > 0
+        self.leaving.is_none() && !self.paused && self.subscriber.in_flight_limit() > 0
     }
 
     fn credit(&self) -> usize {
         if !self.is_active() {
             return 0;
         }
-        self.subscriber.most().saturating_sub(self.in_flight)
+        self.subscriber.in_flight_limit().saturating_sub(self.in_flight)
     }
 
-    /// How many messages of `stock` it is to be handed now.
-    fn share(&self, stock: Stock, now: Mono) -> Option<usize> {
+    /// How many of the ready messages this consumer gets now.
+    fn share(&self, ready: ReadyMessages, now: Mono) -> Option<usize> {
         let credit = self.credit();
-        let since = stock.since?;
-        if credit == 0 || stock.messages == 0 {
+        let since = ready.since?;
+        if credit == 0 || ready.messages == 0 {
             return None;
         }
         let Some(batch) = self.subscriber.options.batch else { return Some(1) };
         let full = as_count(batch.max_messages).min(credit);
-        let due = stock.messages >= full || since.plus(batch.max_wait) <= now;
-        due.then_some(full.min(stock.messages))
+        let due = ready.messages >= full || since.plus(batch.max_wait) <= now;
+        due.then_some(full.min(ready.messages))
     }
 }
 
@@ -319,7 +325,7 @@ fn as_count(messages: u32) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Consumers, Stock, Subscriber};
+    use super::{Consumers, ReadyMessages, Subscriber};
     use crate::{
         message::{Consumer, Delivery, Verdict},
         subscription::{Batch, Left, SubscribeOptions},
@@ -341,8 +347,8 @@ mod tests {
         Subscriber::new("b", options, Arc::new(Idle), Duration::from_secs(1))
     }
 
-    fn stock(messages: usize, since_ms: u64) -> Stock {
-        Stock { messages, since: Some(Mono(since_ms * 1_000_000)) }
+    fn ready(messages: usize, since_ms: u64) -> ReadyMessages {
+        ReadyMessages { messages, since: Some(Mono(since_ms * 1_000_000)) }
     }
 
     #[test]
@@ -352,17 +358,17 @@ mod tests {
         consumers.join(Arc::clone(&one));
         consumers.join(Arc::clone(&two));
         let mut served = Vec::new();
-        while let Some((picked, 1)) = consumers.pick(stock(9, 0), Mono(0)) {
+        while let Some((picked, 1)) = consumers.pick(ready(9, 0), Mono(0)) {
             consumers.handed(&picked, 1);
             served.push(if Arc::ptr_eq(&picked, &one) { 1 } else { 2 });
         }
         assert_eq!(served, [1, 2, 1, 1]);
         consumers.pause(&one, true);
         consumers.returned(&one, 1, 0, 0);
-        assert!(consumers.pick(stock(9, 0), Mono(0)).is_none());
+        assert!(consumers.pick(ready(9, 0), Mono(0)).is_none());
         consumers.pause(&one, false);
-        assert!(consumers.pick(stock(9, 0), Mono(0)).is_some());
-        assert!(consumers.pick(Stock { messages: 0, since: None }, Mono(0)).is_none());
+        assert!(consumers.pick(ready(9, 0), Mono(0)).is_some());
+        assert!(consumers.pick(ReadyMessages { messages: 0, since: None }, Mono(0)).is_none());
     }
 
     #[test]
@@ -371,14 +377,14 @@ mod tests {
         let mut consumers = Consumers::default();
         consumers.join(subscriber(1, Some(batch)));
         let at = |ms: u64| Mono(ms * 1_000_000);
-        assert!(consumers.pick(stock(9, 100), at(149)).is_none());
-        assert_eq!(consumers.batch_due(stock(9, 100)), Some(at(150)));
-        assert_eq!(consumers.pick(stock(9, 100), at(150)).unwrap().1, 9);
-        let (picked, messages) = consumers.pick(stock(25, 100), at(100)).unwrap();
+        assert!(consumers.pick(ready(9, 100), at(149)).is_none());
+        assert_eq!(consumers.batch_due(ready(9, 100)), Some(at(150)));
+        assert_eq!(consumers.pick(ready(9, 100), at(150)).unwrap().1, 9);
+        let (picked, messages) = consumers.pick(ready(25, 100), at(100)).unwrap();
         assert_eq!(messages, 10);
         consumers.handed(&picked, messages);
-        assert!(consumers.pick(stock(25, 100), at(100)).is_none());
-        assert_eq!(consumers.batch_due(stock(25, 100)), None, "no timer for one without credit");
+        assert!(consumers.pick(ready(25, 100), at(100)).is_none());
+        assert_eq!(consumers.batch_due(ready(25, 100)), None, "no timer for one without credit");
     }
 
     #[test]
@@ -389,7 +395,7 @@ mod tests {
         consumers.handed(&one, 2);
         let (reply, mut left) = oneshot::channel();
         consumers.leave(&one, Some(reply), 0);
-        assert!(consumers.pick(stock(9, 0), Mono(0)).is_none());
+        assert!(consumers.pick(ready(9, 0), Mono(0)).is_none());
         consumers.returned(&one, 1, 0, 7);
         consumers.remove_left(7);
         assert!(left.try_recv().is_err());

@@ -1,8 +1,8 @@
 //! Starts the dispatcher's deliveries to consumers, and records their verdicts in the ledger.
 
 use super::{
-    Delivered, Dispatcher,
-    consumers::{Order, Orders, Outcome, Subscriber},
+    Dispatcher, InFlight,
+    consumers::{Command, CommandSender, Outcome, Subscriber},
 };
 use crate::{
     claim_check::Downloader,
@@ -27,70 +27,72 @@ use std::{
     time::Duration,
 };
 
-/// When a message is tried again that was to become a dead letter, for which there is no room.
+/// The delay before a message is redelivered whose dead letter did not fit into the full store.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(5);
 
 impl Dispatcher {
-    pub(super) fn obey(&mut self, order: Order) {
-        match order {
-            Order::Join { subscriber, reply } => {
+    pub(super) fn handle_command(&mut self, command: Command) {
+        match command {
+            Command::Join { subscriber, reply } => {
                 let answer = if self.closing.is_empty() {
                     self.consumers.join(subscriber);
                     Ok(())
                 } else {
                     Err(SubscribeError::Closed)
                 };
-                // A subscriber that gave up waiting has left, or is about to: its handle says so when it is dropped.
+                // A subscriber that stopped waiting leaves when its handle is dropped.
                 drop(reply.send(answer));
             }
-            Order::Pause { subscriber, paused } => self.consumers.pause(&subscriber, paused),
-            // It is read where it matters, which is next.
-            Order::HoldUpTo { .. } => {}
-            Order::Leave { subscriber, reply } => {
-                self.consumers.leave(&subscriber, reply, self.ledger.judged());
+            Command::Pause { subscriber, paused } => self.consumers.pause(&subscriber, paused),
+            // The command only wakes the loop, which reads the new limit.
+            Command::SetInFlightLimit { .. } => {}
+            Command::Leave { subscriber, reply } => {
+                self.consumers.leave(&subscriber, reply, self.ledger.verdict_count());
             }
-            Order::TakeBack { subscriber } => {
+            Command::TakeBack { subscriber } => {
                 self.take_back(|delivered| Arc::ptr_eq(&delivered.subscriber, &subscriber));
             }
-            Order::Close { done } => {
+            Command::Close { done } => {
                 self.closing.push(done);
-                self.consumers.leave_all(self.ledger.judged());
+                self.consumers.leave_all(self.ledger.verdict_count());
             }
-            Order::TakeBackAll => self.take_back(|_| true),
-            Order::Ended { delivery, outcome } => self.judge(delivery, outcome),
+            Command::TakeBackAll => self.take_back(|_| true),
+            Command::Ended { delivery, outcome } => self.apply_verdicts(delivery, outcome),
         }
     }
 
-    /// Stops deliveries; their ends arrive like all others.
-    fn take_back(&mut self, which: impl Fn(&Delivered) -> bool) {
+    /// Cancels deliveries; each still reports its end with a command.
+    fn take_back(&mut self, which: impl Fn(&InFlight) -> bool) {
         for delivered in self.in_flight.values_mut().filter(|delivered| which(delivered)) {
             delivered.task.take().into_iter().for_each(TaskHandle::abort);
         }
     }
 
-    /// Hands out what there is to the consumers that have credit.
-    pub(super) fn hand_out(&mut self) {
+    /// Starts deliveries of ready messages to the consumers that have credit.
+    pub(super) fn start_deliveries(&mut self) {
         while !self.is_blocked() {
             let now = self.now();
-            let Some((subscriber, most)) = self.consumers.pick(self.stock(), now) else { break };
+            let Some((subscriber, max_messages)) = self.consumers.pick(self.ready(), now) else {
+                break;
+            };
             let deadline = Deadline(now.plus(subscriber.delivery_timeout));
             let settings = &self.start.shared.settings;
             let room = settings.in_flight_bytes.saturating_sub(self.in_flight_size.1).max(1);
             let (mut messages, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
             let mut blobs = Vec::new();
-            while messages.len() < most
+            while messages.len() < max_messages
                 && bytes < room
                 && let Some(message) = self.ledger.take(messages.last())
             {
                 if message.value.is_empty() {
-                    // It was a dead letter and went back to its group.
+                    // A dead letter that was redriven or discarded.
                     self.ledger.settle(&message);
                     continue;
                 }
                 if let Some(suspects) = &mut self.suspects
-                    && !suspects.may_go(&message, messages.is_empty())
+                    && !suspects.may_deliver(&message, messages.is_empty())
                 {
-                    suspects.put_aside(message);
+                    suspects.hold_back(message);
                     continue;
                 }
                 bytes += full_size(&message.value);
@@ -98,7 +100,8 @@ impl Dispatcher {
                     Ok((delivery, blob)) => {
                         blobs.extend(blob.map(|blob| (batch.len(), blob)));
                         let (suspects, number) = (self.suspects.as_mut(), self.deliveries + 1);
-                        let alone = suspects.is_some_and(|all| all.goes(&message, number));
+                        let alone =
+                            suspects.is_some_and(|all| all.mark_in_flight(&message, number));
                         messages.push(message);
                         batch.push(delivery);
                         if alone {
@@ -116,21 +119,22 @@ impl Dispatcher {
             self.in_flight_size.1 += size(&messages);
             add(&self.start.counters.delivered, messages.len());
             self.deliveries += 1;
-            let (world, orders) = (self.start.shared.space.world(), self.start.orders.clone());
+            let (world, commands) = (self.start.shared.space.world(), self.start.commands.clone());
             let mut consumer = Arc::clone(&subscriber.consumer);
             if !blobs.is_empty() {
                 let shared = Arc::clone(&self.start.shared);
                 consumer = Arc::new(Downloader { shared, consumer, blobs });
             }
             let timeout = subscriber.delivery_timeout;
-            let task = deliver(world, orders, consumer, timeout, self.deliveries, deadline, batch);
-            let delivered = Delivered { subscriber, messages, task: Some(task) };
+            let task =
+                deliver(world, commands, consumer, timeout, self.deliveries, deadline, batch);
+            let delivered = InFlight { subscriber, messages, task: Some(task) };
             self.in_flight.insert(self.deliveries, delivered);
             self.release_suspects();
         }
     }
 
-    /// What a consumer gets of `message`; nothing, if its time ran out or it cannot be read.
+    /// Decodes `message` for a consumer. Fails if it has expired or is damaged.
     fn open(
         &self,
         message: &Pending,
@@ -144,7 +148,7 @@ impl Dispatcher {
             add(&self.start.counters.expired, 1);
             return Err((Cause::Expired, "its time to live ran out"));
         }
-        // Whatever the consumer does about it comes after it.
+        // Advance the logical clock, so that the consumer's actions are ordered after the publish.
         logical::hear(world, stored.stamp());
         let attempt = message.failed.saturating_add(1);
         if attempt > 1 {
@@ -154,8 +158,8 @@ impl Dispatcher {
         Ok((Delivery::of(stored, &self.start.topic, message.stamp, attempt, deadline), blob))
     }
 
-    fn judge(&mut self, delivery: u64, outcome: Outcome) {
-        let Some(Delivered { subscriber, messages, .. }) = self.in_flight.remove(&delivery) else {
+    fn apply_verdicts(&mut self, delivery: u64, outcome: Outcome) {
+        let Some(InFlight { subscriber, messages, .. }) = self.in_flight.remove(&delivery) else {
             return;
         };
         if let Some(suspects) = &mut self.suspects {
@@ -165,15 +169,15 @@ impl Dispatcher {
         self.in_flight_size.0 -= count;
         self.in_flight_size.1 -= size(&messages);
         let leaving = self.consumers.is_leaving(&subscriber);
-        let (verdicts, cut) = match outcome {
-            Outcome::Judged(verdicts) => (verdicts, false),
+        let (verdicts, cancelled) = match outcome {
+            Outcome::Verdicts(verdicts) => (verdicts, false),
             Outcome::Failed(reason) => (vec![Verdict::retry(reason); count], false),
-            Outcome::Cut => (Vec::new(), true),
+            Outcome::Cancelled => (Vec::new(), true),
         };
         let missing = std::iter::repeat_with(|| Verdict::retry("the consumer gave no verdict"));
         let (mut taken_back, mut unfinished) = (Vec::new(), HashSet::new());
         for (message, verdict) in messages.into_iter().zip(verdicts.into_iter().chain(missing)) {
-            // Behind an earlier one of its key that is not done, it comes again, and this was no attempt.
+            // After an unfinished earlier message of its key, a message is redelivered without counting the attempt.
             let behind = match &message.key {
                 Some(key) if verdict != Verdict::Ack => !unfinished.insert(Arc::clone(key)),
                 _ => false,
@@ -185,7 +189,7 @@ impl Dispatcher {
                     self.ledger.settle(&message);
                 }
                 Verdict::Release => taken_back.push(message),
-                Verdict::Retry { .. } | Verdict::Crash { .. } if leaving || cut || behind => {
+                Verdict::Retry { .. } | Verdict::Crash { .. } if leaving || cancelled || behind => {
                     taken_back.push(message);
                 }
                 Verdict::Crash { reason }
@@ -205,7 +209,7 @@ impl Dispatcher {
         let abandoned = taken_back.len();
         self.ledger.put_back(taken_back);
         self.release_suspects();
-        self.consumers.returned(&subscriber, count, abandoned, self.ledger.judged());
+        self.consumers.returned(&subscriber, count, abandoned, self.ledger.verdict_count());
     }
 
     /// Requeues the suspected poison messages, unless one of them is in flight.
@@ -221,7 +225,7 @@ impl Dispatcher {
         }
     }
 
-    /// After a failed attempt: another one later, or none.
+    /// Schedules a retry after a failed attempt, or gives up if the retries are exhausted.
     fn retry(&mut self, subscriber: &Subscriber, mut message: Pending, reason: &str) {
         let (failed, retry) = (message.failed.saturating_add(1), &subscriber.options.retry);
         if retry.max_retries.is_some_and(|max| failed > max) {
@@ -232,7 +236,7 @@ impl Dispatcher {
         let world = self.start.shared.space.world();
         let (mono, wall) = (world.mono(), world.wall());
         if failed == 1 {
-            message.value = dead_letter::failed_first(&message.value, reason, wall);
+            message.value = dead_letter::note_first_failure(&message.value, reason, wall);
         }
         let pause = retry.backoff.delay(failed, world.random());
         let record = Attempts {
@@ -247,7 +251,7 @@ impl Dispatcher {
         self.ledger.park(message, record, mono.plus(pause));
     }
 
-    /// No further attempt: to the dead letters, or nowhere.
+    /// Dead-letters `message`, or drops it if there is no dead-letter topic.
     fn give_up(&mut self, subscriber: &Subscriber, message: Pending, cause: Cause, reason: &str) {
         self.clear_suspect(&message);
         let (topic, group) = (&self.start.topic, &self.start.group);
@@ -256,9 +260,9 @@ impl Dispatcher {
             Cause::Dropped | Cause::Exhausted | Cause::Crashed => message.failed.saturating_add(1),
             Cause::Expired | Cause::Damaged => message.failed,
         };
-        let heard = subscriber.options.dead_letter_topic.as_ref();
-        let heard = heard.is_some_and(|topic| self.start.shared.keeps(topic));
-        let Some(keys) = subscriber.dead_letters.as_ref().filter(|_| heard) else {
+        let is_kept = subscriber.options.dead_letter_topic.as_ref();
+        let is_kept = is_kept.is_some_and(|topic| self.start.shared.keeps(topic));
+        let Some(keys) = subscriber.dead_letters.as_ref().filter(|_| is_kept) else {
             add(&counters.dropped, 1);
             let cause = cause.word();
             tracing::warn!(%topic, %group, id, cause, reason, attempts, "message dropped for good");
@@ -267,8 +271,8 @@ impl Dispatcher {
         };
         add(&counters.dead_lettered, 1);
         let world = self.start.shared.space.world();
-        let story = Provenance { cause, reason, topic, group, id: &id, attempts };
-        let value = dead_letter::write(&message.value, story, world.wall());
+        let provenance = Provenance { cause, reason, topic, group, id: &id, attempts };
+        let value = dead_letter::write(&message.value, provenance, world.wall());
         let writes =
             vec![publish::append(keys, value), publish::count(keys, 1), publish::exists(keys)];
         let or_else = world.mono().plus(NO_ROOM_PAUSE);
@@ -284,25 +288,25 @@ fn size(messages: &[Pending]) -> usize {
     messages.iter().map(|message| full_size(&message.value)).sum()
 }
 
-/// Starts delivery number `delivery` of `batch` to a consumer. Exactly one end of it reaches the dispatcher, even when the
-/// task is stopped before it ran.
+/// Spawns the task of delivery number `delivery`. It sends exactly one [`Command::Ended`], even if it is aborted before
+/// it runs.
 pub(crate) fn deliver(
     world: &Arc<dyn World>,
-    orders: Orders,
+    commands: CommandSender,
     consumer: Arc<dyn Consumer>,
     timeout: Duration,
     delivery: u64,
     deadline: Deadline,
     batch: Vec<Delivery>,
 ) -> TaskHandle {
-    let mut end = End { orders, delivery, outcome: Outcome::Cut };
+    let mut end = EndGuard { commands, delivery, outcome: Outcome::Cancelled };
     let clock = Arc::clone(world);
     let task = async move {
         // Inside the block, so that a consumer that panics before it returns a future is caught as well.
         let work = async { consumer.deliver(batch).await };
-        let judged = within(&*clock, deadline, AssertUnwindSafe(work).catch_unwind()).await;
-        end.set(match judged {
-            Ok(Ok(verdicts)) => Outcome::Judged(verdicts),
+        let result = within(&*clock, deadline, AssertUnwindSafe(work).catch_unwind()).await;
+        end.set(match result {
+            Ok(Ok(verdicts)) => Outcome::Verdicts(verdicts),
             Ok(Err(panic)) => {
                 Outcome::Failed(format!("the consumer panicked: {}", panic_message(&*panic)))
             }
@@ -317,23 +321,23 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref().copied()).unwrap_or("not with a text")
 }
 
-/// Tells the dispatcher when dropped, so that no way out of the task can forget it.
-struct End {
-    orders: Orders,
+/// Reports the end of a delivery when dropped, so that every exit of the task does.
+struct EndGuard {
+    commands: CommandSender,
     delivery: u64,
     outcome: Outcome,
 }
 
-impl End {
+impl EndGuard {
     fn set(&mut self, outcome: Outcome) {
         self.outcome = outcome;
     }
 }
 
-impl Drop for End {
+impl Drop for EndGuard {
     fn drop(&mut self) {
-        let outcome = std::mem::replace(&mut self.outcome, Outcome::Cut);
-        // A dispatcher that is gone has taken everything back.
-        drop(self.orders.send(Order::Ended { delivery: self.delivery, outcome }));
+        let outcome = std::mem::replace(&mut self.outcome, Outcome::Cancelled);
+        // If the dispatcher has ended, its messages are redelivered anyway.
+        drop(self.commands.send(Command::Ended { delivery: self.delivery, outcome }));
     }
 }

@@ -1,6 +1,6 @@
 //! Reloads messages for redelivery: failed ones whose backoff is over, and those whose key is unblocked.
 
-use super::{Dispatcher, GATHERS, Loaded, READ_PAUSE};
+use super::{COMMIT_INTERVAL, Dispatcher, Loaded, READ_PAUSE};
 use crate::tables::stamped;
 use bytes::Bytes;
 use outrigger_kernel::Mono;
@@ -8,8 +8,8 @@ use outrigger_keyspace::{Level, Space, Stamp};
 
 /// Most messages loaded at once.
 const LOAD_MAX: usize = 256;
-/// After fewer than this, others that are due within [`GATHERS`] are loaded together.
-const MANY: usize = 32;
+/// After a load of fewer messages, the next load waits for [`COMMIT_INTERVAL`] to form a larger batch.
+const SMALL_LOAD: usize = 32;
 
 impl Dispatcher {
     fn may_load(&self) -> bool {
@@ -23,7 +23,7 @@ impl Dispatcher {
     /// When to load the next messages, the first of which is due at `due`; `None` while no load may start.
     pub(super) fn load_time(&self, due: Mono) -> Option<Mono> {
         // `Mono(0)` marks messages whose key was unblocked: they are loaded at once.
-        self.may_load().then(|| if due == Mono(0) { due } else { due.max(self.loads_from) })
+        self.may_load().then(|| if due == Mono(0) { due } else { due.max(self.next_load_at) })
     }
 
     pub(super) fn start_load(&mut self, due: Mono) {
@@ -34,7 +34,8 @@ impl Dispatcher {
         let room = self.start.shared.settings.window_bytes - self.ledger.due().1;
         let stamps = self.ledger.take_due(now, LOAD_MAX, room);
         if !stamps.is_empty() {
-            self.loads_from = if stamps.len() < MANY { now.plus(GATHERS) } else { now };
+            self.next_load_at =
+                if stamps.len() < SMALL_LOAD { now.plus(COMMIT_INTERVAL) } else { now };
             let key = |&stamp| {
                 let is_in_log = self.ledger.is_in_log(stamp);
                 let keys = (&self.topic_keys.messages, &self.group_keys.parked);
@@ -64,7 +65,7 @@ impl Dispatcher {
     }
 }
 
-/// The messages `stamps`, which are stored at `keys`, each in its place.
+/// Reads the messages `stamps`, which are stored at `keys`, in the same order.
 async fn load(space: Space, keys: Vec<Bytes>, stamps: Vec<Stamp>, revision: u64) -> Loaded {
     let values = async {
         let snapshot = space.snapshot(Level::AtLeast(revision)).await?;

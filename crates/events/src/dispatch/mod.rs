@@ -1,18 +1,18 @@
 //! The dispatcher: delivers the messages of one topic to the consumers of one group, and commits their verdicts.
 //!
-//! One task per (broker, topic, group), which owns all it decides on, so nothing is locked:
+//! One task per (broker, topic, group) owns all its state, so it needs no locks:
 //!
 //! ```text
 //!            watch -+                           +-> delivery task --> consumer
 //!   log -- page ----+-> ledger --> consumers ---+-> delivery task --> consumer
 //!   failed - load --+     |                     +-> ...      |
-//!                         +<--------- orders <---------------+ verdicts, joins, leaves
+//!                         +<-------- commands <--------------+ verdicts, joins, leaves
 //!                         |
-//!                         +-> save: one commit at a time; what is judged meanwhile goes into the next one
+//!                         +-> save: one commit at a time; verdicts that arrive meanwhile go into the next
 //! ```
 //!
-//! Between two events it starts whatever can be started (a commit, a page, a load, deliveries) and then waits. Without
-//! messages there is nothing to start and no timer to wait for: an idle group costs no processor time.
+//! On each wake-up it starts all work that is possible (a commit, a page read, a load, deliveries) and then waits.
+//! Without messages it has no work and no timer: an idle group costs no processor time.
 //!
 //! | file | what |
 //! |---|---|
@@ -20,7 +20,7 @@
 //! | `deliveries.rs` | from messages to deliveries, and from verdicts to changes of the ledger |
 //! | `consumers.rs` | the consumers, and which of them is next |
 //!
-//! A message that is acknowledged at its first attempt passes only those three. The other files run when needed:
+//! A message that is acknowledged at its first attempt passes only these three files. The others run when needed:
 //!
 //! | file | when |
 //! |---|---|
@@ -49,7 +49,7 @@ use crate::{
     tables::{GroupKeys, TopicKeys, stamp_of},
 };
 use bytes::Bytes;
-use consumers::{Consumers, Order, Stock, Subscriber};
+use consumers::{Command, Consumers, ReadyMessages, Subscriber};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle};
 use outrigger_keyspace::{
     CommitError, Direction, KeyRange, Level, Space, Stamp, TransactError, Tx, Watch,
@@ -65,94 +65,94 @@ use std::{
 };
 use suspects::Suspects;
 use tokio::sync::{mpsc, oneshot};
-use urgent::Found;
+use urgent::UrgentPage;
 
-/// Most verdicts that may wait for their commit; beyond, nothing new is handed out.
+/// Most uncommitted verdicts; beyond, no new deliveries start.
 const UNSAVED_MAX: u64 = 16_384;
-/// Verdicts that come within this time of the last commit go into the next one together: a commit for each costs the machine
-/// as much as a publish.
-const GATHERS: Duration = Duration::from_millis(10);
-/// So many verdicts are committed at once.
-const GATHERED_MAX: u64 = 256;
+/// Verdicts that arrive within this time of the last commit are batched: a commit for each would cost as much as a
+/// publish.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
+/// With this many uncommitted verdicts, a commit starts without waiting.
+const COMMIT_VERDICTS: u64 = 256;
 /// Most changes of one commit.
 const CHANGES_MAX: usize = 2_000;
-/// How long after the store said that it is full it is asked again.
-const ROOM_PAUSE: Duration = Duration::from_secs(1);
+/// How long to wait before writing to a full store again.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
 /// How long to wait after a failed read.
 const READ_PAUSE: Duration = Duration::from_millis(500);
-/// How long a transaction may be kept from committing by others before it counts as failed.
+/// The timeout of a transaction, including its retries after conflicts.
 const COMMIT_WITHIN: Duration = Duration::from_secs(10);
-/// The pauses between two attempts at a commit that failed: from the first to the second, doubling.
+/// First and longest backoff after a failed commit; it doubles each time.
 const SAVE_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 
 type Pages = Result<(Vec<(Stamp, Bytes)>, bool), StoreError>;
 type Loaded = (Vec<Stamp>, Result<Vec<Option<Bytes>>, StoreError>);
 pub(crate) type Running<T> = Option<BoxFuture<'static, T>>;
 
-/// Messages that a consumer holds.
-struct Delivered {
+/// A delivery in flight.
+struct InFlight {
     subscriber: Arc<Subscriber>,
     messages: Vec<Pending>,
-    /// Gone once it was stopped.
+    /// `None` once it was aborted.
     task: Option<TaskHandle>,
 }
 
 struct Dispatcher {
     start: Start,
-    inbox: mpsc::UnboundedReceiver<Order>,
+    inbox: mpsc::UnboundedReceiver<Command>,
     topic_keys: TopicKeys,
     group_keys: GroupKeys,
     claimed: Claimed,
     ledger: Ledger,
     consumers: Consumers,
-    in_flight: HashMap<u64, Delivered>,
+    in_flight: HashMap<u64, InFlight>,
     /// `None` until a consumer crashes.
     suspects: Option<Suspects>,
-    /// How many messages and bytes are in there.
+    /// The messages and bytes in flight.
     in_flight_size: (usize, usize),
     deliveries: u64,
     watch: Watch,
-    /// Tells of what was changed for the group beside this dispatcher.
+    /// Signals changes that others made to the group.
     notices: Watch,
-    /// Whether all notices were read, as far as we were told.
+    /// Whether all notices signalled so far were read.
     notices_read: bool,
     reading_notices: Running<Result<Notices, StoreError>>,
-    /// The last change that follows from a notice.
+    /// The number of the last change caused by a notice.
     notices_applied_to: u64,
-    /// Tells of urgent messages.
+    /// Signals new urgent messages.
     urgent: Watch,
-    /// Whether all of them were looked at, as far as we were told, and up to which.
+    /// Whether all urgent index entries signalled so far were read, and the last that was.
     searched: bool,
     searched_to: Stamp,
-    searching: Running<Result<Found, StoreError>>,
+    searching: Running<Result<UrgentPage, StoreError>>,
     /// Reads have to see at least this revision.
     seen: u64,
-    /// Whether the log was read to its end, as far as we were told.
+    /// Whether the log was read to its end since the last signal of `watch`.
     caught_up: bool,
     reading: Running<Pages>,
     loading: Running<Loaded>,
     saving: Running<Saved>,
-    /// Until when verdicts are gathered, and until when failed messages that are due.
-    gathers_until: Mono,
-    loads_from: Mono,
-    /// What the commit under way makes durable: the floor, and verdicts up to this one.
-    promise: (Stamp, u64),
+    /// The earliest times of the next batched commit and the next batched load.
+    next_commit_at: Mono,
+    next_load_at: Mono,
+    /// The floor and the last verdict that the running commit saves.
+    saving_up_to: (Stamp, u64),
     saved: u64,
-    /// The floor that the sweeper was last told of.
+    /// The floor for which a sweep was last requested.
     swept: Stamp,
     failing: Arc<AtomicBool>,
     /// Whether the group is paused.
     paused: bool,
-    /// Whether new messages wait because too many failed, or wait for others of their key.
+    /// Whether reading is suspended because too many messages failed or wait for their key.
     overfull: bool,
-    /// While the store is full: when to try again what needs room.
-    room_again: Option<Mono>,
+    /// While the store is full: when to retry writes that need space.
+    full_until: Option<Mono>,
     /// How many changes go into a commit: one, after several were too large together.
     changes_max: usize,
     /// After a failed read: when to try again.
-    read_again: Option<Mono>,
+    retry_read_at: Option<Mono>,
     timer: Option<(Mono, BoxFuture<'static, ()>)>,
-    /// Dropped with the dispatcher, which is the answer.
+    /// Dropped with the dispatcher, which answers [`Command::Close`].
     closing: Vec<oneshot::Sender<()>>,
     superseded: bool,
 }
@@ -160,8 +160,8 @@ struct Dispatcher {
 impl Dispatcher {
     async fn run(mut self) {
         loop {
-            while let Ok(order) = self.inbox.try_recv() {
-                self.obey(order);
+            while let Ok(command) = self.inbox.try_recv() {
+                self.handle_command(command);
             }
             if !self.notices_read {
                 self.start_reading_notices();
@@ -169,7 +169,7 @@ impl Dispatcher {
             if let Some(due) = self.ledger.next_due() {
                 self.start_load(due);
             }
-            self.hand_out();
+            self.start_deliveries();
             self.start_page();
             let is_behind = self.reading.is_none() && !self.caught_up;
             if is_behind && !self.searched {
@@ -187,8 +187,8 @@ impl Dispatcher {
                 return;
             }
             self.set_timer();
-            // What is under way comes first: it always ends, while orders may never stop coming; and those are read before
-            // every wait anyway.
+            // Running work has priority: it always ends, whereas commands may never stop, and are drained before every
+            // wait anyway.
             tokio::select! {
                 biased;
                 saved = finished(&mut self.saving) => self.on_saved(saved),
@@ -196,7 +196,7 @@ impl Dispatcher {
                 loaded = finished(&mut self.loading) => self.on_loaded(loaded),
                 notices = finished(&mut self.reading_notices) => self.on_notices(notices),
                 found = finished(&mut self.searching) => self.on_found(found),
-                Some(order) = self.inbox.recv() => self.obey(order),
+                Some(command) = self.inbox.recv() => self.handle_command(command),
                 revision = self.watch.changed(), if self.caught_up => {
                     self.seen = self.seen.max(revision);
                     self.caught_up = false;
@@ -214,13 +214,13 @@ impl Dispatcher {
         }
     }
 
-    /// Whether there are no consumers and nothing is left to do; from then on this dispatcher takes no orders.
+    /// Whether there are no consumers and no work. If so, the command queue is closed.
     fn is_done(&mut self) -> bool {
         self.consumers.len() == 0
             && self.in_flight.is_empty()
             && self.saving.is_none()
             && !self.ledger.is_dirty(true)
-            && self.start.shared.close_unless_ordered(&mut self.inbox)
+            && self.start.shared.close_if_empty(&mut self.inbox)
     }
 
     fn now(&self) -> Mono {
@@ -236,21 +236,21 @@ impl Dispatcher {
         self.timer = due.map(|at| (at, world.sleep(at.since(world.mono()))));
     }
 
-    /// When something can be started that cannot be started now.
+    /// The earliest time at which waiting work can start.
     fn next_timer(&self) -> Option<Mono> {
-        let batch = if self.is_blocked() { None } else { self.consumers.batch_due(self.stock()) };
-        let room = self.room_again.filter(|_| self.saving.is_none());
-        let gathered = self.saving.is_none() && self.ledger.is_dirty(self.room_again.is_none());
-        let gathered = gathered.then_some(self.gathers_until);
+        let batch = if self.is_blocked() { None } else { self.consumers.batch_due(self.ready()) };
+        let room = self.full_until.filter(|_| self.saving.is_none());
+        let commit = self.saving.is_none() && self.ledger.is_dirty(self.full_until.is_none());
+        let commit = commit.then_some(self.next_commit_at);
         let load = self.ledger.next_due().and_then(|due| self.load_time(due));
-        [load, batch, self.read_again, room, gathered].into_iter().flatten().min()
+        [load, batch, self.retry_read_at, room, commit].into_iter().flatten().min()
     }
 
-    fn stock(&self) -> Stock {
-        Stock { messages: self.ledger.waiting(), since: self.ledger.waiting_since() }
+    fn ready(&self) -> ReadyMessages {
+        ReadyMessages { messages: self.ledger.waiting(), since: self.ledger.waiting_since() }
     }
 
-    /// Whether handing out more would only add to what cannot be committed.
+    /// Whether new deliveries must wait: the group is paused, commits fail or lag, or an in-flight limit is reached.
     fn is_blocked(&self) -> bool {
         let settings = &self.start.shared.settings;
         let (changes, bytes) = self.ledger.backlog();
@@ -261,18 +261,18 @@ impl Dispatcher {
             || bytes > settings.window_bytes
             || messages_out >= IN_FLIGHT_MAX
             || (messages_out > 0 && bytes_out >= settings.in_flight_bytes)
-            || self.ledger.judged() - self.saved > UNSAVED_MAX
+            || self.ledger.verdict_count() - self.saved > UNSAVED_MAX
     }
 
     // Reading the log ahead.
 
     fn start_page(&mut self) {
         let now = self.now();
-        self.read_again = self.read_again.filter(|at| *at > now);
+        self.retry_read_at = self.retry_read_at.filter(|at| *at > now);
         let settings = &self.start.shared.settings;
         let (mut messages, bytes) = self.ledger.read_ahead();
         if !self.consumers.any_open() {
-            // Messages behind others of their key are worth reading past only for a consumer that has nothing to do.
+            // Reading past messages that wait for their key is useful only if a consumer has credit.
             messages += self.ledger.held();
         }
         let batch = self.consumers.largest_batch();
@@ -281,14 +281,14 @@ impl Dispatcher {
             && self.searching.is_none()
             && !self.ledger.is_overtaking()
             && !self.caught_up
-            && self.read_again.is_none()
+            && self.retry_read_at.is_none()
             && self.consumers.any_active()
             && messages <= (window / 2).max(batch)
             && bytes <= settings.window_bytes;
         if !wanted || self.has_too_many_waiting() {
             return;
         }
-        // Before the read, so that what is published during it is told by the watch and read again.
+        // Set before the read, so that the watch signals messages published during it.
         self.caught_up = true;
         let (after, before) = self.ledger.unread();
         let range = self.topic_keys.between(after, before);
@@ -302,11 +302,12 @@ impl Dispatcher {
         self.start.shared.settings.held_max.clamp(1, HELD_MAX)
     }
 
-    /// Whether so many messages failed, or wait for others of their key, that no new ones are read; says so when it begins.
+    /// Whether so many messages failed or wait for their key that no new ones are read. Logs a warning when that
+    /// begins.
     fn has_too_many_waiting(&mut self) -> bool {
         let (failed, max) = (self.ledger.parked(), self.start.shared.settings.parked_max);
         let (held, held_max) = (self.ledger.held(), self.held_max());
-        // Half of them have to go before more are read, or every one that goes would be a read.
+        // Hysteresis: resume at half the limit, or each finished message would cause a read.
         let too_many = if self.overfull { held > held_max / 2 } else { held >= held_max };
         let before = std::mem::replace(&mut self.overfull, failed >= max || too_many);
         if self.overfull && !before {
@@ -327,7 +328,7 @@ impl Dispatcher {
             Err(error) => {
                 tracing::warn!(topic = %self.start.topic, %error, "messages could not be read");
                 self.caught_up = false;
-                self.read_again = Some(now.plus(READ_PAUSE));
+                self.retry_read_at = Some(now.plus(READ_PAUSE));
             }
         }
     }
@@ -336,30 +337,30 @@ impl Dispatcher {
 
     fn start_save(&mut self) {
         let now = self.now();
-        self.room_again = self.room_again.filter(|at| *at > now);
-        let room = self.room_again.is_none();
-        let gathers = now < self.gathers_until && !self.is_waited_for();
-        if self.saving.is_some() || !self.ledger.is_dirty(room) || gathers {
+        self.full_until = self.full_until.filter(|at| *at > now);
+        let room = self.full_until.is_none();
+        let batching = now < self.next_commit_at && !self.should_commit_now();
+        if self.saving.is_some() || !self.ledger.is_dirty(room) || batching {
             return;
         }
-        self.gathers_until = now.plus(GATHERS);
+        self.next_commit_at = now.plus(COMMIT_INTERVAL);
         let plan = self.ledger.plan(room, self.changes_max);
-        self.promise = (plan.floor, plan.covers);
+        self.saving_up_to = (plan.floor, plan.covers);
         let (space, claimed) = (self.start.shared.space.clone(), self.claimed.clone());
         let failing = Arc::clone(&self.failing);
         self.saving = Some(Box::pin(save(space, claimed, plan, failing)));
     }
 
-    /// Whether anything waits for the next commit.
-    fn is_waited_for(&self) -> bool {
-        let unsaved = self.ledger.judged() - self.saved;
-        unsaved >= GATHERED_MAX || self.ledger.is_awaited() || self.consumers.any_leaving()
+    /// Whether the next commit should start without waiting for more verdicts.
+    fn should_commit_now(&self) -> bool {
+        let unsaved = self.ledger.verdict_count() - self.saved;
+        unsaved >= COMMIT_VERDICTS || self.ledger.is_awaited() || self.consumers.any_leaving()
     }
 
     fn on_saved(&mut self, saved: Saved) {
         match saved {
             Saved::At(revision) => {
-                let (floor, covers) = self.promise;
+                let (floor, covers) = self.saving_up_to;
                 self.seen = self.seen.max(revision);
                 self.saved = covers;
                 self.changes_max = CHANGES_MAX;
@@ -374,7 +375,7 @@ impl Dispatcher {
                 let (topic, group) = (&self.start.topic, &self.start.group);
                 tracing::warn!(%topic, %group, "the store is full: failed messages are kept in memory only");
                 self.refused(true);
-                self.room_again = Some(self.now().plus(ROOM_PAUSE));
+                self.full_until = Some(self.now().plus(FULL_PAUSE));
             }
             Saved::TooLarge => {
                 self.refused(false);
@@ -383,11 +384,12 @@ impl Dispatcher {
         }
     }
 
-    /// The failures in the last plan are void: those messages are not settled, and no consumer has to wait for them.
+    /// Rolls back the failures in the refused commit: their messages are not settled, and no leaving consumer waits for
+    /// them.
     fn refused(&mut self, all: bool) {
         self.ledger.refused(all);
         if !self.ledger.is_dirty(true) {
-            self.saved = self.ledger.judged();
+            self.saved = self.ledger.verdict_count();
         }
     }
 
@@ -402,7 +404,7 @@ impl Dispatcher {
 }
 
 impl Drop for Dispatcher {
-    /// However it ends, what is being handled is taken back.
+    /// Cancels the deliveries in flight.
     fn drop(&mut self) {
         for task in self.in_flight.drain().filter_map(|(_, delivered)| delivered.task) {
             task.abort();
@@ -410,7 +412,7 @@ impl Drop for Dispatcher {
     }
 }
 
-/// Up to `limit` messages of `range`, and whether it goes on.
+/// Reads up to `limit` messages of `range`, and whether there are more.
 async fn read_page(
     space: Space,
     range: KeyRange,
@@ -431,14 +433,14 @@ enum Saved {
     At(u64),
     /// The group was claimed by another dispatcher, or deleted.
     Superseded,
-    /// There is no room for what needs room; nothing was changed.
+    /// The store is full; nothing was changed.
     NoRoom,
-    /// It goes over a bound of the key space; nothing was changed.
+    /// The commit exceeds a limit of the key space; nothing was changed.
     TooLarge,
 }
 
-/// Commits `plan` as the holder of `claimed`. Where the store does not answer, again and again until it does: what comes
-/// later rests on it. `failing` is set while it does not work.
+/// Commits `plan`, fenced by the claim. Retries for as long as the store is unavailable, since later commits build on
+/// this one; `failing` is set meanwhile.
 async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBool>) -> Saved {
     let mut pause = SAVE_PAUSES.0;
     loop {
@@ -453,7 +455,7 @@ async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBoo
             Err(TransactError::Commit(CommitError::Full(_))) if !plan.makes_room => {
                 return Saved::NoRoom;
             }
-            Err(TransactError::Commit(error)) if names_a_bound(&error) => {
+            Err(TransactError::Commit(error)) if exceeds_limit(&error) => {
                 tracing::error!(%error, "verdicts go over a bound of the store");
                 return Saved::TooLarge;
             }
@@ -467,7 +469,7 @@ async fn save(space: Space, claimed: Claimed, plan: Plan, failing: Arc<AtomicBoo
 }
 
 /// Whether the same commit would fail again.
-fn names_a_bound(error: &CommitError) -> bool {
+fn exceeds_limit(error: &CommitError) -> bool {
     matches!(
         error,
         CommitError::TransactionTooLarge { .. }
@@ -494,22 +496,23 @@ async fn write_as_holder(
     if plan.makes_room {
         tx.making_room();
     }
-    // What a power failure undoes is delivered again, and publishers need not wait for this on the disk.
+    // No flush: a verdict lost in a power failure only causes a redelivery, and publishers do not wait behind it for
+    // the disk.
     tx.relaxed();
     plan.writes.iter().for_each(|write| tx.write(write.clone()));
-    // Only writes that need room are copies of messages, which may refer to blobs.
+    // Only a plan that needs space has copies of messages, which may refer to blobs.
     if !plan.makes_room {
         referrers(&plan.writes).into_iter().for_each(|write| tx.write(write));
     }
     Ok(())
 }
 
-/// The answer of what is running in `slot`, which is empty then; never, when nothing runs.
+/// Awaits the future in `slot` and empties the slot; pending forever if it is empty.
 pub(crate) async fn finished<T>(slot: &mut Running<T>) -> T {
     let Some(work) = slot else { return pending().await };
-    let answer = work.await;
+    let output = work.await;
     *slot = None;
-    answer
+    output
 }
 
 pub(crate) async fn elapsed(timer: &mut Option<(Mono, BoxFuture<'static, ()>)>) {

@@ -14,7 +14,7 @@ impl Dispatcher {
         let now = self.now();
         // Notices are there until the commit that deletes them: read before it, they would be applied twice.
         let wanted = self.reading_notices.is_none() && self.saved >= self.notices_applied_to;
-        if !wanted || self.read_again.is_some_and(|at| at > now) {
+        if !wanted || self.retry_read_at.is_some_and(|at| at > now) {
             return;
         }
         self.notices_read = true;
@@ -24,12 +24,12 @@ impl Dispatcher {
     }
 
     pub(super) fn on_notices(&mut self, notices: Result<Notices, StoreError>) {
-        let Notices { superseded, paused, told, more } = match notices {
+        let Notices { superseded, paused, entries, more } = match notices {
             Ok(notices) => notices,
             Err(error) => {
                 tracing::warn!(topic = %self.start.topic, %error, "notices could not be read");
                 self.notices_read = false;
-                self.read_again = Some(self.now().plus(READ_PAUSE));
+                self.retry_read_at = Some(self.now().plus(READ_PAUSE));
                 return;
             }
         };
@@ -37,22 +37,22 @@ impl Dispatcher {
         self.paused = paused.unwrap_or(self.paused);
         let world = self.start.shared.space.world();
         let (mono, wall) = (world.mono(), world.wall());
-        let any = !told.is_empty();
-        for (key, message) in told.into_iter().filter(|_| !superseded) {
-            let due = |attempts: &Attempts| mono.plus(pause(attempts, wall));
+        let any = !entries.is_empty();
+        for (key, message) in entries.into_iter().filter(|_| !superseded) {
+            let due = |attempts: &Attempts| mono.plus(remaining_backoff(attempts, wall));
             let message =
                 message.map(|(stamp, attempts)| (stamp, attempts.clone(), due(&attempts)));
             self.ledger.noticed(key, message);
         }
         if any {
-            self.notices_applied_to = self.ledger.judged();
+            self.notices_applied_to = self.ledger.verdict_count();
         }
         self.notices_read &= !more;
     }
 }
 
-/// How long a failed message still has to wait: never longer than it was to, however far the clock jumped.
-pub(super) fn pause(attempts: &Attempts, now: Wall) -> Duration {
+/// The remaining backoff of a failed message; never more than the original backoff, however far the clock jumped.
+pub(super) fn remaining_backoff(attempts: &Attempts, now: Wall) -> Duration {
     let left = Wall(attempts.not_before_ms).since(now);
     left.min(Duration::from_millis(attempts.pause_ms))
 }

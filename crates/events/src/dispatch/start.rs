@@ -6,7 +6,7 @@
 
 use super::{
     CHANGES_MAX, COMMIT_WITHIN, Dispatcher,
-    consumers::{Consumers, Order, Orders},
+    consumers::{Command, CommandSender, Consumers},
     notices,
 };
 use crate::{
@@ -27,35 +27,35 @@ use outrigger_keyspace::{
 use std::{collections::HashMap, sync::Arc};
 use tokio::sync::mpsc;
 
-/// What a dispatcher is started with.
+/// The inputs of a dispatcher.
 pub(crate) struct Start {
     pub(crate) shared: Arc<Shared>,
     pub(crate) topic: Arc<str>,
     pub(crate) group: Arc<str>,
-    /// For the ends of deliveries.
-    pub(crate) orders: Orders,
+    /// For delivery tasks to report their end.
+    pub(crate) commands: CommandSender,
     pub(crate) counters: Arc<Counters>,
     /// The claim of another process that may be taken over.
     pub(crate) over: Option<Held>,
 }
 
-/// Runs the dispatcher until it has no consumers any more. However it ends, even by a panic, its queue closes, which
-/// answers all that wait for it.
-pub(crate) async fn run(start: Start, mut inbox: mpsc::UnboundedReceiver<Order>) {
+/// Runs the dispatcher until it has no consumers. However it ends, even by a panic, its queue closes, which wakes all
+/// tasks that wait for a reply.
+pub(crate) async fn run(start: Start, mut inbox: mpsc::UnboundedReceiver<Command>) {
     let topic_keys = TopicKeys::new(&start.shared.name, &start.topic);
     let group_keys = GroupKeys::new(&start.shared.name, &start.topic, &start.group);
     // Before the first read, so that nothing published after it goes unnoticed.
     let watch = start.shared.space.watch(topic_keys.all());
     let (own, over) = (start.shared.own(), start.over.as_ref());
-    // Boxed: it is larger than the dispatcher, whose task would keep the room for as long as it lives.
+    // Boxed: this future is larger than the dispatcher, and the task would keep that memory for its lifetime.
     match Box::pin(open(&start.shared.space, &topic_keys, &group_keys, own, over)).await {
         Ok(opened) => {
             Dispatcher::new(start, inbox, (topic_keys, group_keys), watch, opened).run().await;
         }
         Err(error) => {
             inbox.close();
-            while let Some(order) = inbox.recv().await {
-                if let Order::Join { reply, .. } = order {
+            while let Some(command) = inbox.recv().await {
+                if let Command::Join { reply, .. } = command {
                     // The subscriber may have given up.
                     drop(reply.send(Err(SubscribeError::Store(error.clone()))));
                 }
@@ -72,7 +72,7 @@ pub(crate) struct Claimed {
     pub(crate) revision: u64,
 }
 
-/// What a group was done with when its dispatcher began.
+/// The stored state of a group when its dispatcher starts.
 struct Opened {
     claimed: Claimed,
     cursor: Cursor,
@@ -85,7 +85,7 @@ struct Opened {
 impl Dispatcher {
     fn new(
         start: Start,
-        inbox: mpsc::UnboundedReceiver<Order>,
+        inbox: mpsc::UnboundedReceiver<Command>,
         (topic_keys, group_keys): (TopicKeys, GroupKeys),
         watch: Watch,
         opened: Opened,
@@ -97,7 +97,7 @@ impl Dispatcher {
         let world = start.shared.space.world();
         let (mono, wall) = (world.mono(), world.wall());
         for (stamp, attempts) in &opened.parked {
-            ledger.restore(*stamp, attempts, mono.plus(notices::pause(attempts, wall)));
+            ledger.restore(*stamp, attempts, mono.plus(notices::remaining_backoff(attempts, wall)));
         }
         Self {
             start,
@@ -119,24 +119,24 @@ impl Dispatcher {
             notices_applied_to: 0,
             urgent,
             searched: false,
-            // They have the revisions of their messages.
+            // Urgent index entries have the revisions of their messages.
             searched_to: Stamp { index: 0, ..Stamp::from(opened.cursor.floor) },
             searching: None,
             caught_up: false,
             reading: None,
             loading: None,
             saving: None,
-            gathers_until: Mono(0),
-            loads_from: Mono(0),
-            promise: (Stamp::default(), 0),
+            next_commit_at: Mono(0),
+            next_load_at: Mono(0),
+            saving_up_to: (Stamp::default(), 0),
             saved: 0,
             swept: Stamp::default(),
             failing: Arc::default(),
             paused: opened.paused,
             overfull: false,
-            room_again: None,
+            full_until: None,
             changes_max: CHANGES_MAX,
-            read_again: None,
+            retry_read_at: None,
             timer: None,
             closing: Vec::new(),
             superseded: false,
@@ -144,10 +144,10 @@ impl Dispatcher {
     }
 }
 
-/// Registers the group if it is new, claims it, and reads what it is done with.
+/// Registers the group if it is new, claims it, and reads its state.
 ///
-/// A group that another process has claimed is left to it, unless the claim is still the one in `over`, whose owner was
-/// found not to dispatch any more.
+/// Fails if another process holds the claim, unless that is still the claim in `over`, whose owner no longer
+/// dispatches.
 async fn open(
     space: &Space,
     topic: &TopicKeys,
@@ -174,7 +174,7 @@ async fn claim(
     own: Option<&str>,
     over: Option<&Held>,
 ) -> Result<(Cursor, bool), TransactError<StoreError>> {
-    // A full store is drained by consumers, and these come first.
+    // Allowed in a full store, which only consumers can drain.
     tx.making_room();
     let claim = read::<Claim>(&tx, &group.claim).await?;
     if let Some(held) = own.and_then(|own| Held::by_another(claim.as_ref(), own))
@@ -190,7 +190,7 @@ async fn claim(
     {
         return Ok((cursor, registered.paused));
     }
-    // New: from the earliest message there is. What was deleted before counts as done, so that its lag is exact.
+    // A new group starts at the earliest stored message. Deleted messages count as settled, so that its lag is exact.
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
     let (floor, settled) = trim.start();
     let cursor = Cursor { floor: floor.into(), runs: Vec::new(), settled };

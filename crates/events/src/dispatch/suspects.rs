@@ -5,32 +5,32 @@ use crate::ledger::Pending;
 use outrigger_keyspace::Stamp;
 use std::collections::HashMap;
 
-/// A message at which consumers died so often is to be given up.
+/// After this many consumer crashes a message is given up.
 const CRASHES_MAX: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct Suspects {
-    /// How often a consumer died at each, since this dispatcher began.
+    /// Consumer crashes per message, since this dispatcher started.
     crashes: HashMap<Stamp, u32>,
-    /// The delivery that has one of them.
+    /// The delivery in flight that has a suspect.
     out: Option<u64>,
-    /// Those that wait for its end.
-    aside: Vec<Pending>,
+    /// Suspects that wait for that delivery to end.
+    held_back: Vec<Pending>,
 }
 
 impl Suspects {
-    /// Whether `message` may be part of a delivery, which is `empty` so far.
-    pub(super) fn may_go(&self, message: &Pending, empty: bool) -> bool {
+    /// Whether `message` may join a delivery; `empty` says whether that has no messages yet.
+    pub(super) fn may_deliver(&self, message: &Pending, empty: bool) -> bool {
         !self.crashes.contains_key(&message.stamp) || (empty && self.out.is_none())
     }
 
-    /// Keeps one that may not.
-    pub(super) fn put_aside(&mut self, message: Pending) {
-        self.aside.push(message);
+    /// Holds back a suspect that may not be delivered now.
+    pub(super) fn hold_back(&mut self, message: Pending) {
+        self.held_back.push(message);
     }
 
-    /// `message` is part of `delivery`. Answers whether it is to be alone in it.
-    pub(super) fn goes(&mut self, message: &Pending, delivery: u64) -> bool {
+    /// Records that `message` is part of `delivery`. Returns whether it must be the only message in it.
+    pub(super) fn mark_in_flight(&mut self, message: &Pending, delivery: u64) -> bool {
         let alone = self.crashes.contains_key(&message.stamp);
         if alone {
             self.out = Some(delivery);
@@ -38,23 +38,23 @@ impl Suspects {
         alone
     }
 
-    /// What can be handed out again.
+    /// Takes the suspects that were held back, unless one is in flight.
     pub(super) fn next(&mut self) -> Vec<Pending> {
-        if self.out.is_some() { Vec::new() } else { std::mem::take(&mut self.aside) }
+        if self.out.is_some() { Vec::new() } else { std::mem::take(&mut self.held_back) }
     }
 
     pub(super) fn ended(&mut self, delivery: u64) {
         self.out = self.out.filter(|out| *out != delivery);
     }
 
-    /// A consumer died at `message`. Answers whether that is enough.
+    /// Counts a consumer crash on `message`. Returns whether it has reached the limit.
     pub(super) fn crashed(&mut self, message: &Pending) -> bool {
         let crashes = self.crashes.entry(message.stamp).or_default();
         *crashes += 1;
         *crashes >= CRASHES_MAX
     }
 
-    /// `message` is done or given up.
+    /// Forgets a message that was acknowledged or given up.
     pub(super) fn clear(&mut self, message: &Pending) {
         self.crashes.remove(&message.stamp);
     }

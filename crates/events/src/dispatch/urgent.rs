@@ -1,6 +1,6 @@
 //! Finds urgent (high-priority) messages in the part of the log that the dispatcher has not read yet.
 //!
-//! Where the log was read to its end there is nothing to find, and nothing is done.
+//! The search runs only while the dispatcher has a backlog.
 
 use super::{Dispatcher, READ_PAUSE};
 use crate::{
@@ -10,13 +10,13 @@ use crate::{
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, Level, Record, Space, Stamp};
 
-/// Most messages looked up at once, and most bytes of them, the last one aside.
+/// Most messages, and most bytes, of one search; the last message may exceed the bytes.
 const PAGE: (usize, usize) = (64, 1024 * 1024);
 
-/// Urgent messages, wherever they are in the log.
-pub(super) struct Found {
+/// The urgent messages that one search found.
+pub(super) struct UrgentPage {
     messages: Vec<(Stamp, Bytes)>,
-    /// What tells of the last one.
+    /// The stamp of the last index entry read.
     to: Stamp,
     more: bool,
 }
@@ -27,23 +27,23 @@ impl Dispatcher {
 
         let may = self.consumers.any_active()
             && !self.is_blocked()
-            && self.room_again.is_none()
-            && self.read_again.is_none();
+            && self.full_until.is_none()
+            && self.retry_read_at.is_none();
         let is_busy = self.searching.is_some() || self.ledger.is_overtaking();
         if !may || is_busy || room == 0 {
             return;
         }
-        // Before the read, so that what is published during it is told by the watch and read again.
+        // Set before the read, so that the watch signals messages published during it.
         self.searched = true;
         let (space, keys) = (self.start.shared.space.clone(), self.topic_keys.clone());
         let found = find(space, keys, self.searched_to, room.min(PAGE.0), self.seen);
         self.searching = Some(Box::pin(found));
     }
 
-    pub(super) fn on_found(&mut self, found: Result<Found, StoreError>) {
+    pub(super) fn on_found(&mut self, found: Result<UrgentPage, StoreError>) {
         let now = self.now();
         match found {
-            Ok(Found { messages, to, more }) => {
+            Ok(UrgentPage { messages, to, more }) => {
                 self.searched_to = to;
                 self.searched &= !more;
                 for (stamp, value) in messages {
@@ -53,7 +53,7 @@ impl Dispatcher {
             Err(error) => {
                 tracing::warn!(topic = %self.start.topic, %error, "urgent messages could not be read");
                 self.searched = false;
-                self.read_again = Some(now.plus(READ_PAUSE));
+                self.retry_read_at = Some(now.plus(READ_PAUSE));
             }
         }
     }
@@ -65,10 +65,10 @@ async fn find(
     after: Stamp,
     limit: usize,
     revision: u64,
-) -> Result<Found, StoreError> {
+) -> Result<UrgentPage, StoreError> {
     let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
     let page = snapshot.scan(&keys.urgent_after(after), limit, Direction::Forward).await?;
-    let mut found = Found { messages: Vec::new(), to: after, more: page.more };
+    let mut found = UrgentPage { messages: Vec::new(), to: after, more: page.more };
     let mut bytes = 0;
     for entry in page.entries {
         if bytes > PAGE.1 {
@@ -81,7 +81,7 @@ async fn find(
             u16::try_from(before).ok().and_then(|before| found.to.index.checked_sub(before));
         let Some(index) = index else { continue };
         let stamp = Stamp { index, ..found.to };
-        // One that every group has handled is gone, and a dead letter that went back has no value.
+        // Skip messages that retention has deleted, and redriven dead letters, which have an empty value.
         let value = snapshot.get(&stamped(&keys.messages, stamp)).await?;
         if let Some(value) = value.filter(|value| !value.bytes.is_empty()) {
             bytes += value.bytes.len();

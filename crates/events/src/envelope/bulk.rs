@@ -6,16 +6,16 @@ use bytes::Bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// One event of several.
+/// One event of a bulk delivery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BulkEntry {
-    /// By what name it is judged in the answer.
+    /// The id by which the app's response refers to the event.
     pub entry_id: String,
     /// The event.
     pub event: Bytes,
-    /// What it is: with [`CONTENT_TYPE`] it is embedded as JSON, otherwise as base64.
+    /// Its media type: with [`CONTENT_TYPE`] the event is embedded as JSON, otherwise as Base64.
     pub content_type: String,
-    /// What the publisher attached.
+    /// The publisher's metadata.
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -38,7 +38,7 @@ impl Serialize for BulkEntry {
     }
 }
 
-/// The envelope of several events. `bulk_type` is a foreign name and comes in from outside, as do the names of an event.
+/// Builds the envelope of a bulk delivery. `bulk_type` is a vendor name, so the caller supplies it.
 #[must_use]
 pub fn bulk(
     id: &str,

@@ -115,7 +115,7 @@ fn the_content_type_says_how_the_payload_is_kept() {
 }
 
 #[test]
-fn embedded_json_is_kept_letter_by_letter() {
+fn embedded_json_is_kept_verbatim() {
     let data = r#"{"z":1.00,"a":123456789012345678901234567890, "z":2}"#;
     let envelope = wrap_with("application/json", data.as_bytes(), &[]);
     assert!(envelope.ends_with(&format!("\"data\":{data}}}")), "{envelope}");
@@ -186,7 +186,7 @@ fn a_cloudevent_is_taken_as_it_is() {
 }
 
 #[test]
-fn only_what_is_missing_is_added() {
+fn only_missing_attributes_are_added() {
     let event = r#"{"id":null,"type":7,"traceparent":12345,"topic":"elsewhere","data":"x"}"#;
     let envelope: Value =
         serde_json::from_str(&wrap_with("application/cloudevents+json", event.as_bytes(), &[]))
@@ -212,7 +212,7 @@ fn only_what_is_missing_is_added() {
 }
 
 #[test]
-fn what_is_not_what_it_is_said_to_be_is_refused() {
+fn a_payload_that_contradicts_its_content_type_is_refused() {
     let refused = |content_type: &str, data: &'static [u8]| {
         let data = Bytes::from_static(data);
         names().wrap(&origin(), content_type, &data, &BTreeMap::new()).unwrap_err().to_string()
@@ -224,7 +224,7 @@ fn what_is_not_what_it_is_said_to_be_is_refused() {
 }
 
 #[test]
-fn what_is_no_object_is_no_cloudevent() {
+fn a_cloudevent_must_be_an_object() {
     for bad in ["", "[]", "1", "\"x\"", "null", "{", "{\"a\":}", "{} x", "{1:2}", "{\"a\":\"\\x\"}"]
     {
         let data = Bytes::copy_from_slice(bad.as_bytes());
@@ -235,7 +235,7 @@ fn what_is_no_object_is_no_cloudevent() {
 }
 
 #[test]
-fn fields_of_the_wrong_type_are_no_accident() {
+fn fields_of_the_wrong_type_are_tolerated() {
     let envelope = parse(
         r#"{"id":1,"source":[],"type":null,"traceparent":5,"traceid":{},"expiration":9,"datacontenttype":true,"data":{"a":1}}"#,
     );
@@ -299,7 +299,7 @@ fn raw_payloads_become_bytes_in_an_envelope() {
 }
 
 #[test]
-fn extensions_are_what_is_not_ours() {
+fn extensions_exclude_standard_attributes() {
     let envelope = parse(&wrap_with(
         "application/cloudevents+json",
         br#"{"id":"i","mine":{"a":1},"subject":"s"}"#,
@@ -325,7 +325,7 @@ fn the_last_of_two_members_counts() {
 }
 
 #[test]
-fn several_events_in_one() {
+fn bulk_envelope() {
     let entry = |id: &str, event: &str, content_type: &str| BulkEntry {
         entry_id: id.to_owned(),
         event: Bytes::copy_from_slice(event.as_bytes()),
@@ -379,7 +379,7 @@ async fn fresh_ids_are_uuids() {
 }
 
 proptest! {
-    /// Whatever is published, in whatever words, consumers can read the envelope, and the payload is what went in.
+    /// For any payload and content type, the envelope can be parsed and returns the same payload.
     #[test]
     fn anything_can_be_wrapped(content_type in "[a-z/+; =]{0,30}", data: Vec<u8>, text: String, id: String) {
         for payload in [data, text.into_bytes()] {
@@ -394,9 +394,9 @@ proptest! {
         }
     }
 
-    /// Whatever arrives as an envelope, looking into it panics nowhere.
+    /// No accessor panics, whatever the envelope contains.
     #[test]
-    fn anything_can_be_looked_into(json in "\\{(\"(id|data|type|traceparent)\":(null|1|\"[a-z\\\\]{0,3}\"|\\[\\]|\\{\\}),){0,3}\"x\":1\\}") {
+    fn accessors_never_panic(json in "\\{(\"(id|data|type|traceparent)\":(null|1|\"[a-z\\\\]{0,3}\"|\\[\\]|\\{\\}),){0,3}\"x\":1\\}") {
         if let Ok(envelope) = Envelope::parse(&Bytes::from(json)) {
             drop((envelope.id(), envelope.payload(), envelope.trace_parent(), envelope.to_value()));
             prop_assert!(!envelope.is_expired(Wall(0)));

@@ -3,13 +3,13 @@
 use super::{
     ExternalBroker,
     deduplication::{LEASE, Reservation},
-    driver::{Driver, Start},
-    later::Waiting,
+    driver::{Driver, DriverStart},
+    later::DelayedMessages,
 };
 use crate::{
     Broker, BrokerSettings, Consumer, NewMessage, PublishError, StoreError, SubscribeError,
     SubscribeOptions, SubscriptionHandle,
-    dispatch::consumers::{Subscriber, orders},
+    dispatch::consumers::{Subscriber, commands},
     limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX},
     publish::check_name,
 };
@@ -27,29 +27,29 @@ pub enum AnyBroker {
     External(External),
 }
 
-/// A broker of another system, with what it takes to subscribe to it.
+/// An external broker, with the state needed to publish and subscribe.
 #[derive(Clone)]
 pub struct External {
     pub(super) broker: Arc<dyn ExternalBroker>,
     world: Arc<dyn World>,
-    /// What it was made of.
+    /// The settings that it was built from.
     settings: Arc<str>,
     pub(super) stored: Option<Arc<Stored>>,
 }
 
-/// What our store adds to the other system.
+/// The features that our store adds to the external broker.
 pub(super) struct Stored {
-    pub(super) waiting: Waiting,
+    pub(super) waiting: DelayedMessages,
     /// Copies of dead letters.
     pub(super) dead_letters: Arc<Broker>,
     /// Publishes delayed messages.
-    _task: Stopped,
+    _task: AbortOnDrop,
 }
 
-/// A task that is stopped when this is dropped.
-struct Stopped(Option<TaskHandle>);
+/// Aborts a task when dropped.
+struct AbortOnDrop(Option<TaskHandle>);
 
-impl Drop for Stopped {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.take().into_iter().for_each(TaskHandle::abort);
     }
@@ -68,12 +68,12 @@ impl AnyBroker {
     ) -> Result<(), PublishError> {
         match self {
             Self::Embedded(broker) => broker.publish(topic, messages, due).await.map(drop),
-            Self::External(outside) => Box::pin(outside.publish(topic, messages, due)).await,
+            Self::External(external) => Box::pin(external.publish(topic, messages, due)).await,
         }
     }
 
-    /// Has `consumer` handed the messages of a topic, as one of a group: see [`Broker::subscribe`]. Retries of an outside
-    /// broker's messages are counted in memory.
+    /// Subscribes `consumer` to a topic as a member of a group: see [`Broker::subscribe`]. For an external broker,
+    /// retries are counted in memory.
     ///
     /// # Errors
     /// See [`SubscribeError`].
@@ -84,19 +84,19 @@ impl AnyBroker {
     ) -> Result<SubscriptionHandle, SubscribeError> {
         match self {
             Self::Embedded(broker) => broker.subscribe(options, consumer).await,
-            Self::External(outside) => outside.subscribe(options, consumer).await,
+            Self::External(external) => external.subscribe(options, consumer).await,
         }
     }
 
-    /// Forgets a group for good.
+    /// Deletes a group.
     ///
     /// # Errors
-    /// When the store cannot be read or written, or what the other system said.
+    /// When the store cannot be read or written, or the external broker fails.
     pub async fn forget(&self, topic: &str, group: &str) -> Result<(), ForgetError> {
         match self {
             Self::Embedded(broker) => Ok(broker.forget(topic, group).await?),
-            Self::External(outside) => {
-                outside.broker.forget(topic, group).await.map_err(ForgetError::External)
+            Self::External(external) => {
+                external.broker.forget(topic, group).await.map_err(ForgetError::External)
             }
         }
     }
@@ -118,36 +118,38 @@ impl AnyBroker {
     }
 }
 
-/// Why a group was not forgotten.
+/// Why a group was not deleted.
 #[derive(Debug, thiserror::Error)]
 pub enum ForgetError {
     /// Our store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// What the other system said.
+    /// The external broker's error message.
     #[error("{0}")]
     External(String),
 }
 
 impl External {
-    /// What `broker` offers, driven under `world`. `settings` is all that it was made of.
+    /// Wraps `broker`. `settings` is its whole configuration, which [`External::or_same`] compares.
     #[must_use]
     pub fn new(broker: Arc<dyn ExternalBroker>, world: Arc<dyn World>, settings: &str) -> Self {
         Self { broker, world, settings: settings.into(), stored: None }
     }
 
-    /// The same broker, with delayed messages, message ids and copies of dead letters in `space`, under a `name` that no other broker has there.
+    /// Adds delayed messages, message ids and copies of dead letters, stored in `space` under a `name` that is unique
+    /// there.
     #[must_use]
-    pub fn keeping(self, space: Space, name: &str) -> Self {
+    pub fn with_store(self, space: Space, name: &str) -> Self {
         let copies = format!("{name}/dead-letters");
         let dead_letters = Broker::open(space.clone(), &copies, BrokerSettings::default());
-        let waiting = Waiting { space, name: name.into() };
+        let waiting = DelayedMessages { space, name: name.into() };
         let publishing = Box::pin(waiting.clone().run(Arc::clone(&self.broker)));
-        let task = Stopped(Some(self.world.spawn("events for later", publishing)));
+        let task = AbortOnDrop(Some(self.world.spawn("events for later", publishing)));
         Self { stored: Some(Arc::new(Stored { waiting, dead_letters, _task: task })), ..self }
     }
 
-    /// `old` if it was made of the same settings, so that its subscriptions and connections go on; this one otherwise.
+    /// Returns `old` if it has the same settings, so that its subscriptions and connections continue; otherwise this
+    /// broker.
     #[must_use]
     pub fn or_same(self, old: Option<AnyBroker>) -> AnyBroker {
         match old {
@@ -182,10 +184,11 @@ impl External {
         }
     }
 
-    /// Sends the messages whose ids are new. In a task of its own: a caller that hangs up is the one that will send a duplicate.
+    /// Sends the messages whose ids are new. Runs in its own task, to finish even if the caller disconnects: such a
+    /// caller is the one that will send a duplicate.
     async fn send_once(
         &self,
-        Waiting { space, name }: Waiting,
+        DelayedMessages { space, name }: DelayedMessages,
         topic: String,
         mut messages: Vec<NewMessage>,
         due: Deadline,
@@ -243,19 +246,19 @@ impl External {
         let member = format!("{:016x}", world.random());
         let reader = broker.read(&options.topic, &options.group, &member).await?;
         let subscriber = Subscriber::new("", options, consumer, Duration::MAX);
-        let (orders, inbox) = orders();
-        let start = Start {
+        let (commands, inbox) = commands();
+        let start = DriverStart {
             broker: Arc::clone(broker),
             world: Arc::clone(world),
             subscriber: Arc::clone(&subscriber),
             copies: self.stored.as_ref().map(|stored| Arc::clone(&stored.dead_letters)),
             member,
             reader,
-            orders: orders.clone(),
+            commands: commands.clone(),
         };
         let driver = Driver::new(start, inbox);
         drop(world.spawn("events driver", Box::pin(driver.run())));
-        Ok(SubscriptionHandle::new(subscriber, orders, Arc::clone(world)))
+        Ok(SubscriptionHandle::new(subscriber, commands, Arc::clone(world)))
     }
 }
 

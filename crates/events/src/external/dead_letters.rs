@@ -5,8 +5,8 @@
 
 use super::AnyBroker;
 use crate::{
-    Broker, DeadLetter, DeadLetterError, DeadLetterPage, Fate, Filter, Moved, NewMessage,
-    StoreError,
+    Broker, DeadLetter, DeadLetterAction, DeadLetterError, DeadLetterPage, Filter, Moved,
+    NewMessage, StoreError,
     envelope::{self, Envelope},
 };
 use outrigger_kernel::Deadline;
@@ -27,12 +27,12 @@ pub(super) async fn keep_copy(copies: &Broker, topic: &str, mut letter: NewMessa
 }
 
 impl AnyBroker {
-    /// The broker in which dead letters are looked up; `None` for another system's without a store of ours.
+    /// The broker that stores the dead letters; `None` for an external broker without our store.
     #[must_use]
     pub fn dead_letter_store(&self) -> Option<&Arc<Broker>> {
         match self {
             Self::Embedded(broker) => Some(broker),
-            Self::External(outside) => Some(&outside.stored.as_ref()?.dead_letters),
+            Self::External(external) => Some(&external.stored.as_ref()?.dead_letters),
         }
     }
 
@@ -46,14 +46,16 @@ impl AnyBroker {
         topic: &str,
         filter: &Filter,
         limit: usize,
-        fate: &Fate,
+        action: &DeadLetterAction,
     ) -> Result<Moved, DeadLetterError> {
         let Some(store) = self.dead_letter_store() else { return Ok(Moved::default()) };
-        let (Self::External(outside), Fate::Redrive { delay, pause, data }) = (self, fate) else {
-            return store.settle_dead_letters(topic, filter, limit, fate).await;
+        let (Self::External(external), DeadLetterAction::Redrive { delay, pause, data }) =
+            (self, action)
+        else {
+            return store.settle_dead_letters(topic, filter, limit, action).await;
         };
         let DeadLetterPage { letters, next } = store.dead_letters(topic, filter, limit).await?;
-        let Some(stored) = outside.stored.as_ref().filter(|_| !letters.is_empty()) else {
+        let Some(stored) = external.stored.as_ref().filter(|_| !letters.is_empty()) else {
             return Ok(Moved { next, ..Moved::default() });
         };
         let first = stored.waiting.space.world().wall().plus(*delay);
@@ -61,7 +63,7 @@ impl AnyBroker {
         for (turn, letter) in (0..).zip(&letters) {
             let DeadLetter { content_type, mut metadata, notes, .. } = letter.clone();
             metadata
-                .insert(REDRIVE_GROUP.to_owned(), outside.broker.group(&notes.group).to_owned());
+                .insert(REDRIVE_GROUP.to_owned(), external.broker.group(&notes.group).to_owned());
             let data = match data {
                 Some(data) => data.clone(),
                 None => store.payload(letter).await?,
@@ -70,13 +72,14 @@ impl AnyBroker {
             let message =
                 NewMessage { data, content_type, metadata, not_before, ..NewMessage::default() };
             let topic = &*letter.notes.topic;
-            outside.broker.check(topic, &message).await.map_err(DeadLetterError::Refused)?;
+            external.broker.check(topic, &message).await.map_err(DeadLetterError::Refused)?;
             messages.push((topic, message));
         }
         stored.waiting.keep(messages).await.map_err(StoreError::from)?;
         let ids = letters.into_iter().map(|letter| letter.id).collect();
         let redriven = Filter { ids, ..Filter::default() };
-        let moved = store.settle_dead_letters(topic, &redriven, limit, &Fate::Discard).await?;
+        let moved =
+            store.settle_dead_letters(topic, &redriven, limit, &DeadLetterAction::Discard).await?;
         Ok(Moved { next, ..moved })
     }
 }

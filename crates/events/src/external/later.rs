@@ -1,14 +1,14 @@
 //! Delayed messages for an external broker: they wait in the key space, and are published when they are due.
 //!
-//! The table and its order are those of our own topics (`crate::later`). What is due cannot move in one commit, so a process
-//! first puts it off by [`LEASE`], which no other one can do at the same time, then publishes it, then deletes it. If it fails
-//! in between, the message is due again and may be published twice.
+//! They use the table of the embedded broker's delayed messages (`crate::later`). A due message cannot move in one
+//! commit, so a process first postpones it by [`LEASE`], in a transaction that excludes other processes, then publishes
+//! it, then deletes it. After a failure in between, the message is due again and may be published twice.
 
 use super::ExternalBroker;
 use crate::{
     NewMessage,
     later::{PAUSE, due, read, wait_for_first},
-    publish::put_off,
+    publish::store_delayed,
     tables::{LATER, Message},
 };
 use bytes::Bytes;
@@ -19,38 +19,38 @@ use outrigger_keyspace::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Most messages published at once.
-const AT_ONCE: usize = 100;
-/// For how long a process has what it is about to publish.
+const BATCH: usize = 100;
+/// How long a process owns the messages that it is about to publish.
 const LEASE: Duration = Duration::from_secs(30);
-/// How long the system may take for it.
+/// The timeout of a publish.
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(20);
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Messages with their topics, and until when this process has them.
+/// The end of the lease, and the leased messages with their topics.
 type Leased = (Wall, Vec<(String, Message)>);
 
-/// Where messages of one broker wait.
+/// The delayed messages of one broker.
 #[derive(Clone)]
-pub(super) struct Waiting {
+pub(super) struct DelayedMessages {
     pub(super) space: Space,
-    /// No other broker's in this store.
+    /// The broker's name, unique in this store.
     pub(super) name: Arc<str>,
 }
 
-impl Waiting {
+impl DelayedMessages {
     /// Keeps `messages`, each with its topic, until they are due.
     pub(super) async fn keep(&self, messages: Vec<(&str, NewMessage)>) -> Result<(), CommitError> {
         let world = &**self.space.world();
         let now = logical::stamp(world, world.wall());
         let keep = |(topic, message): (&str, NewMessage)| {
             let due = message.not_before.unwrap_or(now.wall());
-            put_off(&self.name, topic, Message::new(message, now).encode_record(), due)
+            store_delayed(&self.name, topic, Message::new(message, now).encode_record(), due)
         };
         self.space.write(messages.into_iter().map(keep).collect()).await?;
         Ok(())
     }
 
-    /// Publishes what is due until it is stopped.
+    /// Publishes due messages until it is stopped.
     pub(super) async fn run(self, broker: Arc<dyn ExternalBroker>) {
         let world = Arc::clone(self.space.world());
         let mut changes = self.space.watch(LATER.range(&(self.name.to_string(),)));
@@ -94,11 +94,11 @@ impl Waiting {
         Ok(())
     }
 
-    /// Puts off what is due, and answers until when.
+    /// Leases the due messages by postponing them.
     async fn lease(&self, tx: Tx) -> Result<Leased, TransactError<StoreFault>> {
         let now = self.space.world().wall();
         let until = now.plus(LEASE);
-        let page = tx.scan(&due(&self.name, now), AT_ONCE, Direction::Forward).await?;
+        let page = tx.scan(&due(&self.name, now), BATCH, Direction::Forward).await?;
         let mut leased = Vec::with_capacity(page.entries.len());
         for entry in page.entries {
             tx.write(Write::Delete { key: entry.key });

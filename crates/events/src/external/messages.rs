@@ -2,16 +2,17 @@
 //! I/O.
 //!
 //! ```text
-//!   read --> waiting in its lane --take--> handed out --done--> settled, in the order of the lane
+//!   read --> waiting in its lane --take--> in flight ---done--> settled, in the order of the lane
 //!                  ^                            |
 //!                  +----- after a pause <-------+ put back
 //! ```
 //!
-//! A lane hands out its next messages once all that it has handed out are judged, so they never overtake each other, also
-//! while one is tried again. A message without a lane has one to itself.
+//! A lane releases its next messages once all of its messages in flight have verdicts, so they never overtake each
+//! other, even during retries. A message without a lane gets its own.
 //!
-//! When a reader is lost, what waits is forgotten: the next reader reads it again, or another member of the group does. What
-//! is handed out goes on. By their ids those messages are recognised when they are read again, and not handed out twice.
+//! When a reader is lost, waiting messages are discarded: the next reader, or another member of the group, reads them
+//! again. Deliveries in flight continue; their messages are recognised by id when they are read again, and not
+//! delivered twice.
 
 use super::{Receipt, Received};
 use outrigger_kernel::Mono;
@@ -20,7 +21,7 @@ use std::{
     sync::Arc,
 };
 
-/// Messages whose reader was lost so often without their being read again belong to another member.
+/// A message that was not read again after this many lost readers belongs to another member.
 const LOSSES_MAX: u8 = 2;
 
 /// A message in memory.
@@ -37,24 +38,24 @@ pub(super) struct Item {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum LaneId {
     Shared(u64),
-    /// Of one message.
+    /// The lane of a single unordered message.
     Own(u64),
 }
 
 #[derive(Default)]
-struct Lane {
+struct ReceivedLane {
     waiting: VecDeque<Item>,
-    /// How many are handed out.
+    /// How many messages are in flight.
     out: usize,
-    /// A failed message is not tried again before.
+    /// The end of the backoff after a failure.
     until: Option<Mono>,
     /// Whether it is in the queue of lanes that can be served.
     ready: bool,
-    /// What the current reader has read and is not settled.
+    /// The unsettled messages of the current reader.
     unsettled: VecDeque<Arc<str>>,
 }
 
-/// What is known of a message that is not settled.
+/// The state of an unsettled message.
 struct Known {
     receipt: Receipt,
     lane: LaneId,
@@ -65,24 +66,24 @@ struct Known {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Waiting or handed out.
+    /// Waiting or in flight.
     Held,
     /// Handled, not settled yet.
     Done,
-    /// Forgotten but for how many attempts failed.
+    /// Discarded from memory, except for the number of failed attempts.
     Failed(u32),
 }
 
 #[derive(Default)]
 pub(super) struct Messages {
     known: HashMap<Arc<str>, Known>,
-    lanes: HashMap<LaneId, Lane>,
+    lanes: HashMap<LaneId, ReceivedLane>,
     ready: VecDeque<LaneId>,
     /// How many messages wait in the lanes that are ready.
     available: usize,
-    /// Lanes that wait for a time.
+    /// Lanes in backoff, by its end.
     pauses: BTreeSet<(Mono, LaneId)>,
-    /// Done, and to be told to the reader.
+    /// Handled messages that the reader has yet to settle.
     to_settle: Vec<(Arc<str>, Receipt)>,
     /// How many messages are in memory, and how many bytes they take.
     held: (usize, usize),
@@ -90,7 +91,7 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    /// Takes in a message that the current reader has read.
+    /// Adds a message that the current reader has read.
     pub(super) fn read(&mut self, message: Received, now: Mono) {
         self.count += 1;
         let id: Arc<str> = match &*message.id {
@@ -136,7 +137,7 @@ impl Messages {
         }
     }
 
-    /// How many messages can be handed out.
+    /// How many messages are ready for delivery.
     pub(super) fn available(&self) -> usize {
         self.available
     }
@@ -152,8 +153,8 @@ impl Messages {
         self.held
     }
 
-    /// Hands out the next message. Those of a lane that follow it can be had in the same delivery, `with` the last one handed
-    /// out.
+    /// Takes the next message to deliver. `with` is the previous message of the same batch; later messages of its lane
+    /// may join that batch.
     pub(super) fn take(&mut self, with: Option<&Item>) -> Option<Item> {
         let following = with.and_then(|item| self.lanes.get_mut(&item.lane)?.waiting.pop_front());
         if let Some(item) = following {
@@ -168,7 +169,7 @@ impl Messages {
         lane.waiting.pop_front()
     }
 
-    /// The group is done with `item`.
+    /// Marks `item` as handled.
     pub(super) fn done(&mut self, item: &Item) {
         self.returned(item);
         if let Some(known) = self.known.get_mut(&item.id) {
@@ -178,7 +179,7 @@ impl Messages {
         self.open(item.lane);
     }
 
-    /// These are to be handed out again, in this order, those with a time not before it.
+    /// Requeues `items` in this order, each with the earliest time of its retry, if any.
     pub(super) fn put_back(&mut self, items: Vec<(Item, Option<Mono>)>) {
         let lanes: BTreeSet<LaneId> = items.iter().map(|(item, _)| item.lane).collect();
         for (item, due) in items.into_iter().rev() {
@@ -220,32 +221,32 @@ impl Messages {
         }
     }
 
-    /// What the reader is to be told; [`Messages::settled`] has to follow when it was.
+    /// Takes the messages that the reader is to settle; [`Messages::settled`] must follow once it has.
     pub(super) fn take_done(&mut self) -> Vec<(Arc<str>, Receipt)> {
         std::mem::take(&mut self.to_settle)
     }
 
-    /// The system knows that these are done.
+    /// Forgets messages that the external broker has settled.
     pub(super) fn settled(&mut self, ids: &[Arc<str>]) {
         for id in ids {
             self.known.remove(id);
         }
     }
 
-    /// Whether all that is done is settled. With a reader that `reads`, what an earlier one had read and this one did not
-    /// read again counts as settled: the system was told, and only its answer was lost.
+    /// Whether all handled messages are settled. If the current reader `reads`, a message that it did not read again
+    /// counts as settled: the broker received the earlier acknowledgement, and only its response was lost.
     pub(super) fn is_settled(&self, reads: bool) -> bool {
         let open = |known: &Known| known.state == State::Done && !(reads && known.losses > 0);
         !self.known.values().any(open)
     }
 
-    /// What the current reader has handed over and is worked on.
+    /// The receipts of the current reader's waiting and in-flight messages.
     pub(super) fn receipts(&self) -> Vec<Receipt> {
         let held = |known: &&Known| known.state == State::Held && known.losses == 0;
         self.known.values().filter(held).map(|known| known.receipt).collect()
     }
 
-    /// The reader is gone.
+    /// Discards the state of a lost reader.
     pub(super) fn lost(&mut self) {
         self.to_settle.clear();
         self.ready.clear();
@@ -270,7 +271,7 @@ impl Messages {
         });
     }
 
-    /// `item` is not handed out any more.
+    /// Records that `item` is no longer in flight.
     fn returned(&mut self, item: &Item) {
         self.held.0 -= 1;
         self.held.1 -= item.message.data.len();
@@ -290,7 +291,7 @@ impl Messages {
         }
     }
 
-    /// Lets a lane be served if it can be, and forgets it if it is empty.
+    /// Marks a lane as ready if it can deliver, and removes it if it is empty.
     fn open(&mut self, id: LaneId) {
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         if lane.ready || lane.out > 0 || lane.until.is_some() {

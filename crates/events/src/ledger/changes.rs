@@ -1,8 +1,8 @@
 //! The ledger's uncommitted changes, in two queues, and how they are batched into commits.
 //!
-//! Acknowledgements of messages in the log are no changes: they are in the cursor. A change has writes of its own. It is
-//! *light* when it only deletes, and *heavy* when it needs room: the copy of a failed message, or a dead letter. Changes are
-//! of different messages, so their order does not matter.
+//! A change has its own writes; acknowledging a message in the log only moves the cursor and is not a change. A change
+//! is *light* if it only deletes, and *heavy* if it needs space: the copy of a failed message, or a dead letter.
+//! Changes concern different messages, so their order does not matter.
 
 use super::{COMMIT_BYTES, KEY_OVERHEAD, Pending};
 use crate::lanes::Key;
@@ -10,29 +10,29 @@ use outrigger_kernel::Mono;
 use outrigger_keyspace::{Stamp, Write};
 use std::collections::VecDeque;
 
-/// Something to commit.
+/// The writes that follow from one verdict.
 pub(super) struct Change {
-    /// The verdict it follows from.
+    /// The number of the verdict.
     verdict: u64,
     writes: Vec<Write>,
     bytes: usize,
     pub(super) heavy: Option<Heavy>,
-    /// What it ends, for those of the same key.
+    /// The message whose key is unblocked once this is committed.
     pub(super) ends: Option<(Key, Stamp)>,
 }
 
-/// What becomes of the message of a heavy change.
+/// The message of a heavy change.
 pub(super) struct Heavy {
     pub(super) message: Pending,
-    /// When it may be tried again: after it was parked, or because there was no room.
+    /// When it may be retried: after it was parked, or because the store was full.
     pub(super) due: Mono,
     /// Whether it is parked; given up otherwise.
     pub(super) parks: bool,
-    /// Whether it leaves the log before it was read there.
+    /// Whether it is an urgent message that is parked ahead of the read position.
     pub(super) unread: bool,
 }
 
-/// What the key space will count for `writes`.
+/// The size of `writes` as the key space counts it.
 fn size(writes: &[Write]) -> usize {
     let sizes = writes.iter().map(|write| match write {
         Write::Put { key, value, .. } => key.len() + value.len(),
@@ -47,7 +47,7 @@ fn size(writes: &[Write]) -> usize {
     sizes.map(|bytes| bytes + KEY_OVERHEAD).sum()
 }
 
-/// The writes of one commit, the condition aside.
+/// The writes of one commit.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) writes: Vec<Write>,
@@ -55,31 +55,31 @@ pub(crate) struct Plan {
     pub(crate) floor: Stamp,
     /// All verdicts up to this one are durable with it.
     pub(crate) covers: u64,
-    /// Whether there is nothing in it that needs room.
+    /// Whether no write needs space, so that a full store accepts the commit.
     pub(crate) makes_room: bool,
 }
 
-/// Changes that wait, and those under way.
+/// The queued changes, and those of the running commit.
 #[derive(Default)]
 pub(super) struct Changes {
     light: VecDeque<Change>,
     heavy: VecDeque<Change>,
-    /// Of both.
+    /// The bytes of both queues.
     bytes: usize,
     underway: Vec<Change>,
-    /// Whether something waits for the next commit: messages of the same key, or what did not fit into the last one.
+    /// Whether the next commit should start at once: it unblocks a key, or changes did not fit into the last one.
     pub(super) awaited: bool,
     /// The number of the last verdict.
-    pub(super) judged: u64,
+    pub(super) verdict_count: u64,
 }
 
 impl Changes {
-    /// Takes in what follows from the next verdict, and deletes only.
+    /// Queues the change of the next verdict, which only deletes.
     pub(super) fn push_light(&mut self, writes: Vec<Write>, ends: Option<(Key, Stamp)>) {
         self.push(writes, None, ends);
     }
 
-    /// Takes in what follows from the next verdict, and needs room.
+    /// Queues the change of the next verdict, which needs space.
     pub(super) fn push_heavy(&mut self, writes: Vec<Write>, heavy: Heavy) {
         let message = &heavy.message;
         let key = message.key.clone().filter(|_| !heavy.parks);
@@ -88,12 +88,12 @@ impl Changes {
     }
 
     fn push(&mut self, writes: Vec<Write>, heavy: Option<Heavy>, ends: Option<(Key, Stamp)>) {
-        self.judged += 1;
+        self.verdict_count += 1;
         let bytes = size(&writes);
         self.bytes += bytes;
         self.awaited |= ends.is_some() || heavy.as_ref().is_some_and(|heavy| heavy.unread);
         let queue = if heavy.is_some() { &mut self.heavy } else { &mut self.light };
-        queue.push_back(Change { verdict: self.judged, writes, bytes, heavy, ends });
+        queue.push_back(Change { verdict: self.verdict_count, writes, bytes, heavy, ends });
     }
 
     pub(super) fn any(&self, room: bool) -> bool {
@@ -104,7 +104,7 @@ impl Changes {
         (self.light.len() + self.heavy.len(), self.bytes)
     }
 
-    /// How many heavy changes wait, and the bytes of all that wait.
+    /// The number of queued heavy changes, and the bytes of all queued changes.
     pub(super) fn heavy(&self) -> (usize, usize) {
         (self.heavy.len(), self.bytes)
     }
@@ -121,7 +121,7 @@ impl Changes {
             bytes += change.bytes;
             self.bytes -= change.bytes;
             plan.makes_room &= change.heavy.is_none();
-            // A heavy change that is refused starts over from its message, a light one from its writes.
+            // A refused heavy change is rebuilt from its message; a light one keeps its writes.
             let writes = if change.heavy.is_some() {
                 std::mem::take(&mut change.writes)
             } else {
@@ -133,29 +133,29 @@ impl Changes {
         let first = [self.light.front(), self.heavy.front()].into_iter().flatten();
         let first = first.map(|change| change.verdict).min();
         self.awaited = first.is_some();
-        plan.covers = first.map_or(self.judged, |verdict| verdict.saturating_sub(1));
+        plan.covers = first.map_or(self.verdict_count, |verdict| verdict.saturating_sub(1));
         plan
     }
 
-    /// What the log is done with once the commit under way is durable.
+    /// The messages that the running commit settles in the log.
     pub(super) fn underway(&self) -> impl Iterator<Item = (u64, Stamp)> {
         let heavy = self.underway.iter().filter_map(|change| change.heavy.as_ref());
         heavy.filter_map(|heavy| Some((heavy.message.ordinal?, heavy.message.stamp)))
     }
 
-    /// The same of messages that were not read there.
+    /// The messages that the running commit settles ahead of the read position.
     pub(super) fn underway_unread(&self) -> impl Iterator<Item = Stamp> {
         let heavy = self.underway.iter().filter_map(|change| change.heavy.as_ref());
         heavy.filter(|heavy| heavy.unread).map(|heavy| heavy.message.stamp)
     }
 
-    /// The changes under way, which are durable.
+    /// Takes the changes of the commit that succeeded.
     pub(super) fn done(&mut self) -> Vec<Change> {
         std::mem::take(&mut self.underway)
     }
 
-    /// The heavy ones of those under way, which are not to be, and with `all` those that wait as well; the light ones
-    /// under way are the first of the next commit.
+    /// Returns the heavy changes of a refused commit, and with `all` the queued ones too. Its light changes go first
+    /// into the next commit.
     pub(super) fn back(&mut self, all: bool) -> Vec<Heavy> {
         let mut refused = Vec::new();
         self.awaited = true;

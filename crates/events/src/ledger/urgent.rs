@@ -1,8 +1,7 @@
 //! The ledger's handling of urgent (high-priority) messages that lie beyond its read position in the log.
 //!
-//! Each leaves the log as a failed one does, with a copy in the tables of failed messages, and is the next to be handed out. The
-//! log is done with it in the same commit. When the reader comes to its place, it passes over it, as over any run that was
-//! settled before a restart.
+//! Each is parked like a failed message, and settled in the log by the same commit; it is then delivered next. The
+//! reader later skips its position, as it skips any run that was settled before a restart.
 
 use super::{Ledger, Parked, Pending, changes::Heavy};
 use crate::{
@@ -15,12 +14,12 @@ use outrigger_kernel::Mono;
 use outrigger_keyspace::{Record, Stamp, Write};
 
 impl Ledger {
-    /// How many more messages may leave the log unread.
+    /// How many more urgent messages may be parked ahead of the read position.
     pub(crate) fn room_to_overtake(&self) -> usize {
         OVERTAKING_MAX.saturating_sub(self.restored.len() + self.overtaking)
     }
 
-    /// Has the urgent message `stamp` leave the log, unless it was read or the group is done with it.
+    /// Parks the urgent message `stamp`, unless it was read or settled already.
     pub(crate) fn overtake(&mut self, stamp: Stamp, value: Bytes, now: Mono) {
         let is_in = |span: &Span| (span.first..=span.last).contains(&stamp);
         if stamp <= self.read_to || self.restored.iter().any(is_in) {
@@ -51,7 +50,7 @@ impl Ledger {
         self.changes.push_heavy(writes, Heavy { message, due: now, parks: true, unread: true });
     }
 
-    /// It has left the log.
+    /// Queues an urgent message whose copy was committed.
     pub(super) fn overtook(&mut self, message: Pending) {
         self.overtaking -= 1;
         self.settled_count += 1;
@@ -60,7 +59,7 @@ impl Ledger {
         self.enter(message);
     }
 
-    /// There was no room for its copy: it comes when the reader comes to it.
+    /// Forgets an urgent message whose copy was refused: it is delivered in log order.
     pub(super) fn stays_in_log(&mut self, stamp: Stamp) {
         self.overtaking -= 1;
         self.parked.remove(&stamp);

@@ -2,7 +2,7 @@
 
 use super::{
     Connection,
-    wire::{Deliver, Frame, Judged, framed},
+    wire::{Deliver, Frame, Verdicts, framed},
 };
 use crate::{
     broker::Broker,
@@ -23,16 +23,16 @@ use std::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// How long a new connection may take to say what it wants, or to take the answer.
+/// The timeout for receiving the join frame, and for sending its response.
 const JOIN_WITHIN: Duration = Duration::from_secs(5);
-/// How long the last frame may take to leave.
+/// The timeout for sending the last frame.
 const LEFT_WITHIN: Duration = Duration::from_secs(1);
-/// Deliveries that wait for the connection.
-const AHEAD: usize = 64;
+/// Most deliveries queued for the connection.
+const QUEUED_MAX: usize = 64;
 
-/// Serves a subscription of another process, which has connected to this one through [`super::Peers::connect`]. `find`
-/// finds the broker it asks for. Returns when either side ends it; what the consumer held then is handed out again,
-/// uncounted.
+/// Serves a subscription of another process, which has connected through [`super::Peers::connect`]. `find` looks up a
+/// broker by name. Returns when either side ends the subscription; messages in flight are then redelivered without the
+/// attempt being counted.
 pub async fn serve_member(
     connection: Box<dyn Connection>,
     world: Arc<dyn World>,
@@ -43,7 +43,7 @@ pub async fn serve_member(
     let Ok(Some(Ok(Frame::Join(join)))) = within(&*world, soon(), frames.next()).await else {
         return;
     };
-    let (send, mut outbox) = mpsc::channel(AHEAD);
+    let (send, mut outbox) = mpsc::channel(QUEUED_MAX);
     let member = Arc::new(Member {
         send,
         world: Arc::clone(&world),
@@ -58,8 +58,8 @@ pub async fn serve_member(
         }
     };
     let refused = joined.as_ref().err().cloned().unwrap_or_default();
-    let told = within(&*world, soon(), sink.send(Frame::Joined(refused))).await;
-    let (Ok(handle), Ok(Ok(()))) = (joined.map(TakenBack), told) else { return };
+    let sent = within(&*world, soon(), sink.send(Frame::Joined(refused))).await;
+    let (Ok(handle), Ok(Ok(()))) = (joined.map(RemoteSubscription), sent) else { return };
     let left = {
         let writing = async {
             while let Some(deliver) = outbox.recv().await {
@@ -70,7 +70,7 @@ pub async fn serve_member(
         };
         tokio::select! {
             () = writing => None,
-            left = attend(&mut frames, &handle.0, &member) => left,
+            left = handle_frames(&mut frames, &handle.0, &member) => left,
         }
     };
     if let Some(Left { abandoned, .. }) = left {
@@ -80,19 +80,20 @@ pub async fn serve_member(
     }
 }
 
-/// The subscription of another process. However the connection ends, also while the consumer is leaving, it can judge
-/// nothing any more, and waiting for that would be waiting for the longest that a consumer may take.
-struct TakenBack(SubscriptionHandle);
+/// The subscription of another process. Cancels its deliveries when dropped: once the connection has ended no verdict
+/// can arrive, and waiting for one would take the whole delivery timeout.
+struct RemoteSubscription(SubscriptionHandle);
 
-impl Drop for TakenBack {
+impl Drop for RemoteSubscription {
     fn drop(&mut self) {
         drop(self.0.leave());
         self.0.take_back();
     }
 }
 
-/// Does what the other process says, until its consumer has left. `None` when the connection or the subscription ended.
-async fn attend(
+/// Handles the frames of the other process until its consumer has left. `None` if the connection or the subscription
+/// ended.
+async fn handle_frames(
     frames: &mut (impl Stream<Item = io::Result<Frame>> + Unpin),
     handle: &SubscriptionHandle,
     member: &Member,
@@ -100,12 +101,12 @@ async fn attend(
     let mut leaving = None;
     loop {
         tokio::select! {
-            // What was said is attended to before the end is.
+            // Handle received frames before the end of the subscription.
             biased;
             frame = frames.next() => match frame?.ok()? {
-                Frame::Judged(judged) => member.judged(judged),
+                Frame::Verdicts(judged) => member.judged(judged),
                 Frame::Pause(paused) => handle.set_paused(paused),
-                Frame::HoldUpTo(messages) => handle.hold_up_to(messages),
+                Frame::SetInFlightLimit(messages) => handle.set_in_flight_limit(messages),
                 Frame::Leave(_) => {
                     leaving.get_or_insert_with(|| handle.leave());
                 }
@@ -140,10 +141,10 @@ impl Member {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn judged(&self, judged: Judged) {
+    fn judged(&self, judged: Verdicts) {
         let waiting = self.pending().remove(&judged.number);
         if let Some(waiting) = waiting {
-            // A verdict that came too late is not waited for.
+            // A late verdict is ignored.
             drop(waiting.send(judged.verdicts()));
         }
     }
@@ -155,24 +156,24 @@ impl Consumer for Member {
             let number = self.number.fetch_add(1, Ordering::Relaxed);
             let (judge, verdicts) = oneshot::channel();
             self.pending().insert(number, judge);
-            let _forgotten = Forget { member: self, number };
+            let _guard = PendingGuard { member: self, number };
             let sent = self.send.send(Deliver::new(number, batch, &*self.world)).await;
             match verdicts.await {
                 Ok(verdicts) if sent.is_ok() => verdicts,
-                // The connection is gone, which is no failed attempt: this delivery is about to be taken back.
+                // A lost connection is not a failed attempt: this delivery is about to be cancelled.
                 _ => pending().await,
             }
         })
     }
 }
 
-/// Forgets a delivery that is not waited for any more.
-struct Forget<'a> {
+/// Removes a pending delivery when its future is dropped.
+struct PendingGuard<'a> {
     member: &'a Member,
     number: u64,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
         drop(self.member.pending().remove(&self.number));
     }

@@ -3,10 +3,10 @@
 
 use super::{
     Connection, Held, Peers,
-    wire::{Deliver, Frame, Frames, Join, Judged, framed},
+    wire::{Deliver, Frame, Frames, Join, Verdicts, framed},
 };
 use crate::{
-    dispatch::consumers::{Order, Subscriber, orders},
+    dispatch::consumers::{Command, Subscriber, commands},
     message::Verdict,
     subscription::{Left, SubscriptionHandle},
 };
@@ -16,7 +16,7 @@ use std::{io, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::codec::Framed;
 
-/// How long the other process may take to answer: opening a group takes a commit.
+/// The timeout of a join; long, because opening a group takes a commit.
 const JOINED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why the process that holds the claim was not joined.
@@ -24,11 +24,11 @@ const JOINED_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) enum Refused {
     /// It is gone, or does not dispatch to the group: its claim may be taken over.
     NotThere(String),
-    /// It cannot be said.
+    /// Its state is unknown.
     Unclear(String),
 }
 
-/// Has `subscriber` handed messages by the process that holds the claim.
+/// Subscribes `subscriber` at the process that holds the claim.
 pub(crate) async fn join(
     peers: &dyn Peers,
     held: &Held,
@@ -57,37 +57,37 @@ pub(crate) async fn join(
     let frames = within(&**world, deadline, joined)
         .await
         .map_err(|elapsed| Refused::Unclear(elapsed.to_string()))??;
-    let (send, inbox) = orders();
+    let (send, inbox) = commands();
     let serving = serve(frames, Arc::clone(&subscriber), inbox, Arc::clone(world));
     drop(world.spawn("events member", Box::pin(serving)));
     Ok(SubscriptionHandle::new(subscriber, send, Arc::clone(world)))
 }
 
-/// Serves the consumer until the connection ends. Deliveries under way are dropped then: their verdicts are not waited for
-/// any more, and their messages are handed out again.
+/// Serves the consumer until the connection ends. Deliveries in flight are then cancelled, and the dispatcher
+/// redelivers their messages.
 ///
-/// A frame that waits for the connection holds up the rest, which is safe: the dispatcher's end always reads.
+/// A blocked send blocks the whole loop, which is safe: the dispatcher's end always reads.
 async fn serve(
     mut frames: Framed<Box<dyn Connection>, Frames>,
     subscriber: Arc<Subscriber>,
-    mut inbox: mpsc::UnboundedReceiver<Order>,
+    mut inbox: mpsc::UnboundedReceiver<Command>,
     world: Arc<dyn World>,
 ) {
     let _ended = subscriber.ended.clone().drop_guard();
-    // As many as the dispatcher hands out, which is as many as were asked for.
+    // Bounded by the consumer's in-flight limit.
     let mut deliveries = FuturesUnordered::new();
     let mut replies: Vec<oneshot::Sender<Left>> = Vec::new();
     loop {
         let answer = tokio::select! {
-            Some(judged) = deliveries.next() => judged,
-            Some(order) = inbox.recv() => match order {
-                Order::Pause { paused, .. } => Some(Frame::Pause(paused)),
-                Order::HoldUpTo { messages } => Some(Frame::HoldUpTo(messages)),
-                Order::Leave { reply, .. } => {
+            Some(verdicts) = deliveries.next() => verdicts,
+            Some(command) = inbox.recv() => match command {
+                Command::Pause { paused, .. } => Some(Frame::Pause(paused)),
+                Command::SetInFlightLimit { messages } => Some(Frame::SetInFlightLimit(messages)),
+                Command::Leave { reply, .. } => {
                     replies.extend(reply);
                     Some(Frame::Leave(true))
                 }
-                Order::TakeBack { .. } => {
+                Command::TakeBack { .. } => {
                     // Before the dispatcher hands them to another consumer.
                     deliveries.clear();
                     Some(Frame::TakeBack(true))
@@ -97,7 +97,7 @@ async fn serve(
             },
             frame = frames.next() => match frame {
                 Some(Ok(Frame::Deliver(deliver))) => {
-                    deliveries.push(judge(&subscriber, deliver, &*world));
+                    deliveries.push(deliver_locally(&subscriber, deliver, &*world));
                     None
                 }
                 Some(Ok(Frame::Left(abandoned))) => {
@@ -119,9 +119,13 @@ async fn serve(
     }
 }
 
-/// Has the consumer judge what was delivered; nothing, if it takes too long: the dispatcher has stopped waiting too, and
-/// counts it as it counts its own.
-async fn judge(subscriber: &Subscriber, deliver: Deliver, world: &dyn World) -> Option<Frame> {
+/// Runs a delivery and returns the frame of its verdicts; `None` on a timeout, which the dispatcher detects and counts
+/// itself.
+async fn deliver_locally(
+    subscriber: &Subscriber,
+    deliver: Deliver,
+    world: &dyn World,
+) -> Option<Frame> {
     let number = deliver.number;
     let (batch, deadline) = deliver.open(&Arc::from(&*subscriber.options.topic), world);
     let count = batch.len();
@@ -132,5 +136,5 @@ async fn judge(subscriber: &Subscriber, deliver: Deliver, world: &dyn World) -> 
         Ok(Err(_)) => vec![Verdict::retry("the consumer panicked"); count],
         Err(_) => return None,
     };
-    Some(Frame::Judged(Judged::new(number, verdicts)))
+    Some(Frame::Verdicts(Verdicts::new(number, verdicts)))
 }

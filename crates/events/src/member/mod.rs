@@ -6,10 +6,10 @@
 //!   process B: no claim, subscribes at A
 //! ```
 //!
-//! Messages are shared out by the process that holds the group's claim, so that each goes to one consumer wherever it is,
-//! and nothing about a message is written to the store that would not be written for one process. A connection is one
-//! subscription: when it breaks, the dispatcher takes back what the consumer held, uncounted, and the other process looks
-//! for the claim anew. When its holder is gone, it writes a claim of its own and dispatches itself.
+//! The process that holds the group's claim distributes the messages, so each goes to one consumer and the store sees
+//! no more writes than with one process. A connection is one subscription: when it breaks, the dispatcher requeues the
+//! consumer's messages without counting the attempt, and the other process reads the claim again. If the holder is
+//! gone, that process writes its own claim and dispatches.
 //!
 //! Which process is gone is for [`Peers`] to find out. A mistake there costs a second delivery and no more: two
 //! dispatchers cannot both commit (`dispatch/start.rs`).
@@ -39,11 +39,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 
 /// The other processes that have brokers in the same key space.
 pub trait Peers: Send + Sync + 'static {
-    /// The name of this process; no other ever has it.
+    /// The name of this process, which no other process ever has.
     fn own(&self) -> &str;
 
-    /// Connects to the process `name`, which hands its end to [`serve_member()`]. An error of the kind `NotFound` or
-    /// `ConnectionRefused` says that there is no such process any more.
+    /// Connects to the process `name`, which passes its end to [`serve_member()`]. An error of the kind `NotFound` or
+    /// `ConnectionRefused` means that the process no longer exists.
     fn connect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// What `claim` means to the process `own`: nothing, where the claim is its own or has no owner.
+    /// `claim`, if it has an owner other than the process `own`.
     pub(crate) fn by_another(claim: Option<&Claim>, own: &str) -> Option<Self> {
         let claim = claim.filter(|claim| !claim.owner.is_empty() && claim.owner != own)?;
         Some(Self { owner: claim.owner.clone(), epoch: claim.epoch })

@@ -11,7 +11,7 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// What all consumers of a test were handed: consumer and text.
+/// The deliveries of a test: consumer and text.
 #[derive(Clone)]
 struct Log(Arc<watch::Sender<Vec<(String, String)>>>, Arc<SimWorld>);
 
@@ -116,7 +116,7 @@ async fn a_group_in_two_processes_gets_each_message_once_and_both_work() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_dead_member_held_goes_to_the_others_uncounted() {
+async fn messages_of_a_dead_member_are_redelivered_uncounted() {
     let machine = Machine::new();
     let (a, b) = (machine.start("a"), machine.start("b"));
     let log = Log::new(&machine);
@@ -144,9 +144,9 @@ async fn what_a_dead_member_held_goes_to_the_others_uncounted() {
     assert_eq!(attempts.lock().unwrap().iter().max(), Some(&1));
 }
 
-/// A member that leaves may finish what it holds, unless it dies while it does.
+/// A leaving member may finish its deliveries, unless it dies meanwhile.
 #[tokio::test(start_paused = true)]
-async fn what_a_member_holds_that_dies_while_it_leaves_goes_to_the_others_at_once() {
+async fn messages_of_a_member_that_dies_while_leaving_are_redelivered_at_once() {
     let machine = Machine::new();
     let (a, b) = (machine.start("a"), machine.start("b"));
     let log = Log::new(&machine);
@@ -186,14 +186,14 @@ async fn when_the_dispatching_process_dies_a_member_takes_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_serves_the_group_no_more_is_taken_over_without_a_fight() {
+async fn the_claim_of_a_process_that_left_the_group_is_taken_over() {
     let machine = Machine::new();
     let (a, b) = (machine.start("a"), machine.start("b"));
     let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.stop(Duration::from_secs(1)).await;
     let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
-    // Back again: now it is the member.
+    // After subscribing again, this process is the member.
     let _back = a.subscribe(options(), acks("a", &log)).await.unwrap();
     assert!(dispatches(&b).await && !dispatches(&a).await);
     machine.publish(&a, 0..40).await;

@@ -4,7 +4,7 @@ use crate::{
     limits::MESSAGE_BYTES_MAX,
     message::{Delivery, Verdict},
     subscription::{Batch, SubscribeOptions},
-    tables::{Message, Place},
+    tables::{Message, StoredStamp},
 };
 use bytes::{Bytes, BytesMut};
 use outrigger_kernel::{Deadline, World};
@@ -13,7 +13,7 @@ use prost::Message as _;
 use std::{io, sync::Arc, time::Duration};
 use tokio_util::codec::{Decoder, Encoder, Framed, LengthDelimitedCodec};
 
-/// Largest frame: the messages of a batch, which what a group may hold bounds to less, give or take a message.
+/// Largest frame: a batch is limited by the group's in-flight bytes plus one message, which is less.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024 + MESSAGE_BYTES_MAX;
 
 /// One frame.
@@ -25,33 +25,33 @@ struct Record {
 
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(super) enum Frame {
-    /// The first from the consumer's side: what it asks for.
+    /// The consumer's first frame: its subscription options.
     #[prost(message, tag = "1")]
     Join(Join),
-    /// The first answer: empty, or why not.
+    /// The response: empty, or the reason for a refusal.
     #[prost(string, tag = "2")]
     Joined(String),
     /// Messages for the consumer.
     #[prost(message, tag = "3")]
     Deliver(Deliver),
-    /// Its verdicts.
+    /// The consumer's verdicts.
     #[prost(message, tag = "4")]
-    Judged(Judged),
-    /// Whether it wants nothing new for the time being.
+    Verdicts(Verdicts),
+    /// Pauses or resumes the consumer.
     #[prost(bool, tag = "5")]
     Pause(bool),
-    /// It wants nothing new any more.
+    /// The consumer is leaving.
     #[prost(bool, tag = "6")]
     Leave(bool),
-    /// It will not finish what it holds.
+    /// The consumer has cancelled its deliveries in flight.
     #[prost(bool, tag = "7")]
     TakeBack(bool),
-    /// The last: it has left, and so many messages were taken back.
+    /// The last frame: the consumer has left, and this many messages were requeued.
     #[prost(uint64, tag = "8")]
     Left(u64),
-    /// How many messages it holds from now on, at most.
+    /// The consumer's new in-flight limit.
     #[prost(uint32, tag = "9")]
-    HoldUpTo(u32),
+    SetInFlightLimit(u32),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -95,7 +95,7 @@ pub(super) struct Deliver {
 #[derive(Clone, PartialEq, prost::Message)]
 struct Attempt {
     #[prost(message, required, tag = "1")]
-    stamp: Place,
+    stamp: StoredStamp,
     #[prost(uint32, tag = "2")]
     attempt: u32,
     #[prost(message, required, tag = "3")]
@@ -103,7 +103,7 @@ struct Attempt {
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(super) struct Judged {
+pub(super) struct Verdicts {
     #[prost(uint64, tag = "1")]
     pub(super) number: u64,
     #[prost(message, repeated, tag = "2")]
@@ -112,7 +112,7 @@ pub(super) struct Judged {
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 struct Judgement {
-    /// 0 done, 1 again, 2 never, 3 not tried, 4 died.
+    /// 0 ack, 1 retry, 2 drop, 3 release, 4 crash.
     #[prost(uint32, tag = "1")]
     verdict: u32,
     #[prost(string, tag = "2")]
@@ -166,7 +166,7 @@ impl Join {
                 randomization: number(3),
             },
         };
-        // Which answers are failures is for the consumer to judge, in its own process.
+        // The consumer decides in its own process which responses are failures.
         let matching = Matching::default();
         SubscribeOptions {
             max_in_flight: self.max_in_flight,
@@ -197,7 +197,7 @@ impl Deliver {
         Self { number, timeout_ns: nanos(left.unwrap_or_default()), messages }
     }
 
-    /// The batch, and by when it must be judged.
+    /// The batch and its deadline.
     pub(super) fn open(self, topic: &Arc<str>, world: &dyn World) -> (Vec<Delivery>, Deadline) {
         let deadline = Deadline::after(world, Duration::from_nanos(self.timeout_ns));
         let delivery = |one: Attempt| {
@@ -207,7 +207,7 @@ impl Deliver {
     }
 }
 
-impl Judged {
+impl Verdicts {
     pub(super) fn new(number: u64, verdicts: Vec<Verdict>) -> Self {
         let judgement = |verdict| match verdict {
             Verdict::Ack => Judgement { verdict: 0, reason: String::new() },
@@ -235,7 +235,7 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Cuts a connection into frames.
+/// The codec of the frames.
 pub(super) struct Frames(LengthDelimitedCodec);
 
 pub(super) fn framed<C>(connection: C) -> Framed<C, Frames>
@@ -261,7 +261,7 @@ impl Decoder for Frames {
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Frame>> {
         let Some(bytes) = self.0.decode(from)? else { return Ok(None) };
         let record = Record::decode(bytes.freeze()).map_err(io::Error::other)?;
-        // One that is not known here ends the conversation.
+        // An unknown frame ends the connection.
         record.frame.map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 }

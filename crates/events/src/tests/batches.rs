@@ -9,7 +9,7 @@ fn batched(max_messages: u32, max_wait: Duration) -> SubscribeOptions {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_is_delivered_full_or_when_its_time_has_come() {
+async fn a_batch_is_delivered_when_full_or_after_its_wait() {
     let setup = Setup::new();
     let broker = setup.broker();
     let recorder = Recorder::acks(&setup);

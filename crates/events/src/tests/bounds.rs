@@ -12,7 +12,7 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-/// Thousands of failures at once, with the longest names and reasons there are, go in as many commits as it takes.
+/// Thousands of simultaneous failures, with the longest possible names and reasons, are split over several commits.
 #[tokio::test(start_paused = true)]
 async fn verdicts_fit_the_bounds_of_a_commit() {
     for length in [20, limits::NAME_BYTES_MAX] {
@@ -52,7 +52,7 @@ async fn publish_large(setup: &Setup, broker: &Broker, count: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_consumers_hold_is_bounded_in_bytes() {
+async fn messages_in_flight_are_limited_in_bytes() {
     let batch = Some(Batch { max_messages: 100, max_wait: Duration::ZERO });
     for batch in [None, batch] {
         let mut setup = Setup::new();
@@ -95,11 +95,11 @@ async fn one_message_larger_than_the_bound_is_delivered_alone() {
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
 }
 
-/// A broker that keeps nothing for groups to come: what is published, and what is given up, needs a subscriber.
+/// A broker that keeps nothing for future groups stores messages and dead letters only for topics with a subscriber.
 #[tokio::test(start_paused = true)]
 async fn topics_without_a_subscription_are_not_kept_in_memory() {
     let mut setup = Setup::new();
-    setup.settings.keeps_unheard = false;
+    setup.settings.keeps_without_subscribers = false;
     let broker = setup.broker();
     assert_eq!(setup.publish(&broker, "t", &["early"]).await, []);
     assert_eq!(broker.stats().await.unwrap(), []);
@@ -117,9 +117,9 @@ async fn topics_without_a_subscription_are_not_kept_in_memory() {
     assert_eq!(setup.publish(&broker, "t", &["late"]).await, []);
 }
 
-/// Whatever was parked wakes up at one instant; only some of it may be loaded at once.
+/// All parked messages become due at one instant; only some may be loaded at once.
 #[tokio::test(start_paused = true)]
-async fn waking_up_is_bounded_in_bytes() {
+async fn reloading_is_limited_in_bytes() {
     let mut setup = Setup::new();
     setup.settings.window_bytes = 4 * 1024 * 1024;
     for restart in [false, true] {
@@ -161,7 +161,8 @@ async fn waking_up_is_bounded_in_bytes() {
     }
 }
 
-/// Attempts without their messages, as a group that was half forgotten leaves them: more than one commit cleans up.
+/// Attempt records without their messages, as an interrupted deletion of a group leaves them; the cleanup takes several
+/// commits.
 #[tokio::test(start_paused = true)]
 async fn rows_without_messages_are_cleaned_up() {
     let setup = Setup::new();
@@ -178,7 +179,7 @@ async fn rows_without_messages_are_cleaned_up() {
     asked.retry.max_retries = None;
     let handle = subscribe(&broker, asked.clone(), &failing).await;
     failing.count(5_000).await;
-    // A failure in the time of grace would not count.
+    // A failure in the grace period would not count.
     setup.pass(Duration::from_millis(100)).await;
     assert!(handle.stop(LONG).await.settled);
     drop(broker);

@@ -2,7 +2,7 @@
 
 use super::{LONG, Recorder, Setup, message, options, subscribe};
 use crate::{
-    Batch, BlobStore, Broker, ClaimCheck, Fate, Filter, KeepHandled, NewMessage, Once,
+    Batch, BlobStore, Broker, ClaimCheck, DeadLetterAction, Filter, KeepHandled, NewMessage, Once,
     PublishError, SubscribeOptions, Verdict,
     tables::{BLOBS, REFERRERS},
 };
@@ -130,8 +130,8 @@ async fn a_blob_survives_delay_retries_dead_letter_and_redrive() {
     let filter = Filter { text: Some("arg".to_owned()), ..Filter::default() };
     let found = broker.dead_letters("dead", &filter, 9).await.unwrap().letters;
     assert_eq!((found[0].bytes, broker.payload(&found[0]).await), (5, Ok("large".into())));
-    let fate = Fate::Redrive { delay: MINUTE, pause: Duration::ZERO, data: None };
-    broker.settle_dead_letters("dead", &filter, 9, &fate).await.unwrap();
+    let action = DeadLetterAction::Redrive { delay: MINUTE, pause: Duration::ZERO, data: None };
+    broker.settle_dead_letters("dead", &filter, 9, &action).await.unwrap();
     let recorder = Recorder::acks(&setup);
     let _handle = subscribe(&broker, asked, &recorder).await;
     assert_eq!(recorder.count(1).await[0].text, "large");
@@ -180,7 +180,10 @@ async fn a_damaged_blob_fails_its_message_and_keeps_the_order() {
     assert_eq!(recorder.attempts(), [("a".to_owned(), 1), ("b".to_owned(), 1)]);
     let found = broker.dead_letters("dead", &Filter::default(), 9).await.unwrap().letters;
     assert!(found[0].notes.reason.contains("damaged"), "{found:?}");
-    broker.settle_dead_letters("dead", &Filter::default(), 9, &Fate::Discard).await.unwrap();
+    broker
+        .settle_dead_letters("dead", &Filter::default(), 9, &DeadLetterAction::Discard)
+        .await
+        .unwrap();
     assert_collected(&setup, &blobs).await;
 }
 
@@ -212,8 +215,8 @@ async fn a_redrive_keeps_the_blob_of_a_message_that_was_never_retried() {
     let _handle = subscribe(&broker, asked, &recorder).await;
     for data in [None, Some("edited".into())] {
         setup.pass(MINUTE * 2).await;
-        let fate = Fate::Redrive { delay: MINUTE, pause: Duration::ZERO, data };
-        broker.settle_dead_letters("dead", &Filter::default(), 9, &fate).await.unwrap();
+        let action = DeadLetterAction::Redrive { delay: MINUTE, pause: Duration::ZERO, data };
+        broker.settle_dead_letters("dead", &Filter::default(), 9, &action).await.unwrap();
     }
     assert_collected(&setup, &blobs).await;
     recorder.count(3).await;

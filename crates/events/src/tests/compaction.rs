@@ -16,7 +16,7 @@ async fn publish(setup: &Setup, broker: &Broker, texts: &str) {
     setup.pass(Duration::from_secs(60)).await;
 }
 
-/// What a new group gets, sorted. It is forgotten afterwards.
+/// The messages that a new group gets, sorted. The group is deleted afterwards.
 async fn from_the_start(setup: &Setup, broker: &Broker) -> String {
     let stored = broker.stats().await.unwrap()[0].stored;
     let consumer = Recorder::acks(setup);
@@ -49,7 +49,7 @@ async fn the_newest_message_of_each_key_stays() {
     publish(&setup, &broker, "b3").await;
     publish(&setup, &broker, "c- d1 d-").await;
     assert_eq!(from_the_start(&setup, &broker).await, "a3 b3");
-    // What the group has not handled is not touched.
+    // Messages that the group has not handled are kept.
     handle.stop(LONG).await;
     publish(&setup, &broker, "a4 a5 e1 e-").await;
     assert_eq!(from_the_start(&setup, &broker).await, "a3 a4 a5 b3 e- e1");
@@ -57,7 +57,7 @@ async fn the_newest_message_of_each_key_stays() {
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
     setup.pass(LONG).await;
     assert_eq!(from_the_start(&setup, &broker).await, "a5 b3");
-    // Once nothing is to stay, the rest goes.
+    // When compaction is turned off, the rest is deleted.
     keep(&broker, &[]);
     publish(&setup, &broker, "a6").await;
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 0));
@@ -68,7 +68,7 @@ async fn the_newest_message_of_each_key_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_may_be_set_back_to_what_stays() {
+async fn a_group_can_replay_compacted_messages() {
     let setup = Setup::new();
     let broker = setup.broker();
     keep(&broker, &["t"]);
@@ -94,7 +94,7 @@ async fn a_group_may_be_set_back_to_what_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_stays_does_so_in_any_number_and_after_a_restart() {
+async fn compaction_keeps_many_keys_across_a_restart() {
     let setup = Setup::new();
     let broker = setup.broker();
     keep(&broker, &["t"]);

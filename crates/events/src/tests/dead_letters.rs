@@ -1,4 +1,4 @@
-//! What becomes of messages that are given up.
+//! Dead-lettering.
 
 use super::{LONG, Recorder, Setup, message, options, subscribe};
 use crate::{NewMessage, SubscribeOptions, Verdict, dead_letter};
@@ -13,7 +13,7 @@ fn with_dead_letters(max_retries: u32) -> SubscribeOptions {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_tells_its_story() {
+async fn a_dead_letter_records_its_origin_and_cause() {
     let setup = Setup::new();
     let broker = setup.broker();
     let stamps = setup.publish(&broker, "t", &["exhausted", "dropped"]).await;
@@ -52,8 +52,8 @@ async fn a_dead_letter_tells_its_story() {
     assert_eq!(broker.stats().await.unwrap()[1].groups[0].dispatch.dead_lettered, 3);
 }
 
-/// Crashes between any two steps of the simulation: a message that is given up is in the dead-letter topic exactly when
-/// its group is done with it.
+/// Crashes between any two steps of the simulation: a message is in the dead-letter topic exactly when its group has
+/// settled it.
 #[tokio::test(start_paused = true)]
 async fn dead_letter_and_acknowledgement_are_one_commit() {
     for steps in 0..60 {

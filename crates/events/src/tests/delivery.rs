@@ -7,7 +7,7 @@ use outrigger_keyspace::Stamp;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 #[tokio::test(start_paused = true)]
-async fn what_was_published_arrives_in_order_and_once() {
+async fn messages_arrive_in_order_and_once() {
     let setup = Setup::new();
     let broker = setup.broker();
     let texts = numbers(1_000);
@@ -49,14 +49,14 @@ async fn verdicts_share_commits() {
     recorder.count(1_000).await;
     let commits = revision().await - before;
     assert!((90..120).contains(&commits), "{commits}");
-    // Who leaves does not wait for others.
+    // A leaving consumer's verdicts are committed without waiting for more.
     let begun = setup.world.mono();
     assert!(handle.stop(LONG).await.settled);
     assert!(setup.world.mono().since(begun) <= Duration::from_millis(1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delivery_has_everything_that_was_published() {
+async fn a_delivery_has_all_published_fields() {
     let setup = Setup::new();
     let broker = setup.broker();
     let metadata = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
@@ -113,13 +113,13 @@ async fn nothing_is_published_after_the_deadline() {
     let setup = Setup::new();
     let broker = setup.broker();
     let past = Deadline(setup.world.mono());
-    // The memory engine answers at once, so that even no time is enough; what counts is that this does not hang.
+    // The memory engine commits at once, so even a zero timeout may suffice; the publish just must not hang.
     drop(broker.publish("t", vec![message("a")], past).await);
     assert_eq!(broker.publish("t", vec![], past).await, Ok(vec![]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn credits_bound_what_a_consumer_holds() {
+async fn credits_limit_the_messages_in_flight() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["0", "1", "2", "3", "4"]).await;

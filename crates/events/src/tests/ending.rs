@@ -23,7 +23,7 @@ async fn has_ended(handle: &crate::SubscriptionHandle) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscription_that_is_served_no_more_says_so() {
+async fn a_subscription_reports_that_it_has_ended() {
     let setup = Setup::new();
     let (one, two) = (setup.broker(), setup.broker());
     let recorder = Recorder::acks(&setup);
@@ -38,12 +38,12 @@ async fn a_subscription_that_is_served_no_more_says_so() {
     }
     one.forget("t", "forgotten").await.unwrap();
     let _other = subscribe(&two, options("t", "taken"), &recorder).await;
-    // What tells a dispatcher that it was superseded is a commit that is refused.
+    // A dispatcher learns that it was superseded when a commit is refused.
     setup.publish(&one, "t", &["a"]).await;
     forgotten.ended().await;
     taken_over.ended().await;
     assert!(!has_ended(&goes_on).await);
-    // It can be had again at once.
+    // Subscribing again works at once.
     let again = subscribe(&one, options("t", "forgotten"), &recorder).await;
     drop((_other, two));
     dropped.ended().await;
@@ -70,7 +70,7 @@ impl Consumer for Held {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropping_the_broker_stops_what_is_being_handled() {
+async fn dropping_the_broker_cancels_deliveries() {
     let setup = Setup::new();
     let broker = setup.broker();
     let held = Held { begun: 0.into(), finished: 0.into(), world: Arc::clone(&setup.world) };
@@ -84,7 +84,7 @@ async fn dropping_the_broker_stops_what_is_being_handled() {
     assert!(has_ended(&handle).await);
 }
 
-/// Panics when it is asked what time it is, from a certain moment on.
+/// A world that panics when its clock is read, from a certain moment on.
 struct Broken(Arc<SimWorld>, AtomicBool);
 
 impl World for Broken {
@@ -155,8 +155,8 @@ impl KeySpace for Slow {
     }
 }
 
-/// Whenever a consumer subscribes while the group is being forgotten, either the group is new, or it is kept: what is
-/// published once both have been answered is not deleted before it was handled.
+/// Whenever a consumer subscribes during the deletion of its group, the group is either new or kept: messages published
+/// after both calls have returned are not deleted before they are handled.
 #[tokio::test(start_paused = true)]
 async fn subscribing_while_being_forgotten_keeps_the_group() {
     for pause_ms in [0, 5, 9, 11, 15, 25, 60, 150, 230] {
@@ -182,7 +182,7 @@ async fn subscribing_while_being_forgotten_keeps_the_group() {
         other.count(10).await;
         setup.pass(Duration::from_secs(10)).await;
         let handle = if has_ended(&handle).await {
-            // It came before the claim was deleted, and is told so.
+            // It subscribed before the claim was deleted, so its subscription ends.
             subscribe(&broker, options("t", "g"), &one).await
         } else {
             handle.resume();

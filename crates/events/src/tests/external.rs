@@ -1,4 +1,4 @@
-//! What a subscription to another system's broker guarantees, with a broker in memory that fails on purpose.
+//! The guarantees of a subscription to an external broker, tested with a broker in memory that fails on purpose.
 
 use super::{LONG, Recorder, Setup, message, numbers, options};
 use crate::{
@@ -17,7 +17,7 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// A topic: what was published, and what its one group has.
+/// The messages of a topic, and their state in its one group.
 #[derive(Default)]
 struct Topic {
     log: Vec<NewMessage>,
@@ -31,13 +31,13 @@ struct Topic {
 struct Log {
     world: Arc<SimWorld>,
     topics: Mutex<BTreeMap<String, Topic>>,
-    /// Whether it is there; every change wakes the readers.
+    /// Whether the broker is up; every change wakes the readers.
     up: watch::Sender<(bool, u64)>,
-    /// How often it was asked for a reader.
+    /// How many readers were requested.
     asked: Mutex<u32>,
     /// How many lanes there are; 0 for none.
     lanes: u64,
-    /// Whether its next answer to what was settled is lost.
+    /// Whether the response to the next settle is lost.
     loses_answer: AtomicBool,
 }
 
@@ -113,15 +113,15 @@ impl ExternalBroker for Shared {
             }
             let (log, topic, member) = (Arc::clone(&self.0), topic.to_owned(), member.to_owned());
             let hand = Hand { log, topic, member };
-            hand.let_go();
+            hand.release();
             Ok(Arc::new(hand) as Arc<dyn Reader>)
         })
     }
 }
 
 impl Hand {
-    /// What this member held may be read again.
-    fn let_go(&self) {
+    /// Releases this member's messages, so that they can be read again.
+    fn release(&self) {
         let mut topics = self.log.topics.lock().unwrap();
         let topic = topics.entry(self.topic.clone()).or_default();
         topic.held.retain(|_, holder| *holder != self.member);
@@ -198,13 +198,13 @@ impl Reader for Hand {
     }
 
     fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
-        self.let_go();
+        self.release();
         self.log.up.send_modify(|state| state.1 += 1);
         Box::pin(async {})
     }
 }
 
-fn outside(log: &Arc<Log>) -> AnyBroker {
+fn external(log: &Arc<Log>) -> AnyBroker {
     let broker = Arc::new(Shared(Arc::clone(log)));
     AnyBroker::External(External::new(broker, Arc::clone(&log.world) as _, ""))
 }
@@ -226,7 +226,7 @@ async fn subscribe(
 async fn every_message_is_handled_and_settled_once() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let broker = outside(&log);
+    let broker = external(&log);
     let (one, two) = (Recorder::acks(&setup), Recorder::acks(&setup));
     let wide = SubscribeOptions { max_in_flight: 16, ..options("t", "g") };
     let first = subscribe(&broker, wide.clone(), &one).await;
@@ -248,10 +248,10 @@ async fn every_message_is_handled_and_settled_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_message_is_tried_again_and_becomes_a_dead_letter() {
+async fn a_failing_message_is_retried_then_dead_lettered() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let broker = outside(&log);
+    let broker = external(&log);
     let recorder = Recorder::new(&setup, |seen| match &*seen.text {
         "bad" => Verdict::retry("no"),
         "unwanted" => Verdict::drop("never"),
@@ -281,10 +281,10 @@ async fn a_failing_message_is_tried_again_and_becomes_a_dead_letter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lane_keeps_its_order_also_while_one_is_tried_again() {
+async fn a_lane_keeps_its_order_during_retries() {
     let setup = Setup::new();
     let log = Log::new(&setup, 3);
-    let broker = outside(&log);
+    let broker = external(&log);
     let recorder = Recorder::new(&setup, |seen| {
         if seen.text.ends_with('5') && seen.attempt < 3 {
             Verdict::retry("later")
@@ -314,10 +314,10 @@ async fn a_lane_keeps_its_order_also_while_one_is_tried_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_settled_while_the_answer_got_lost_is_settled() {
+async fn a_settle_whose_response_is_lost_still_counts() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let broker = outside(&log);
+    let broker = external(&log);
     let recorder = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &recorder).await;
     log.loses_answer.store(true, Ordering::Relaxed);
@@ -333,7 +333,7 @@ async fn what_was_settled_while_the_answer_got_lost_is_settled() {
 async fn an_outage_loses_nothing_and_repeats_nothing() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let broker = outside(&log);
+    let broker = external(&log);
     let world = Arc::clone(&setup.world);
     let recorder = Recorder::slow(&setup, move |_| {
         let sleep = world.sleep(Duration::from_millis(50));
@@ -363,7 +363,7 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
 async fn stopping_and_pausing_leave_the_rest_to_others() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let broker = outside(&log);
+    let broker = external(&log);
     let stuck = Recorder::slow(&setup, |_| std::future::pending());
     let asked = SubscribeOptions { max_in_flight: 4, ..options("t", "g") };
     let first = subscribe(&broker, asked, &stuck).await;
@@ -394,7 +394,7 @@ async fn stopping_and_pausing_leave_the_rest_to_others() {
 async fn a_dead_letter_that_cannot_be_published_keeps_its_message() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let broker = outside(&log);
+    let broker = external(&log);
     let (down, first) = (Arc::clone(&log), AtomicBool::new(true));
     let recorder = Recorder::new(&setup, move |_| {
         if first.swap(false, Ordering::Relaxed) {
@@ -415,13 +415,13 @@ async fn a_dead_letter_that_cannot_be_published_keeps_its_message() {
     assert!(handle.stop(LONG).await.settled);
 }
 
-/// Two runtimes of one app: what is due is published by one of them, and again only after one that died on the way.
+/// Two runtimes of one app: one of them publishes a due message, which is repeated only if that runtime dies midway.
 #[tokio::test(start_paused = true)]
-async fn messages_for_later_wait_in_our_store() {
+async fn delayed_messages_wait_in_our_store() {
     let setup = Setup::new();
     let log = Log::new(&setup, 0);
-    let open = || match outside(&log) {
-        AnyBroker::External(outside) => outside.keeping(setup.space(), "app/b"),
+    let open = || match external(&log) {
+        AnyBroker::External(external) => external.with_store(setup.space(), "app/b"),
         AnyBroker::Embedded(_) => unreachable!(),
     };
     let (one, two) = (open(), AnyBroker::External(open()));
@@ -444,7 +444,7 @@ async fn messages_for_later_wait_in_our_store() {
     setup.pass(LONG).await;
     assert_eq!(log.texts("t"), ["0", "1", "2", "3"]);
     let all = vec![later("4", LONG.as_secs() * 2)];
-    let refused = outside(&log).publish("t", all, setup.soon()).await;
+    let refused = external(&log).publish("t", all, setup.soon()).await;
     assert!(matches!(refused, Err(PublishError::External(_))));
 }
 
@@ -454,8 +454,8 @@ async fn a_message_id_is_published_once_within_its_window() {
     let log = Log::new(&setup, 0);
     // Each call is another runtime of the app.
     let send = async |ids: &[&str]| {
-        let AnyBroker::External(broker) = outside(&log) else { unreachable!() };
-        let broker = AnyBroker::External(broker.keeping(setup.space(), "app/b"));
+        let AnyBroker::External(broker) = external(&log) else { unreachable!() };
+        let broker = AnyBroker::External(broker.with_store(setup.space(), "app/b"));
         let once = |id: &str| Some(Once { id: id.to_owned(), within: Duration::from_secs(600) });
         let messages = ids.iter().map(|id| NewMessage { once: once(id), ..message(id) });
         broker.publish("t", messages.collect(), setup.soon()).await

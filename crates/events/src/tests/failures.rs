@@ -13,7 +13,7 @@ use std::{
 };
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_message_comes_again_after_its_pause_and_holds_up_no_other() {
+async fn a_failed_message_is_retried_after_its_backoff_and_blocks_no_other() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["bad", "1", "2"]).await;
@@ -65,7 +65,7 @@ async fn pauses_follow_the_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn endless_failures_do_not_starve_what_is_new() {
+async fn endless_failures_do_not_starve_new_messages() {
     let setup = Setup::new();
     let broker = setup.broker();
     let texts: Vec<String> = (0..50).map(|n| format!("bad{n}")).collect();
@@ -85,13 +85,13 @@ async fn endless_failures_do_not_starve_what_is_new() {
     handle.stop(LONG).await;
 }
 
-/// Panics, stays silent or says too little, by turns.
-struct Unruly {
+/// Panics, times out or returns too few verdicts, in turn.
+struct FaultyConsumer {
     turn: AtomicUsize,
     good: Arc<Recorder>,
 }
 
-impl Consumer for Unruly {
+impl Consumer for FaultyConsumer {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         match self.turn.fetch_add(1, Ordering::SeqCst) {
             0 => panic!("before there is a future"),
@@ -110,7 +110,7 @@ async fn panics_and_timeouts_are_failed_attempts() {
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a"]).await;
     let good = Recorder::acks(&setup);
-    let unruly = Unruly { turn: AtomicUsize::new(0), good: Arc::clone(&good) };
+    let unruly = FaultyConsumer { turn: AtomicUsize::new(0), good: Arc::clone(&good) };
     let mut asked = options("t", "g");
     asked.retry.max_retries = None;
     asked.delivery_timeout = Some(Duration::from_secs(30));
@@ -123,7 +123,7 @@ async fn panics_and_timeouts_are_failed_attempts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_may_take_as_long_as_it_wants() {
+async fn there_is_no_delivery_timeout_by_default() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["slow"]).await;
@@ -143,7 +143,7 @@ async fn a_consumer_may_take_as_long_as_it_wants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn thousands_of_messages_that_always_fail_hold_up_none_behind_them() {
+async fn thousands_of_failing_messages_block_no_later_ones() {
     let setup = Setup::new();
     let broker = setup.broker();
     for _ in 0..2 {
@@ -185,16 +185,16 @@ async fn too_many_failed_messages_hold_back_new_ones() {
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
 }
 
-/// Eight messages are in hand each time, and one of them kills the consumer and whatever it holds.
+/// Eight messages are in flight each time; one of them crashes the consumer, which fails all eight.
 #[tokio::test(start_paused = true)]
-async fn a_message_that_kills_its_consumer_is_set_aside_and_no_other() {
+async fn only_the_poison_message_is_dead_lettered() {
     let setup = Setup::new();
     let broker = setup.broker();
     let deaths = Arc::new(tokio::sync::watch::Sender::new(0));
     let (died, world) = (Arc::clone(&deaths), Arc::clone(&setup.world));
     let consumer = Recorder::slow(&setup, move |seen| {
         let (died, kills) = (Arc::clone(&died), seen.text == "3");
-        let (mut told, works) = (died.subscribe(), world.sleep(Duration::from_millis(5)));
+        let (mut death, works) = (died.subscribe(), world.sleep(Duration::from_millis(5)));
         async move {
             let reason = "gone".to_owned();
             if kills {
@@ -202,7 +202,7 @@ async fn a_message_that_kills_its_consumer_is_set_aside_and_no_other() {
                 return Verdict::Crash { reason };
             }
             tokio::select! {
-                _ = told.changed() => Verdict::Crash { reason },
+                _ = death.changed() => Verdict::Crash { reason },
                 () = works => Verdict::Ack,
             }
         }

@@ -26,7 +26,7 @@ fn refusing() -> Fault {
 }
 
 #[tokio::test(start_paused = true)]
-async fn publishers_are_told_what_happened() {
+async fn store_errors_reach_publishers() {
     let setup = Setup::new();
     let (faulty, broker) = under(&setup);
     let publish = async || broker.publish("t", vec![message("a")], setup.soon()).await;
@@ -48,7 +48,7 @@ async fn publishers_are_told_what_happened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn verdicts_wait_for_the_store_and_nothing_new_is_handed_out() {
+async fn deliveries_pause_while_verdicts_cannot_be_committed() {
     let setup = Setup::new();
     let (faulty, broker) = under(&setup);
     let recorder = Recorder::new(&setup, |seen| match (&*seen.text, seen.attempt) {
@@ -77,7 +77,7 @@ async fn verdicts_wait_for_the_store_and_nothing_new_is_handed_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_in_doubt_is_made_again() {
+async fn a_commit_with_unknown_outcome_is_retried() {
     let setup = Setup::new();
     let (faulty, broker) = under(&setup);
     let recorder = Recorder::acks(&setup);
@@ -113,7 +113,7 @@ async fn a_store_that_never_recovers_does_not_hold_up_a_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_goes_on_when_it_can() {
+async fn reading_resumes_after_read_errors() {
     let setup = Setup::new();
     let (faulty, broker) = under(&setup);
     let recorder = Recorder::new(&setup, |seen| {
@@ -134,7 +134,7 @@ async fn reading_goes_on_when_it_can() {
 }
 
 /// Fails the messages whose number divides by seven, and all while the app is down.
-fn shaky(setup: &Setup, down: &Arc<AtomicBool>) -> Arc<Recorder> {
+fn flaky(setup: &Setup, down: &Arc<AtomicBool>) -> Arc<Recorder> {
     let down = Arc::clone(down);
     Recorder::new(setup, move |seen| {
         let number: u32 = seen.text.parse().unwrap();
@@ -149,7 +149,7 @@ async fn a_full_store_is_drained_even_past_failing_messages() {
     setup.settings.window_messages = 20;
     let (faulty, broker) = under(&setup);
     let down = Arc::new(AtomicBool::new(true));
-    let recorder = shaky(&setup, &down);
+    let recorder = flaky(&setup, &down);
     let mut asked = SubscribeOptions { max_in_flight: 8, ..options("t", "g") };
     asked.retry.max_retries = None;
     let handle = subscribe(&broker, asked.clone(), &recorder).await;
@@ -160,13 +160,13 @@ async fn a_full_store_is_drained_even_past_failing_messages() {
         broker.publish("t", vec![message("x")], setup.soon()).await,
         Err(PublishError::Full(_))
     ));
-    // The app is down, the store is full: all that is read ahead fails, again and again, and stays in memory.
+    // The app is down and the store is full: all messages read ahead fail repeatedly, and stay in memory.
     setup.pass(Duration::from_secs(600)).await;
     assert!(recorder.until(|seen| seen.iter().any(|seen| seen.attempt > 50)).await.len() < 20_000);
     let dispatch = broker.stats().await.unwrap()[0].groups[0].dispatch;
     assert!(dispatch.waiting + dispatch.parked <= 28, "{dispatch:?}");
     // Another consumer can join, too.
-    let second = subscribe(&broker, asked.clone(), &shaky(&setup, &down)).await;
+    let second = subscribe(&broker, asked.clone(), &flaky(&setup, &down)).await;
     drop(second);
     down.store(false, Ordering::SeqCst);
     setup.pass(Duration::from_secs(60)).await;
@@ -204,7 +204,7 @@ async fn a_dead_letter_waits_for_room() {
     assert_eq!(stats.iter().find(|topic| topic.topic == "dead").unwrap().published, 1);
 }
 
-/// A message that is parked, and fails or dies while the store is full, keeps its row and its count.
+/// A parked message that fails or is given up while the store is full keeps its row and its attempt count.
 #[tokio::test(start_paused = true)]
 async fn a_parked_message_survives_a_full_store() {
     let setup = Setup::new();

@@ -13,15 +13,15 @@ use std::{
     time::Duration,
 };
 
-/// What a commit meets.
+/// The fault that the engine injects.
 #[derive(Clone, Debug)]
 pub(super) enum Fault {
     None,
     /// Commits are refused.
     Refusing(CommitError),
-    /// Commits happen, but are not answered.
+    /// Commits are applied, but their outcome is reported as unknown.
     Unanswered,
-    /// The store is full: only what makes room is taken.
+    /// The store is full: only commits that free space are accepted.
     NoRoom,
     /// Nothing can be read.
     Unreadable,

@@ -13,7 +13,7 @@ async fn every_group_gets_every_message() {
     let (one, two) = (Recorder::acks(&setup), Recorder::acks(&setup));
     let _one = subscribe(&broker, options("t", "g1"), &one).await;
     setup.publish(&broker, "t", &["b"]).await;
-    // Registered later, it still gets what is there.
+    // A group that registers later still gets the stored messages.
     let _two = subscribe(&broker, options("t", "g2"), &two).await;
     setup.publish(&broker, "t", &["c"]).await;
     one.count(3).await;
@@ -53,7 +53,7 @@ async fn consumers_of_a_group_share_its_messages_fairly() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_consumer_gets_nothing_and_the_others_get_it() {
+async fn other_consumers_get_the_messages_of_a_paused_one() {
     let setup = Setup::new();
     let broker = setup.broker();
     let (one, two) = (Recorder::acks(&setup), Recorder::acks(&setup));
@@ -73,7 +73,7 @@ async fn a_paused_consumer_gets_nothing_and_the_others_get_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaving_finishes_what_is_held_and_takes_nothing_new() {
+async fn leaving_finishes_deliveries_in_flight_and_starts_no_new_ones() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a", "b", "c"]).await;
@@ -103,7 +103,7 @@ async fn leaving_finishes_what_is_held_and_takes_nothing_new() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_finished_in_time_goes_to_another_consumer_as_the_same_attempt() {
+async fn messages_unfinished_after_the_grace_period_are_redelivered_uncounted() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a", "b", "c"]).await;
@@ -199,7 +199,7 @@ async fn a_second_broker_of_the_name_takes_over() {
     setup.publish(&one, "t", &["b"]).await;
     second.count(1).await;
     setup.pass(LONG).await;
-    // Both may have delivered it, but only the holder's word counts, and the other one has noticed.
+    // Both may have delivered it, but only the verdict of the claim's holder counts, and the other broker has noticed.
     assert_eq!(second.texts(), ["b"]);
     setup.publish(&one, "t", &["c"]).await;
     setup.pass(LONG).await;

@@ -24,7 +24,7 @@ pub(crate) struct Machine {
 struct Process {
     broker: Arc<Broker>,
     connections: Vec<TaskHandle>,
-    /// What lies between the two ends of each connection.
+    /// The links between the two ends of each connection.
     wires: Vec<TaskHandle>,
 }
 
@@ -55,13 +55,13 @@ impl Machine {
         broker
     }
 
-    /// Its broker has to be dropped as well.
+    /// Kills a process; its broker has to be dropped as well.
     pub(crate) fn kill(&self, name: &str) {
         let process = self.processes.lock().unwrap().remove(name).unwrap();
         process.connections.into_iter().for_each(TaskHandle::abort);
     }
 
-    /// Both ends of every connection to `name` find the other one gone.
+    /// Breaks every connection to `name`, at both ends.
     pub(crate) fn cut(&self, name: &str) {
         let mut processes = self.processes.lock().unwrap();
         processes.get_mut(name).unwrap().wires.drain(..).for_each(TaskHandle::abort);

@@ -79,12 +79,12 @@ impl Setup {
         broker.publish(topic, messages, self.soon()).await.unwrap()
     }
 
-    /// Lets `by` pass.
+    /// Advances the clock by `by`.
     async fn pass(&self, by: Duration) {
         self.world.sleep(by).await;
     }
 
-    /// What `group` has not handled of `topic`, and how many messages of the topic are stored.
+    /// The lag of `group` in `topic`, and how many messages of the topic are stored.
     async fn lag(&self, broker: &Broker, topic: &str, group: &str) -> (u64, u64) {
         let stats = broker.stats().await.unwrap();
         let topic = stats.iter().find(|stats| stats.topic == topic).unwrap();
@@ -106,7 +106,7 @@ fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|n| n.to_string()).collect()
 }
 
-/// What a consumer saw of a delivery.
+/// A recorded delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Seen {
     text: String,
@@ -118,18 +118,18 @@ struct Seen {
 
 type Judge = dyn Fn(&Seen) -> BoxFuture<'static, Verdict> + Send + Sync;
 
-/// A consumer that writes down what it gets and judges by a closure.
+/// A consumer that records its deliveries, and gets its verdicts from a closure.
 struct Recorder {
     world: Arc<SimWorld>,
     seen: watch::Sender<Vec<Seen>>,
     batches: Mutex<Vec<usize>>,
-    /// What it acknowledged, once the whole batch was judged.
+    /// The acknowledged messages, recorded after the whole batch has verdicts.
     acked: Arc<Mutex<Vec<String>>>,
     judge: Box<Judge>,
 }
 
 impl Recorder {
-    /// Judges at once.
+    /// A recorder that responds at once.
     fn new(setup: &Setup, judge: impl Fn(&Seen) -> Verdict + Send + Sync + 'static) -> Arc<Self> {
         Self::slow(setup, move |seen| {
             let verdict = judge(seen);
@@ -137,7 +137,7 @@ impl Recorder {
         })
     }
 
-    /// Takes its time.
+    /// A recorder that responds after a delay.
     fn slow<F: Future<Output = Verdict> + Send + 'static>(
         setup: &Setup,
         judge: impl Fn(&Seen) -> F + Send + Sync + 'static,
@@ -155,7 +155,7 @@ impl Recorder {
         Self::new(setup, |_| Verdict::Ack)
     }
 
-    /// Waits until `enough` holds of what was seen, and answers it.
+    /// Waits until the recorded deliveries satisfy `enough`, and returns them.
     async fn until(&self, enough: impl Fn(&[Seen]) -> bool) -> Vec<Seen> {
         let mut seen = self.seen.subscribe();
         let enough = seen.wait_for(|seen| enough(seen));

@@ -1,13 +1,14 @@
-//! Histories: what happened to every message, under random consumers, crashes and a store that is full now and then.
+//! History checks: random consumers, crashes and a store that is sometimes full.
 //!
-//! Processes that share a space come, leave and are killed; consumers fail, also after they have done what a message asks for;
-//! publishers send again what was not answered, and old messages beside new ones. Then:
+//! Processes that share a space start, stop and are killed; consumers fail, also after applying a message's effect;
+//! publishers resend unanswered publishes, and mix old messages with new ones. The invariants:
 //!
-//! - A message is delivered only when every earlier one of its key is done, or stands before it in the same delivery; no two
-//!   deliveries of a dispatcher have messages of one key at the same time; and what a crash brings back comes in order again.
-//! - Consumers that remember in one commit what they did, and that they did it, have done everything once, in order by key, but
-//!   for what lies among the dead letters.
-//! - Nothing is left.
+//! - A message is delivered only when every earlier one of its key is settled, or precedes it in the same delivery; no
+//!   two concurrent deliveries of a dispatcher have messages of one key; and redeliveries after a crash are in order
+//!   too.
+//! - Consumers that commit an effect together with its deduplication record have applied every message once, in order
+//!   by key, except for dead letters.
+//! - No message is left unsettled.
 //!
 //! `OUTRIGGER_SEEDS` and `OUTRIGGER_SEED` say how many histories there are, and which is the first (`cargo xtask sim --only
 //! events`).
@@ -37,26 +38,26 @@ use std::{
 
 const MAX_RETRIES: u32 = 3;
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
-/// Where consumers keep what they did, and which deliveries they did it for.
+/// The tables in which consumers store their effects, and the deliveries that they have handled.
 const DONE: &[u8] = b"done/";
 const SEEN: &str = "seen/";
 
 /// Key and number of a message.
 type Name = (String, u32);
 
-/// What all consumers saw and said.
+/// The deliveries and verdicts of all consumers.
 #[derive(Default)]
-struct Book {
-    /// Dispatcher and key of what is being handled.
+struct History {
+    /// Dispatcher and key of the messages in flight.
     running: BTreeSet<(u32, String)>,
     done: BTreeSet<Name>,
-    /// In which delivery a message came last.
+    /// The last delivery of each message.
     last: BTreeMap<Name, usize>,
     deliveries: usize,
     wrong: Vec<String>,
 }
 
-impl Book {
+impl History {
     /// A delivery begins.
     fn begin(&mut self, dispatcher: u32, batch: &[Name]) {
         self.deliveries += 1;
@@ -86,36 +87,36 @@ fn name(text: &[u8]) -> Name {
     (text[..1].to_owned(), text[1..].parse().unwrap())
 }
 
-/// Ends a delivery, also one that is cut short.
+/// Ends a delivery, also a cancelled one.
 struct Running {
-    book: Arc<Mutex<Book>>,
+    history: Arc<Mutex<History>>,
     dispatcher: u32,
     keys: BTreeSet<String>,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let mut book = self.book.lock().unwrap();
+        let mut history = self.history.lock().unwrap();
         for key in std::mem::take(&mut self.keys) {
-            book.running.remove(&(self.dispatcher, key));
+            history.running.remove(&(self.dispatcher, key));
         }
     }
 }
 
-/// Fails some messages, drops some, takes its time for others. In a batch it does not go past one of a key that it is not
-/// done with.
-struct Fickle {
+/// Fails some messages, drops some, and is slow for others. In a batch it does not handle a message after an unfinished
+/// one of its key.
+struct FlakyConsumer {
     world: Arc<SimWorld>,
     space: Space,
-    book: Arc<Mutex<Book>>,
-    /// Which one it subscribed to. A message of one that was killed may still arrive.
+    history: Arc<Mutex<History>>,
+    /// The dispatcher that it subscribed to. A message of a killed dispatcher may still arrive.
     dispatcher: u32,
-    /// Whether it remembers that it did something only in a second commit, as it must not.
+    /// A planted bug: it stores the deduplication record in a second commit.
     forgets: bool,
 }
 
-impl Fickle {
-    /// Does what a message asks for, unless that was done.
+impl FlakyConsumer {
+    /// Applies a message's effect, unless that was done before.
     async fn act(&self, delivery: &Delivery) -> Result<(), TransactError<ReadError>> {
         let seen = Bytes::from(format!("{SEEN}{}", delivery.id));
         let (prefix, value) = (Bytes::from_static(DONE), delivery.data.clone());
@@ -153,13 +154,13 @@ impl Fickle {
     }
 }
 
-impl Consumer for Fickle {
+impl Consumer for FlakyConsumer {
     fn deliver(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         Box::pin(async move {
             let names: Vec<Name> = batch.iter().map(|delivery| name(&delivery.data)).collect();
-            let (book, dispatcher) = (Arc::clone(&self.book), self.dispatcher);
-            book.lock().unwrap().begin(dispatcher, &names);
-            let _running = Running { book, dispatcher, keys: keys(&names) };
+            let (history, dispatcher) = (Arc::clone(&self.history), self.dispatcher);
+            history.lock().unwrap().begin(dispatcher, &names);
+            let _running = Running { history, dispatcher, keys: keys(&names) };
             let (mut verdicts, mut left) = (Vec::new(), BTreeSet::new());
             for (name, delivery) in names.into_iter().zip(batch) {
                 let verdict = if left.contains(&name.0) {
@@ -173,7 +174,7 @@ impl Consumer for Fickle {
                     _ => true,
                 };
                 if given_up {
-                    self.book.lock().unwrap().done.insert(name);
+                    self.history.lock().unwrap().done.insert(name);
                 }
                 verdicts.push(verdict);
             }
@@ -182,27 +183,27 @@ impl Consumer for Fickle {
     }
 }
 
-/// A process and what it subscribed to.
+/// A process and its subscriptions.
 struct Process {
     name: String,
     broker: Arc<Broker>,
     handles: Vec<(SubscribeOptions, SubscriptionHandle)>,
 }
 
-struct Play {
+struct Simulation {
     setup: Setup,
     faulty: Arc<FaultyEngine>,
     machine: Arc<Machine>,
     processes: Vec<Process>,
     started: usize,
-    /// How many dispatchers went with their processes.
+    /// How many dispatchers ended with their processes.
     dispatcher: u32,
-    book: Arc<Mutex<Book>>,
+    history: Arc<Mutex<History>>,
     published: BTreeMap<String, u32>,
     forgets: bool,
 }
 
-impl Play {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let mut setup = Setup::seeded(seed);
         setup.settings.window_messages = 4;
@@ -211,9 +212,9 @@ impl Play {
         let faulty = FaultyEngine::over(&setup);
         let (world, engine) = (Arc::clone(&setup.world), Arc::clone(&faulty) as _);
         let machine = Machine::over(world, engine, setup.settings.clone());
-        let (book, published, processes) = (Arc::default(), BTreeMap::new(), Vec::new());
+        let (history, published, processes) = (Arc::default(), BTreeMap::new(), Vec::new());
         let (started, dispatcher, forgets) = (0, 0, false);
-        Self { setup, faulty, machine, processes, started, dispatcher, book, published, forgets }
+        Self { setup, faulty, machine, processes, started, dispatcher, history, published, forgets }
     }
 
     fn random(&self, below: usize) -> usize {
@@ -242,15 +243,15 @@ impl Play {
     }
 
     async fn subscribe(&mut self, process: usize, asked: SubscribeOptions) {
-        let (world, book) = (Arc::clone(&self.setup.world), Arc::clone(&self.book));
+        let (world, history) = (Arc::clone(&self.setup.world), Arc::clone(&self.history));
         let (space, dispatcher) = (self.faulty.space(&self.setup), self.dispatcher);
-        let consumer = Fickle { world, space, book, dispatcher, forgets: self.forgets };
+        let consumer = FlakyConsumer { world, space, history, dispatcher, forgets: self.forgets };
         let process = &mut self.processes[process];
         let handle = process.broker.subscribe(asked.clone(), Arc::new(consumer)).await.unwrap();
         process.handles.push((asked, handle));
     }
 
-    /// Subscriptions that ended with the process that dispatched to them are made anew.
+    /// Renews the subscriptions that ended with their dispatching process.
     async fn subscribe_again(&mut self) {
         for process in 0..self.processes.len() {
             let handles = std::mem::take(&mut self.processes[process].handles);
@@ -264,7 +265,7 @@ impl Play {
         }
     }
 
-    /// A publisher in one of the processes that sends again what was not answered, and now and then what was.
+    /// A publisher in one of the processes. It resends unanswered publishes, and sometimes answered ones.
     async fn publish(&mut self) {
         let (mut messages, mut published) = (Vec::new(), self.published.clone());
         for _ in 0..=self.random(12) {
@@ -313,7 +314,7 @@ impl Play {
         self.subscribe_again().await;
     }
 
-    /// One of the processes is killed, or leaves in order.
+    /// One of the processes is killed, or shuts down gracefully.
     async fn end(&mut self) {
         let process = self.processes.remove(self.random(self.processes.len()));
         let topics = process.broker.stats().await.unwrap();
@@ -329,7 +330,7 @@ impl Play {
         }
     }
 
-    /// Plays, and answers what was wrong.
+    /// Runs the simulation, and returns the violations.
     async fn run(mut self) -> Vec<String> {
         self.start();
         self.join(1, false).await;
@@ -340,7 +341,7 @@ impl Play {
         self.join(3, false).await;
         self.join(1, false).await;
         self.setup.pass(Duration::from_secs(3_600)).await;
-        let mut wrong = std::mem::take(&mut self.book.lock().unwrap().wrong);
+        let mut wrong = std::mem::take(&mut self.history.lock().unwrap().wrong);
         let broker = &self.processes[0].broker;
         let lag = self.setup.lag(broker, "t", "g").await.0;
         if lag > 0 {
@@ -354,7 +355,7 @@ impl Play {
         wrong
     }
 
-    /// What consumers did, in order.
+    /// The effects of the consumers, in order.
     async fn done(&self) -> Vec<Name> {
         let snapshot = self.faulty.space(&self.setup).snapshot(Level::Local).await.unwrap();
         let (mut range, mut done) = (KeyRange::prefix(DONE), Vec::new());
@@ -369,9 +370,9 @@ impl Play {
     }
 
     fn judge(&self, done: &[Name], dead: &BTreeSet<Name>, wrong: &mut Vec<String>) {
-        let book = self.book.lock().unwrap();
+        let history = self.history.lock().unwrap();
         for (key, count) in &self.published {
-            let last = (0..*count).map(|number| book.last.get(&(key.clone(), number)));
+            let last = (0..*count).map(|number| history.last.get(&(key.clone(), number)));
             let last: Vec<_> = last.collect();
             if last.contains(&None) || !last.is_sorted() {
                 wrong.push(format!("{key} came out of order, or not at all: {last:?}"));
@@ -388,7 +389,7 @@ impl Play {
     }
 }
 
-/// A message that the topic takes once.
+/// A message with a deduplication id.
 fn ordered(key: &str, number: u32) -> NewMessage {
     let text = format!("{key}{number}");
     let once = Some(Once { id: text.clone(), within: LONG });
@@ -401,7 +402,7 @@ fn play(seed: u64, forgets: bool) -> Vec<String> {
         .start_paused(true)
         .build()
         .unwrap();
-    runtime.block_on(async { Play { forgets, ..Play::new(seed) }.run().await })
+    runtime.block_on(async { Simulation { forgets, ..Simulation::new(seed) }.run().await })
 }
 
 #[test]
@@ -414,7 +415,7 @@ fn histories_are_in_order_and_whole() {
 }
 
 #[test]
-fn planted_mistakes_are_found() {
+fn planted_bugs_are_found() {
     for bug in [Bug::Overtake, Bug::ForgetFailed] {
         PLANTED.set(Some(bug));
         assert!((0..100).any(|seed| !play(seed, false).is_empty()), "{bug:?}");
@@ -423,7 +424,7 @@ fn planted_mistakes_are_found() {
 }
 
 #[test]
-fn a_consumer_that_remembers_too_late_does_things_twice() {
+fn deduplicating_in_a_second_commit_repeats_effects() {
     let twice = |seed| play(seed, true).iter().any(|wrong| wrong.contains("done twice"));
     // One in thirty.
     assert!((0..1_000).any(twice));
@@ -435,7 +436,7 @@ fn keyed(key: &str, texts: &[String]) -> Vec<NewMessage> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_message_holds_up_its_key_only() {
+async fn a_failing_message_blocks_only_its_key() {
     let setup = Setup::new();
     let broker = setup.broker();
     let bad = Recorder::new(&setup, |seen| {
@@ -475,9 +476,9 @@ async fn a_batch_has_many_of_one_key() {
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
 }
 
-/// Those behind it fill their bound, so nothing new is read until it is given up.
+/// The waiting messages of its key reach their limit, so nothing new is read until it is given up.
 #[tokio::test(start_paused = true)]
-async fn too_many_behind_one_message_hold_up_the_group() {
+async fn too_many_waiting_for_one_key_block_the_group() {
     let mut setup = Setup::new();
     setup.settings.window_messages = 4;
     setup.settings.held_max = 10;

@@ -1,4 +1,4 @@
-//! Messages that are published twice, and messages for later.
+//! Deduplication and delayed messages.
 
 use super::{
     LONG, Recorder, Setup,
@@ -18,14 +18,14 @@ fn once(id: &str, text: &str) -> NewMessage {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_id_is_published_once_and_the_second_answer_is_the_first() {
+async fn a_duplicate_gets_the_stamp_of_the_original() {
     let setup = Setup::new();
     let broker = setup.broker();
     let all = vec![message("plain"), once("a", "a1"), once("b", "b1"), once("a", "a2")];
     let first = broker.publish("t", all, setup.soon()).await.unwrap();
     let at = |index| Stamp { revision: 1, index };
     assert_eq!(first, [at(0), at(1), at(2), at(1)]);
-    // Another broker, and another process for all it knows.
+    // Another broker, as in another process.
     let other = setup.broker();
     let all = vec![once("b", "b2"), once("c", "c1"), once("a", "a3")];
     let second = other.publish("t", all, setup.soon()).await.unwrap();
@@ -43,7 +43,7 @@ async fn an_id_is_published_once_and_the_second_answer_is_the_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn publishers_of_one_id_at_once_publish_one() {
+async fn concurrent_publishes_of_one_id_store_one_message() {
     let setup = Setup::new();
     let broker = setup.broker();
     let publishers = (0..20).map(|_| broker.publish("t", vec![once("a", "a")], setup.soon()));
@@ -55,7 +55,7 @@ async fn publishers_of_one_id_at_once_publish_one() {
     assert_eq!(recorder.texts(), ["a"]);
 }
 
-/// What is not known to have been published can be published again.
+/// A publish with an unknown outcome can be repeated safely.
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_publish_is_recognised() {
     let setup = Setup::new();
@@ -76,7 +76,7 @@ fn later(text: &str, due: Wall) -> NewMessage {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_for_later_come_in_time_and_once() {
+async fn delayed_messages_arrive_on_time_and_once() {
     let setup = Setup::new();
     // Three that share the store: each would move them.
     let brokers = [setup.broker(), setup.broker(), setup.broker()];
@@ -97,9 +97,9 @@ async fn messages_for_later_come_in_time_and_once() {
     assert_eq!(setup.lag(&brokers[0], "t", "g").await.0, 0);
 }
 
-/// Nothing runs while it waits, and a topic without groups keeps it as long as any other.
+/// No task runs while it waits, and a topic without groups retains it as long as any other message.
 #[tokio::test(start_paused = true)]
-async fn a_message_for_later_survives_everything() {
+async fn a_delayed_message_survives_restarts_and_retention() {
     let setup = Setup::new();
     let (retention, start) = (setup.settings.retention, setup.world.wall());
     let broker = setup.broker();
@@ -113,7 +113,7 @@ async fn a_message_for_later_survives_everything() {
     assert_eq!(recorder.count(1).await[0].text, "x");
 }
 
-/// The clock is set: what is due by the new time comes within a minute, and never before its time.
+/// After the clock is changed, a message that is due by the new time arrives within a minute, and never early.
 #[tokio::test(start_paused = true)]
 async fn the_wall_clock_decides() {
     let setup = Setup::new();

@@ -40,7 +40,7 @@ async fn a_worker_takes_no_more_than_it_asks_for() {
     setup.publish(&broker, "t", &all).await;
     let pulled = worker.receive(4).await;
     assert_eq!(texts(&pulled), ["0", "1", "2", "3"]);
-    // The others of the group have the rest at once.
+    // Other members of the group get the rest at once.
     let consumer = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
     consumer.count(6).await;
@@ -57,7 +57,7 @@ async fn a_worker_takes_no_more_than_it_asks_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_comes_again_when_its_lease_runs_out() {
+async fn a_message_is_redelivered_when_its_lease_expires() {
     let setup = Setup::new();
     let broker = setup.broker();
     let worker = Worker::new(&setup, &broker, options("t", "g"));
@@ -71,13 +71,13 @@ async fn a_message_comes_again_when_its_lease_runs_out() {
     let again = worker.receive(1).await;
     assert_eq!((texts(&again), again[0].delivery.attempt), (vec!["a".to_owned()], 2));
     assert!(!worker.puller.settle(&first[0].receipt, Verdict::Ack), "an old receipt");
-    // One that is released was not tried.
+    // A release does not count as an attempt.
     assert!(worker.puller.settle(&again[0].receipt, Verdict::Release));
     assert_eq!(worker.receive(1).await[0].delivery.attempt, 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_hangs_up_keeps_nothing() {
+async fn a_cancelled_receive_releases_its_messages() {
     let setup = Setup::new();
     let broker = setup.broker();
     let worker = Worker::new(&setup, &broker, options("t", "g"));

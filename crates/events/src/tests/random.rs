@@ -1,4 +1,4 @@
-//! The promise itself, under random consumers and crashes.
+//! The at-least-once guarantee, under random consumers and crashes.
 //!
 //! Every message whose publish was answered is delivered at least once to every group; once its acknowledgement is
 //! durable it is never delivered to that group again; and in the end every message was acknowledged, or lies in the
@@ -19,18 +19,18 @@ use std::{
     time::Duration,
 };
 
-/// One thing that happens.
+/// One step of a simulation.
 #[derive(Clone, Debug)]
 enum Step {
     /// A bulk is published.
     Publish(usize),
     /// A consumer joins one of two groups.
     Join { group: usize, max_in_flight: u32, batch: bool },
-    /// The oldest consumer leaves, with so many seconds of grace.
+    /// The oldest consumer leaves, with this many seconds of grace.
     Leave(u64),
     /// Time passes.
     Pass(u64),
-    /// The executor runs for so many rounds, without time passing.
+    /// The executor runs for this many rounds, without time passing.
     Run(usize),
     /// Everything in memory is lost.
     Crash,
@@ -54,9 +54,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 const GROUPS: [&str; 2] = ["g0", "g1"];
 
-/// What all consumers of all lives of the broker saw and said.
+/// The deliveries and verdicts of all consumers, across restarts of the broker.
 #[derive(Default)]
-struct Book {
+struct History {
     /// By group and text: how often delivered.
     delivered: BTreeMap<(usize, String), usize>,
     /// By group: acknowledged, and known to be committed.
@@ -64,17 +64,17 @@ struct Book {
     wrong: Vec<String>,
 }
 
-/// A consumer whose verdicts come out of the message's number, the attempt and a seed: some messages are never
-/// accepted, some need several attempts, some take long, some make it panic.
-fn fickle(setup: &Setup, book: &Arc<Mutex<Book>>, group: usize, seed: u64) -> Arc<Recorder> {
-    let (book, world) = (Arc::clone(book), Arc::clone(&setup.world));
+/// A consumer whose verdicts depend on the message's number, the attempt and a seed: some messages are never accepted,
+/// some need several attempts, some take long, some make it panic.
+fn flaky(setup: &Setup, history: &Arc<Mutex<History>>, group: usize, seed: u64) -> Arc<Recorder> {
+    let (history, world) = (Arc::clone(history), Arc::clone(&setup.world));
     Recorder::slow(setup, move |seen| {
         let key = (group, seen.text.clone());
         {
-            let mut book = book.lock().unwrap();
-            *book.delivered.entry(key.clone()).or_default() += 1;
-            if book.final_.contains(&key) {
-                book.wrong.push(format!("{key:?} was delivered after it was settled"));
+            let mut history = history.lock().unwrap();
+            *history.delivered.entry(key.clone()).or_default() += 1;
+            if history.final_.contains(&key) {
+                history.wrong.push(format!("{key:?} was delivered after it was settled"));
             }
         }
         let number: u64 = seen.text.parse().unwrap();
@@ -114,7 +114,7 @@ fn asked(group: usize, max_in_flight: u32, batch: bool) -> SubscribeOptions {
 async fn play(steps: Vec<Step>, seed: u64) {
     let mut setup = Setup::seeded(seed);
     setup.settings.window_messages = 4;
-    let book = Arc::new(Mutex::new(Book::default()));
+    let history = Arc::new(Mutex::new(History::default()));
     let mut published = 0;
     let faulty = FaultyEngine::over(&setup);
     // With one seed in eight, messages of two digits and more travel by reference.
@@ -140,7 +140,7 @@ async fn play(steps: Vec<Step>, seed: u64) {
             }
             Step::Full(full) => faulty.set(if full { Fault::NoRoom } else { Fault::None }),
             Step::Join { group, max_in_flight, batch } => {
-                let consumer = fickle(&setup, &book, group, seed + index as u64);
+                let consumer = flaky(&setup, &history, group, seed + index as u64);
                 let options = asked(group, max_in_flight, batch);
                 let handle = subscribe(&broker, options, &consumer).await;
                 handles.push_back((handle, group, consumer));
@@ -150,7 +150,11 @@ async fn play(steps: Vec<Step>, seed: u64) {
                     assert!(handle.stop(Duration::from_secs(grace)).await.settled);
                     // Durable, so from here on no consumer of the group may see these again.
                     let acked = consumer.acked.lock().unwrap().clone();
-                    book.lock().unwrap().final_.extend(acked.into_iter().map(|text| (group, text)));
+                    history
+                        .lock()
+                        .unwrap()
+                        .final_
+                        .extend(acked.into_iter().map(|text| (group, text)));
                 }
             }
             Step::Pass(ms) => setup.pass(Duration::from_millis(ms)).await,
@@ -170,7 +174,7 @@ async fn play(steps: Vec<Step>, seed: u64) {
     faulty.set(Fault::None);
     handles.clear();
     for group in 0..2 {
-        let consumer = fickle(&setup, &book, group, seed);
+        let consumer = flaky(&setup, &history, group, seed);
         let handle = subscribe(&broker, asked(group, 50, false), &consumer).await;
         handles.push_back((handle, group, consumer));
     }
@@ -178,12 +182,12 @@ async fn play(steps: Vec<Step>, seed: u64) {
     for (handle, _, _) in handles {
         assert!(handle.stop(LONG).await.settled);
     }
-    settled(&setup, &broker, &book, published).await;
+    settled(&setup, &broker, &history, published).await;
     assert_eq!(blobs.count(), 0);
 }
 
-/// Checks the end of a play.
-async fn settled(setup: &Setup, broker: &Broker, book: &Mutex<Book>, published: usize) {
+/// Checks the final state of a simulation.
+async fn settled(setup: &Setup, broker: &Broker, history: &Mutex<History>, published: usize) {
     for (group, name) in GROUPS.iter().enumerate() {
         if published > 0 {
             assert_eq!(setup.lag(broker, "t", name).await.0, 0, "{name}");
@@ -197,25 +201,25 @@ async fn settled(setup: &Setup, broker: &Broker, book: &Mutex<Book>, published: 
         assert_eq!(unique.len(), dead.len(), "the memory engine never leaves a commit in doubt");
         for number in 0..published {
             let key = (group, number.to_string());
-            let book = book.lock().unwrap();
-            assert!(book.delivered.contains_key(&key), "{key:?} was never delivered");
+            let history = history.lock().unwrap();
+            assert!(history.delivered.contains_key(&key), "{key:?} was never delivered");
             if number % 17 == 3 {
                 assert!(unique.contains(&key.1), "{key:?} is not among the dead letters");
             }
         }
     }
-    let before = book.lock().unwrap().delivered.clone();
+    let before = history.lock().unwrap().delivered.clone();
     // Everything is settled: a consumer that comes now gets nothing.
     for (group, name) in GROUPS.iter().enumerate() {
-        book.lock().unwrap().final_.extend((0..published).map(|n| (group, n.to_string())));
-        let consumer = fickle(setup, &Arc::new(Mutex::new(Book::default())), group, 0);
+        history.lock().unwrap().final_.extend((0..published).map(|n| (group, n.to_string())));
+        let consumer = flaky(setup, &Arc::new(Mutex::new(History::default())), group, 0);
         let _handle = subscribe(broker, asked(group, 5, false), &consumer).await;
         setup.pass(Duration::from_secs(60)).await;
         assert_eq!(consumer.texts(), Vec::<String>::new(), "{name}");
     }
-    let book = book.lock().unwrap();
-    assert_eq!(before, book.delivered);
-    assert!(book.wrong.is_empty(), "{:?}", book.wrong);
+    let history = history.lock().unwrap();
+    assert_eq!(before, history.delivered);
+    assert!(history.wrong.is_empty(), "{:?}", history.wrong);
 }
 
 proptest! {

@@ -1,11 +1,11 @@
-//! Dead letters that go back to their group, or away.
+//! Redriving and discarding dead letters.
 
 use super::{
     LONG, Recorder, Setup,
     faulty_engine::{Fault, FaultyEngine},
     numbers, options, subscribe,
 };
-use crate::{Broker, Fate, Filter, Moved, SubscribeOptions, Verdict};
+use crate::{Broker, DeadLetterAction, Filter, Moved, SubscribeOptions, Verdict};
 use std::{
     sync::{
         Arc,
@@ -14,7 +14,8 @@ use std::{
     time::Duration,
 };
 
-const AT_ONCE: Fate = Fate::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
+const AT_ONCE: DeadLetterAction =
+    DeadLetterAction::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
 
 fn with_dead_letters() -> SubscribeOptions {
     SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") }
@@ -56,7 +57,7 @@ async fn a_dead_letter_goes_back_to_its_group_and_to_no_other() {
     setup.pass(LONG).await;
     assert_eq!((failing.texts().len(), other.texts().len()), (9, 2));
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
-    // What was moved is not there any more, also for those who read the dead letters.
+    // A moved dead letter is gone, also for consumers of the dead-letter topic.
     let again = broker.settle_dead_letters("dead", &chosen, 10, &AT_ONCE).await.unwrap();
     assert_eq!(again, Moved::default());
     let reader = Recorder::acks(&setup);
@@ -66,9 +67,9 @@ async fn a_dead_letter_goes_back_to_its_group_and_to_no_other() {
     assert_eq!(setup.lag(&broker, "dead", "r").await.0, 0);
 }
 
-/// More come while the commit is under way that takes note of the first.
+/// More are redriven while the dispatcher commits the notices of the first.
 #[tokio::test(start_paused = true)]
-async fn each_comes_once_however_many_there_are() {
+async fn many_redriven_messages_each_arrive_once() {
     let setup = Setup::new();
     let faulty = FaultyEngine::over(&setup);
     let broker = Broker::open(faulty.space(&setup), "b", setup.settings.clone());
@@ -93,7 +94,7 @@ async fn each_comes_once_however_many_there_are() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn they_come_at_the_rate_asked_for_and_after_a_restart() {
+async fn a_redrive_keeps_its_rate_across_a_restart() {
     let setup = Setup::new();
     let broker = setup.broker();
     let unwanted = Recorder::new(&setup, |_| Verdict::drop("unwanted"));
@@ -102,10 +103,12 @@ async fn they_come_at_the_rate_asked_for_and_after_a_restart() {
     unwanted.count(3).await;
     assert!(handle.stop(LONG).await.settled);
     let pause = Duration::from_secs(10);
-    let slowly = Fate::Redrive { delay: Duration::ZERO, pause, data: Some("new".into()) };
+    let slowly =
+        DeadLetterAction::Redrive { delay: Duration::ZERO, pause, data: Some("new".into()) };
     let all = Filter::default();
     assert_eq!(broker.settle_dead_letters("dead", &all, 2, &slowly).await.unwrap().moved, 2);
-    let gone = broker.settle_dead_letters("dead", &all, 9, &Fate::Discard).await.unwrap();
+    let gone =
+        broker.settle_dead_letters("dead", &all, 9, &DeadLetterAction::Discard).await.unwrap();
     assert_eq!(gone.moved, 1);
     drop(broker);
 
@@ -117,7 +120,7 @@ async fn they_come_at_the_rate_asked_for_and_after_a_restart() {
     assert!(seen[1].at.since(seen[0].at) >= pause - Duration::from_millis(1));
     setup.pass(LONG).await;
     assert_eq!(consumer.texts().len(), 2);
-    // The group is forgotten: there is no group to give a dead letter back to.
+    // The group is deleted, so its dead letter cannot be redriven.
     assert!(broker.dead_letters("dead", &all, 9).await.unwrap().letters.is_empty());
 }
 

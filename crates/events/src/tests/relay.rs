@@ -1,4 +1,4 @@
-//! What a relay brings to another broker, and in which order.
+//! The outbox relay: order and keys of forwarded messages.
 
 use super::{Setup, message};
 use crate::{
@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-/// A broker that takes its time, a different one for each publish, and now and then fails.
+/// A broker with a different latency for each publish, which sometimes fails.
 struct Slow {
     world: Arc<SimWorld>,
     got: Mutex<Vec<(String, String)>>,
@@ -46,7 +46,7 @@ impl ExternalBroker for Slow {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_relayed_arrives_in_its_order_with_its_key() {
+async fn relayed_messages_arrive_in_order_with_their_keys() {
     for seed in 0..20 {
         let setup = Setup::seeded(seed);
         let (world, broker) = (Arc::clone(&setup.world), setup.broker());

@@ -1,4 +1,4 @@
-//! Groups that are set to another place.
+//! Replay, retention of handled messages, and pausing.
 
 use super::{LONG, Recorder, Setup, options, subscribe};
 use crate::{GroupError, KeepHandled, Place, Replayed, message::id};
@@ -6,7 +6,7 @@ use outrigger_kernel::World;
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn a_group_goes_on_from_where_it_is_set() {
+async fn a_group_continues_at_the_replay_position() {
     let setup = Setup::new();
     let broker = setup.broker();
     broker.keep_handled(KeepHandled { time: LONG * 10, ..KeepHandled::default() });
@@ -20,7 +20,7 @@ async fn a_group_goes_on_from_where_it_is_set() {
     setup.pass(LONG).await;
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 4));
 
-    // A consumer that is subscribed has to come again, as when another process took over.
+    // A subscribed consumer has to subscribe again, as after a takeover by another process.
     assert_eq!(
         broker.replay("t", "g", &Place::Time(later)).await.unwrap(),
         Replayed { offset: 2, messages: 2 }
@@ -50,7 +50,7 @@ async fn a_group_goes_on_from_where_it_is_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_handled_is_kept_no_longer_than_asked_for() {
+async fn handled_messages_are_retained_by_time() {
     let setup = Setup::new();
     let broker = setup.broker();
     broker.keep_handled(KeepHandled { time: Duration::from_secs(3_600), ..KeepHandled::default() });
@@ -64,7 +64,7 @@ async fn what_is_handled_is_kept_no_longer_than_asked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_more_of_what_is_handled_is_kept_than_asked_for() {
+async fn handled_messages_are_retained_by_count() {
     let setup = Setup::new();
     let broker = setup.broker();
     broker.keep_handled(KeepHandled {
@@ -84,7 +84,7 @@ async fn no_more_of_what_is_handled_is_kept_than_asked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_more_bytes_of_what_is_handled_are_kept_than_asked_for() {
+async fn handled_messages_are_retained_by_size() {
     let setup = Setup::new();
     let broker = setup.broker();
     let keep = |bytes| {
@@ -96,7 +96,7 @@ async fn no_more_bytes_of_what_is_handled_are_kept_than_asked_for() {
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
     let text = "x".repeat(10_000);
     for published in [3, 9, 9, 9] {
-        // More than one piece of them.
+        // More than one batch of them.
         setup.publish(&broker, "t", &vec![&*text; published]).await;
         setup.publish(&broker, "t", &vec!["x"; if published == 3 { 2_100 } else { 0 }]).await;
         setup.pass(Duration::from_secs(60)).await;
@@ -128,7 +128,7 @@ async fn a_paused_group_gets_nothing_until_it_is_resumed() {
     setup.pass(LONG).await;
     assert_eq!(consumer.texts().len(), 0);
     assert!(broker.stats().await.unwrap()[0].groups[0].paused);
-    // It is remembered.
+    // The pause is durable.
     handle.stop(LONG).await;
     let _handle = subscribe(&broker, options("t", "g"), &consumer).await;
     setup.pass(LONG).await;

@@ -6,7 +6,7 @@ use outrigger_resilience::Backoff;
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn a_group_goes_on_where_it_was() {
+async fn a_group_resumes_at_its_cursor() {
     let setup = Setup::new();
     let broker = setup.broker();
     let texts = numbers(300);
@@ -37,10 +37,10 @@ async fn a_group_goes_on_where_it_was() {
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
 }
 
-/// The second life reads only a little of what the first one left unfinished: the rest of its runs must not be lost
-/// with the second crash.
+/// After the first crash the broker reads only a few of the unfinished messages: the remaining acknowledged runs must
+/// survive the second crash.
 #[tokio::test(start_paused = true)]
-async fn what_is_done_above_the_floor_survives_several_crashes() {
+async fn acknowledgements_above_the_floor_survive_several_crashes() {
     let mut setup = Setup::new();
     setup.settings.window_messages = 4;
     let broker = setup.broker();
@@ -122,7 +122,7 @@ async fn a_clock_that_jumps_back_lengthens_no_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_being_handled_is_delivered_again_uncounted() {
+async fn messages_in_flight_are_redelivered_uncounted() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a"]).await;

@@ -1,4 +1,4 @@
-//! Deleting what is not needed any more.
+//! Retention: deleting messages that are no longer needed.
 
 use super::{LONG, Recorder, Setup, numbers, options, subscribe};
 use crate::Verdict;
@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
 #[tokio::test(start_paused = true)]
-async fn what_every_group_is_done_with_is_deleted() {
+async fn messages_settled_by_every_group_are_deleted() {
     let setup = Setup::new();
     let broker = setup.broker();
     let permits = Arc::new(Semaphore::new(0));
@@ -37,7 +37,7 @@ async fn what_every_group_is_done_with_is_deleted() {
     assert_eq!(setup.lag(&broker, "t", "slow").await, (0, 0));
     assert_eq!(stored(&setup).await, 0);
 
-    // A group that comes now starts with what is still there, and its lag is exact.
+    // A new group starts with the stored messages, and its lag is exact.
     setup.publish(&broker, "t", &["new"]).await;
     let late = Recorder::acks(&setup);
     let late_handle = subscribe(&broker, options("t", "late"), &late).await;
@@ -125,7 +125,7 @@ async fn a_forgotten_group_keeps_nothing() {
     let stats = broker.stats().await.unwrap();
     assert_eq!(stats[0].groups.len(), 1);
     assert!(!handle.stop(LONG).await.settled);
-    // Coming back, it is a new group.
+    // When it subscribes again, it is a new group.
     let again = Recorder::acks(&setup);
     let _again = subscribe(&broker, options("t", "g"), &again).await;
     setup.publish(&broker, "t", &["c"]).await;

@@ -44,7 +44,7 @@ async fn an_urgent_message_overtakes_a_backlog() {
     broker.publish("t", messages, setup.soon()).await.unwrap();
     setup.pass(Duration::from_secs(6)).await;
     assert_eq!(consumer.texts(), ["0", "1", "2", "x", "again", "y", "again", "3", "4"]);
-    // It is done with for good, and the others come all the same.
+    // It stays settled, and the other messages still arrive.
     assert!(handle.stop(LONG).await.settled);
     drop(broker);
     let broker = setup.broker();
@@ -55,7 +55,7 @@ async fn an_urgent_message_overtakes_a_backlog() {
     assert_eq!((texts.len(), &*texts[0]), (1_000 - 5 + 2, "5"));
     assert_eq!(texts[texts.len() - 2..], ["late", "keyed"]);
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 0));
-    // Nor is anything left of it.
+    // No row of it is left.
     setup.publish(&broker, "t", &["last"]).await;
     setup.pass(LONG).await;
     assert!(handle.stop(LONG).await.settled);

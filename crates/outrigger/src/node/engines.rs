@@ -282,8 +282,8 @@ impl Engines {
         }
         let space = self.space_in(&mut opened, backend)?;
         // A broker in memory drops messages of topics without a subscription, as Dapr's does.
-        let keeps_unheard = backend != Backend::Memory;
-        let settings = BrokerSettings { keeps_unheard, ..BrokerSettings::default() };
+        let keeps_without_subscribers = backend != Backend::Memory;
+        let settings = BrokerSettings { keeps_without_subscribers, ..BrokerSettings::default() };
         let peers = self.peers.as_ref().filter(|_| backend == Backend::Engine);
         let broker = match peers.and_then(|peers| peers.for_brokers()) {
             None => Broker::open(space, name, settings),

@@ -10,7 +10,7 @@ use std::error::Error;
 
 pub(crate) struct Json {
     validator: Validator,
-    /// The same as a set of values, where the library can tell.
+    /// The schema as a set of values, if the library can canonicalize it.
     values: Result<CanonicalSchema, String>,
 }
 
@@ -51,11 +51,13 @@ impl Json {
     }
 }
 
-/// Says which values one schema allows and the other refuses.
+/// Describes the values that `written` allows and `reader` refuses.
 fn refused(reader: &CanonicalSchema, written: &CanonicalSchema) -> String {
-    let said = written.subtract(reader).map(|left| left.to_json_schema().to_string());
-    match said {
-        Ok(said) if said.len() <= 500 => format!("it refuses what {said} describes"),
+    let difference = written.subtract(reader).map(|left| left.to_json_schema().to_string());
+    match difference {
+        Ok(difference) if difference.len() <= 500 => {
+            format!("it refuses what {difference} describes")
+        }
         _ => "it refuses some of the values that the other allows".to_owned(),
     }
 }
@@ -66,17 +68,17 @@ impl std::fmt::Debug for Json {
     }
 }
 
-/// The schemas that one refers to. Nothing is fetched from anywhere else.
+/// The referenced schemas. Nothing is fetched from anywhere else.
 #[derive(Clone)]
 struct ReferencedSchemas(Vec<(String, Value)>);
 
 impl Retrieve for ReferencedSchemas {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
         let uri = uri.as_str();
-        let is_it = |name: &str| {
+        let is_named = |name: &str| {
             uri.strip_suffix(name).is_some_and(|base| base.is_empty() || base.ends_with('/'))
         };
-        let found = self.0.iter().find(|(name, _)| is_it(name));
+        let found = self.0.iter().find(|(name, _)| is_named(name));
         found.map(|(_, schema)| schema.clone()).ok_or_else(|| {
             format!("{uri} is not among the references; nothing is fetched from elsewhere").into()
         })

@@ -7,7 +7,7 @@ mod protobuf;
 use crate::tables::Kind;
 use serde_json::Value;
 
-/// The texts of the schemas that one refers to, by the names that it has for them.
+/// The name and text of each schema that a schema refers to.
 pub(crate) type Referenced = [(String, String)];
 
 /// A schema that can be compared and checked against.
@@ -19,7 +19,7 @@ pub(crate) enum Parsed {
 }
 
 impl Parsed {
-    /// Reads a schema, or says why it is none.
+    /// Parses a schema; the error says why it is invalid.
     pub(crate) fn parse(kind: Kind, text: &str, referenced: &Referenced) -> Result<Self, String> {
         Ok(match kind {
             Kind::Avro => Self::Avro(avro::Avro::parse(text, referenced)?),
@@ -38,7 +38,7 @@ impl Parsed {
         }
     }
 
-    /// Whether `value` is what the schema describes, or why not.
+    /// Validates `value`; the error says what does not match.
     pub(crate) fn check(&self, value: &Value) -> Result<(), String> {
         match self {
             Self::Avro(this) => this.check(value),
@@ -48,7 +48,7 @@ impl Parsed {
     }
 }
 
-/// The text by which equal schemas are known: JSON without its spaces, anything else as it is.
+/// The normalized text by which equal schemas are recognised: JSON without whitespace, other text trimmed.
 pub(crate) fn comparable(kind: Kind, text: &str) -> String {
     let read = || serde_json::from_str::<Value>(text).ok().map(|value| value.to_string());
     let compact = if kind == Kind::Protobuf { None } else { read() };

@@ -12,9 +12,9 @@ use protox::{
 use serde_json::Value;
 use std::collections::HashMap;
 
-/// The name that the schema itself has among the files.
+/// The file name of the schema itself.
 const OWN: &str = "schema.proto";
-/// Messages within messages, and brackets of any kind. The libraries go down by recursion.
+/// Deepest nesting of messages and brackets, since the libraries recurse.
 const DEPTH_MAX: usize = 48;
 
 #[derive(Debug)]
@@ -123,7 +123,7 @@ fn kind(field: &FieldDescriptor) -> String {
     }
 }
 
-/// Whether brackets stand in each other too often. Those in texts and comments count, too.
+/// Whether brackets are nested too deeply. Brackets in strings and comments count too.
 fn is_deep(text: &str) -> bool {
     let mut depth = 0_usize;
     text.bytes().any(|byte| {
@@ -136,7 +136,7 @@ fn is_deep(text: &str) -> bool {
     })
 }
 
-/// The schema and those it refers to, besides the files that come with Protobuf.
+/// The schema and its references; Protobuf's well-known files are resolved too.
 struct Files(HashMap<String, String>);
 
 impl FileResolver for Files {

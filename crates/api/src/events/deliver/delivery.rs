@@ -6,21 +6,20 @@
 //!                                     '-- app away, breaker open-'     as long as the delivery has time
 //! ```
 //!
-//! Requests pass the policy stack that calls pass ([`outrigger_resilience::Stack`]), under the policy `inbound` of the
-//! component. Its retry is left to the group: a message that the app did not take comes again later, whatever happens to
-//! this process meanwhile.
+//! Requests pass the same policy stack as calls ([`outrigger_resilience::Stack`]), under the component's `inbound`
+//! policy. Retries are left to the consumer group, so that a failed message is redelivered even if this process dies.
 //!
-//! An app may take as long as it wants, while its connection lives, unless the policy has a timeout.
+//! Unless the policy has a timeout, the app may take any time while its connection stays open.
 //!
-//! Two things are no failed attempt, and are waited out within the delivery. *An open breaker*: the app is left alone.
-//! *An app that is away*: one that restarts refuses connections for a moment; were each refusal a failed attempt, a second
-//! of restart would use up the retries of every message under way and fill the dead-letter topic. Messages that wait like
-//! this fill the subscription's window, so nothing new is handed out meanwhile.
+//! Two cases do not count as failed attempts, and are waited out within the delivery: an *open circuit breaker*, and an
+//! *unreachable app*. A restarting app refuses connections for a moment; if each refusal counted, one second of restart
+//! would exhaust the retries of every message in flight and fill the dead-letter topic. Waiting messages fill the
+//! subscription's in-flight limit, so no new deliveries start meanwhile.
 
 use super::{
     event::{Event, EventReader, attach},
     listeners::Listeners,
-    stream::Streams,
+    stream::StreamingSubscriptions,
     subscription::{Key, Subscription},
 };
 use crate::{
@@ -46,29 +45,30 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How long before the dispatcher we give up on the app, at most.
+/// The most by which our timeout precedes the dispatcher's.
 const MARGIN_MAX: Duration = Duration::from_millis(100);
-/// A deadline that is further away is none.
+/// A deadline further away than this counts as none.
 const ENDLESS: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-/// How long after the log has said how an app fails it says so again.
-const COMPLAINT_PAUSE: Duration = Duration::from_secs(60);
-/// How often to look whether a half-open breaker has room for another.
+/// The least time between two log lines about an app's failures.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// How often to check whether a half-open breaker admits another request.
 const PROBING_PAUSE: Duration = Duration::from_millis(100);
-/// The first and the longest pause before an app that is away is called again.
-const AWAY_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// First and longest backoff before an unreachable app is called again.
+const UNREACHABLE_BACKOFF: (Duration, Duration) =
+    (Duration::from_millis(50), Duration::from_secs(1));
 
 /// The app that events are delivered to.
 #[derive(Clone)]
 pub struct DeliveryTarget {
     /// The app's id.
     pub app_id: Arc<str>,
-    /// The world.
+    /// Clocks, randomness and tasks.
     pub world: Arc<dyn World>,
-    /// The way to the app; `None` for one that has no port, which can only open streams.
+    /// The channel to the app; `None` for an app without a port, which can only open streams.
     pub app: Option<Arc<AppChannel>>,
-    /// Where numbers go.
+    /// The app's metrics.
     pub metrics: AppMetrics,
-    /// Where spans go.
+    /// The sink for spans.
     pub telemetry: Arc<dyn TelemetrySink>,
     /// The share of new traces that is recorded, for events that come without one.
     pub sampling_rate: SamplingRate,
@@ -88,7 +88,7 @@ impl fmt::Debug for DeliveryTarget {
 /// events if the topic has a schema, and passes them to the app's route and to its streams, if it has any.
 pub(super) struct TopicConsumer {
     pub(super) key: Key,
-    pub(super) streams: Arc<Streams>,
+    pub(super) streams: Arc<StreamingSubscriptions>,
     pub(super) target: DeliveryTarget,
     /// Set for the route's subscription.
     pub(super) route: Option<Arc<dyn Consumer>>,
@@ -129,13 +129,13 @@ impl TopicConsumer {
     }
 }
 
-/// How events travel to an app.
+/// A protocol for sending events to an app.
 pub(super) trait Transport: Send + Sync + 'static {
     /// Whether it sends headers; they are not built otherwise.
     const HAS_HEADERS: bool = true;
 
-    /// Sends `events`, all of one path; there is one, unless the subscription is in bulk. Answers a verdict for each, or
-    /// why the app has certainly seen nothing and is worth another call.
+    /// Sends `events`, which all have one path; there is one event, unless the subscription is in bulk. Returns a
+    /// verdict for each. An error means that the app certainly received nothing and should be called again.
     fn send(
         &self,
         context: &Context,
@@ -158,29 +158,29 @@ impl<T: Transport> Consumer for AppConsumer<T> {
     }
 }
 
-/// What all deliveries of one subscription share.
+/// State shared by all deliveries of one subscription.
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) target: DeliveryTarget,
     pub(super) pubsub: Arc<str>,
     pub(super) topic: Arc<str>,
-    /// Whether events go several at a time.
+    /// Whether events are sent in bulk.
     pub(super) bulk: bool,
     reader: EventReader,
-    /// One per subscription: a topic whose handler fails keeps no other from being served.
+    /// One per subscription, so that a failing handler does not affect other topics.
     policy: Policy,
     state: PolicyState,
-    /// Counts what the policy does, where it does something.
+    /// Records the policy's metrics, if there is a policy.
     watch: Option<Arc<dyn Watch>>,
-    /// When the log last said how the app fails.
-    complained: Mutex<Option<Mono>>,
-    /// Set once the subscription is leaving: from then on an app that is away is not waited for.
+    /// When a failure of the app was last logged.
+    failure_logged_at: Mutex<Option<Mono>>,
+    /// Cancelled when the subscription is leaving: from then on an unreachable app is not waited for.
     pub(super) leaving: CancellationToken,
 }
 
 impl Context {
-    /// For `subscription` on `component`. With `http`, its paths have to be ones that can be requested. The error says why
-    /// it cannot work.
+    /// The context of `subscription` on `component`. With `http`, its paths must be valid URL paths. The error says why
+    /// the subscription is invalid.
     pub(super) fn new(
         target: DeliveryTarget,
         component: &PubsubComponent,
@@ -206,7 +206,7 @@ impl Context {
             policy,
             state,
             watch,
-            complained: Mutex::default(),
+            failure_logged_at: Mutex::default(),
             leaving: CancellationToken::new(),
         })
     }
@@ -220,53 +220,53 @@ impl Context {
         self.policy.retry.as_ref().map(|retry| &retry.matching)
     }
 
-    /// Delivers a batch: a verdict for each message, in their order. Requests go one after the other, as an app with one
-    /// path sees them.
+    /// Delivers a batch, and returns a verdict for each message, in order. Requests are sent one after the other.
     async fn deliver(&self, transport: &impl Transport, batch: Vec<Delivery>) -> Vec<Verdict> {
         let mut verdicts = vec![Verdict::retry("the app did not judge it"); batch.len()];
         let mut requests = BTreeMap::<_, (Vec<usize>, Vec<Event>)>::new();
-        for (place, delivery) in batch.into_iter().enumerate() {
+        for (index, delivery) in batch.into_iter().enumerate() {
             match self.reader.open(delivery, self.world().wall()) {
                 Ok(event) => {
-                    let request_index = if self.bulk { 0 } else { place };
+                    let request_index = if self.bulk { 0 } else { index };
                     let request = requests.entry((request_index, event.path.clone())).or_default();
-                    request.0.push(place);
+                    request.0.push(index);
                     request.1.push(event);
                 }
                 Err(verdict) => {
-                    // The app never sees what is no event, or what no route takes.
+                    // The app never sees an invalid or unrouted event.
                     let (metrics, none) = (&self.target.metrics, Duration::ZERO);
                     metrics.delivered(&self.pubsub, &self.topic, Outcome::Drop, none);
-                    verdicts[place] = verdict;
+                    verdicts[index] = verdict;
                 }
             }
         }
-        for (places, events) in requests.into_values() {
-            for (place, verdict) in places.into_iter().zip(self.request(transport, &events).await) {
-                verdicts[place] = verdict;
+        for (indexes, events) in requests.into_values() {
+            for (index, verdict) in indexes.into_iter().zip(self.request(transport, &events).await)
+            {
+                verdicts[index] = verdict;
             }
         }
         verdicts
     }
 
-    /// Has the app judge `events`, waiting while it is away or left alone.
+    /// Sends one request with `events`, waiting while the app is unreachable or the breaker is open.
     async fn request<T: Transport>(&self, transport: &T, events: &[Event]) -> Vec<Verdict> {
         let Some(deadline) = events.iter().map(|event| event.delivery.deadline).min() else {
             return Vec::new();
         };
         let (world, due) = (self.world(), self.due(deadline));
         let all = |reason: &str| vec![Verdict::retry(reason); events.len()];
-        let mut pause = AWAY_PAUSES.0;
+        let mut pause = UNREACHABLE_BACKOFF.0;
         let (span, verdicts) = loop {
             let span = self.begin(events);
             let headers =
                 &if T::HAS_HEADERS { self.headers(&span, events) } else { HeaderMap::new() };
             let attempt = |_| async move {
                 let sent = transport.send(self, events, headers, due).await;
-                // What is left must be enough for the pause and an attempt: else the reason would be lost in a timeout.
+                // The remaining time must cover the backoff and an attempt, or a timeout would hide the reason.
                 let last = self.leaving.is_cancelled() || due.remaining(world.mono()) <= pause * 2;
                 match sent {
-                    Err(away) if last => Ok(vec![Verdict::retry(away); events.len()]),
+                    Err(unreachable) if last => Ok(vec![Verdict::retry(unreachable); events.len()]),
                     sent => sent,
                 }
             };
@@ -275,10 +275,10 @@ impl Context {
             let called = outrigger_resilience::run(world, policy, state, due, class, attempt).await;
             let (reason, wait) = match called {
                 Ok(Ok(verdicts)) => break (span, verdicts),
-                Ok(Err(away)) => {
+                Ok(Err(unreachable)) => {
                     let wait = pause;
-                    pause = (pause * 2).min(AWAY_PAUSES.1);
-                    (away, wait)
+                    pause = (pause * 2).min(UNREACHABLE_BACKOFF.1);
+                    (unreachable, wait)
                 }
                 Err(GaveUp::Open(open @ Open::Tripped { wait })) => (open.to_string(), wait),
                 Err(GaveUp::Open(open)) => (open.to_string(), PROBING_PAUSE),
@@ -299,12 +299,12 @@ impl Context {
             Part::Retry,
             self.policy.retry.is_some() && verdicts.iter().any(Verdict::is_failure),
         );
-        self.complain(events, &verdicts);
+        self.log_failure(events, &verdicts);
         self.end(span, &verdicts);
         verdicts
     }
 
-    /// What the end of an attempt says about the app. A failure is never repeated at once, since the group delivers again.
+    /// Classifies an attempt for the policy stack. A failure is never retried at once, since the group redelivers.
     fn class(&self, sent: &Result<Vec<Verdict>, String>) -> Class {
         match sent {
             Ok(verdicts) if !self.leaving.is_cancelled() => {
@@ -318,39 +318,39 @@ impl Context {
         }
     }
 
-    fn activated(&self, part: Part, is_so: bool) {
-        if let Some(watch) = self.watch.as_ref().filter(|_| is_so && !self.leaving.is_cancelled()) {
+    fn activated(&self, part: Part, applies: bool) {
+        if let Some(watch) = self.watch.as_ref().filter(|_| applies && !self.leaving.is_cancelled())
+        {
             watch.activated(part);
         }
     }
 
-    /// Has the log say how the app fails: the first time, and then once in a while.
-    fn complain(&self, events: &[Event], verdicts: &[Verdict]) {
+    /// Logs a failure of the app: the first, and then at most one per minute.
+    fn log_failure(&self, events: &[Event], verdicts: &[Verdict]) {
         let mut failed = events.iter().zip(verdicts);
         let failed = failed.find_map(|(event, verdict)| Some((event, verdict.reason()?)));
         let Some((event, reason)) = failed.filter(|_| !self.leaving.is_cancelled()) else { return };
         let now = self.world().mono();
-        let mut last = self.complained.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| now.since(last) >= COMPLAINT_PAUSE) {
+        let mut last = self.failure_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_none_or(|last| now.since(last) >= FAILURE_LOG_INTERVAL) {
             *last = Some(now);
             let (pubsub, topic, path) = (&self.pubsub, &self.topic, &event.path);
             tracing::warn!(%pubsub, %topic, id = event.id, path, reason, "the app did not handle an event");
         }
     }
 
-    /// How long the app has, where that is limited.
+    /// The time until `due`, if there is a deadline.
     pub(super) fn left(&self, due: Deadline) -> Option<Duration> {
         Some(due.remaining(self.world().mono())).filter(|left| *left < ENDLESS)
     }
 
-    /// By when the app must have answered: a little before the dispatcher gives up on us, or what happened would be neither
-    /// counted nor traced.
+    /// The app's deadline: a little before the dispatcher's, so that a timeout is still counted and traced.
     pub(super) fn due(&self, deadline: Deadline) -> Deadline {
         let left = deadline.remaining(self.world().mono());
         Deadline::after(self.world(), left.saturating_sub((left / 10).min(MARGIN_MAX)))
     }
 
-    /// Continues the trace that an event carries; several have one of their own, linked to theirs.
+    /// Starts a span in the event's trace; a bulk starts a new trace with links to those of its events.
     fn begin(&self, events: &[Event]) -> Span {
         let (world, rate) = (self.world(), self.target.sampling_rate.get());
         let started = Started::now(world);
@@ -366,7 +366,7 @@ impl Context {
         Span { trace, started, links: Vec::new() }
     }
 
-    /// The headers that go to the app: the trace context, and what is attached to the message.
+    /// The request headers: the trace context, and the message's metadata.
     fn headers(&self, span: &Span, events: &[Event]) -> HeaderMap {
         let mut headers = HeaderMap::new();
         if let Some(event) = events.first().filter(|_| !self.bulk) {
@@ -379,7 +379,7 @@ impl Context {
         headers
     }
 
-    /// Counts and traces what was judged.
+    /// Records the metrics and the span of a finished request.
     fn end(&self, span: Span, verdicts: &[Verdict]) {
         let (metrics, took) = (&self.target.metrics, span.started.elapsed(self.world()));
         let outcomes: Vec<Outcome> = verdicts.iter().map(outcome).collect();
@@ -413,25 +413,25 @@ impl Context {
     }
 }
 
-/// Work on one request: its trace context and when it began.
+/// The span of one request: its trace context and start time.
 struct Span {
     trace: Trace,
     started: Started,
     links: Vec<TraceContext>,
 }
 
-/// Whether the app has seen nothing of the call, and calling again may help.
-pub(super) fn is_away(error: &CallError) -> bool {
-    let passing = matches!(
+/// Whether the app received nothing of the call, and a retry may help.
+pub(super) fn is_unreachable(error: &CallError) -> bool {
+    let transient = matches!(
         error.kind(),
         Kind::Unavailable | Kind::Exhausted | Kind::Timeout | Kind::NotConfigured
     );
-    error.nothing_sent() && passing
+    error.nothing_sent() && transient
 }
 
-/// What a call means for an event that ended without an answer. An app that was lost with the event in hand may have died of
-/// it.
-pub(super) fn unanswered(error: &CallError) -> Verdict {
+/// The verdict for a call that ended without a response. If the connection was lost after the event was sent, the event
+/// may have crashed the app.
+pub(super) fn without_response(error: &CallError) -> Verdict {
     let (reason, lost) = (error.to_string(), !error.nothing_sent());
     if lost && error.kind() == Kind::Internal {
         return Verdict::Crash { reason };

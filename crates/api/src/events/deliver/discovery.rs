@@ -5,20 +5,20 @@
 //!
 //! | what happens | what follows |
 //! |---|---|
-//! | the app does not listen, no answer in time | asked again for as long as it takes |
-//! | 502 to 504, "too many requests" and the like, a gRPC error | asked again up to 10 times, then no answer, with an error |
-//! | 404, 405, `UNIMPLEMENTED` | the app wants nothing |
-//! | any other status, an answer that cannot be read | no answer, with one line that says what was wrong |
+//! | the app does not listen, or times out | retried without limit |
+//! | 502 to 504, "too many requests" and the like, a gRPC error | retried up to 10 times; then no result, and an error is logged |
+//! | 404, 405, `UNIMPLEMENTED` | the app has no subscriptions |
+//! | any other status, an unreadable response | no result, and a warning is logged |
 //!
-//! No answer leaves what the app said before; where it has said nothing yet, that is nothing.
+//! Without a result, the app's earlier subscriptions stay in force, if it has any.
 //!
-//! One entry that makes no sense never hides the others.
+//! An invalid entry does not affect the others.
 
 mod listing;
 
 use super::{
-    http_app::words,
-    subscription::{Kind, Rule, Subscription, batch, warn_of_doubles},
+    http_app::summarize,
+    subscription::{Kind, Rule, Subscription, batch, warn_of_duplicates},
 };
 use crate::{
     calls::app_grpc::{AppService, call_error},
@@ -34,68 +34,70 @@ use tonic::Code;
 
 /// Most subscriptions an app can ask for.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 50_000;
-/// How often an app that answers errors is asked.
-const TROUBLES_MAX: u32 = 10;
-/// How long one answer may take.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
-/// How often to look whether the app listens.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Largest answer.
-const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// The first pause between questions.
+/// Most retries after error responses.
+const RETRIES_MAX: u32 = 10;
+/// The timeout of one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often to check whether the app listens.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Largest response.
+const RESPONSE_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The first backoff between requests.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
-/// The longest.
+/// The longest backoff.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// How asking once ended.
+/// The result of one discovery request.
 pub(crate) enum Discovery {
-    /// The app said what it wants; perhaps nothing.
-    Wants(Vec<Subscription>),
-    /// It is not there yet.
-    Away(String),
-    /// It is there, but not well.
-    Troubled(String),
-    /// It answered, and asking again would change nothing.
+    /// The app's subscriptions; may be empty.
+    Subscriptions(Vec<Subscription>),
+    /// The app is not reachable yet.
+    Unreachable(String),
+    /// The app returned an error that may pass.
+    Transient(String),
+    /// The app returned an error that a retry would not change.
     Refused(String),
 }
 
 /// Waits until the app listens.
 pub(crate) async fn listening(channel: &AppChannel) {
-    channel.wait_until_open(LOOK_EVERY).await;
+    channel.wait_until_open(POLL_INTERVAL).await;
 }
 
-/// Asks until there is an answer; `None` when there is none that says anything.
+/// Requests the app's subscriptions, with retries; `None` if there is no usable response.
 pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<Vec<Subscription>> {
     let pauses = Backoff::exponential(PAUSE_FIRST, PAUSE_MAX);
-    let (mut round, mut troubles) = (0_u32, 0);
+    let (mut round, mut errors) = (0_u32, 0);
     loop {
-        let deadline = Deadline::after(world, ANSWER_WAIT);
-        let asked = if channel.target().protocol.is_grpc() {
+        let deadline = Deadline::after(world, REQUEST_TIMEOUT);
+        let result = if channel.target().protocol.is_grpc() {
             ask_grpc(channel, deadline, world).await
         } else {
             ask_http(channel, deadline, world).await
         };
-        match asked {
-            Discovery::Wants(list) => {
+        match result {
+            Discovery::Subscriptions(list) => {
                 tracing::info!(topics = list.len(), "the app was asked for its subscriptions");
-                warn_of_doubles(&list, "the last");
+                warn_of_duplicates(&list, "the last");
                 return Some(list);
             }
             Discovery::Refused(reason) => {
                 tracing::warn!(%reason, "the app did not say what it subscribes to; it gets what files subscribe it to");
                 return None;
             }
-            Discovery::Troubled(reason) if troubles >= TROUBLES_MAX => {
+            Discovery::Transient(reason) if errors >= RETRIES_MAX => {
                 tracing::error!(%reason, "the app did not say what it subscribes to");
                 return None;
             }
-            Discovery::Troubled(reason) => {
-                if troubles == 0 {
+            Discovery::Transient(reason) => {
+                if errors == 0 {
                     tracing::warn!(%reason, "the app could not say what it subscribes to; it is asked again");
                 }
-                troubles += 1;
+                errors += 1;
             }
-            Discovery::Away(reason) => tracing::debug!(%reason, "the app does not answer yet"),
+            Discovery::Unreachable(reason) => {
+                tracing::debug!(%reason, "the app does not answer yet")
+            }
         }
         round = round.saturating_add(1);
         world.sleep(pauses.delay(round, world.random())).await;
@@ -105,25 +107,25 @@ pub(crate) async fn ask(channel: &Arc<AppChannel>, world: &dyn World) -> Option<
 /// Asks by `ListTopicSubscriptions`.
 async fn ask_grpc(channel: &Arc<AppChannel>, deadline: Deadline, world: &dyn World) -> Discovery {
     let mut client = AppCallbackClient::new(AppService::new(channel, deadline))
-        .max_decoding_message_size(ANSWER_BYTES_MAX);
+        .max_decoding_message_size(RESPONSE_BYTES_MAX);
     let status = match within(world, deadline, client.list_topic_subscriptions(())).await {
-        Ok(Ok(answer)) => return read_grpc(answer.into_inner().subscriptions),
+        Ok(Ok(response)) => return read_grpc(response.into_inner().subscriptions),
         Ok(Err(status)) => status,
-        Err(elapsed) => return Discovery::Away(elapsed.to_string()),
+        Err(elapsed) => return Discovery::Unreachable(elapsed.to_string()),
     };
     if let Some(error) = call_error(&status) {
-        return Discovery::Away(error.to_string());
+        return Discovery::Unreachable(error.to_string());
     }
     let reason =
         format!("ListTopicSubscriptions answered {:?}: {}", status.code(), status.message());
     match status.code() {
-        // A server that knows nothing of callbacks wants no events.
-        Code::Unimplemented => Discovery::Wants(Vec::new()),
-        Code::Unavailable | Code::DeadlineExceeded => Discovery::Away(reason),
+        // A server without the callback service has no subscriptions.
+        Code::Unimplemented => Discovery::Subscriptions(Vec::new()),
+        Code::Unavailable | Code::DeadlineExceeded => Discovery::Unreachable(reason),
         Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => {
             Discovery::Refused(reason)
         }
-        _ => Discovery::Troubled(reason),
+        _ => Discovery::Transient(reason),
     }
 }
 
@@ -142,14 +144,14 @@ fn read_grpc(list: Vec<pb::TopicSubscription>) -> Discovery {
         }
         Some(from_grpc(one))
     };
-    Discovery::Wants(list.into_iter().enumerate().filter_map(usable).collect())
+    Discovery::Subscriptions(list.into_iter().enumerate().filter_map(usable).collect())
 }
 
 fn from_grpc(one: pb::TopicSubscription) -> Subscription {
     let routes = one.routes.unwrap_or_default();
     let rule = |rule: pb::TopicRule| Rule { condition: rule.r#match, path: rule.path };
     let rules: Vec<Rule> = routes.rules.into_iter().map(rule).collect();
-    // An app that names no route at all takes everything, with an empty path.
+    // A subscription without any route gets all events, with an empty path.
     let default = Some(routes.default).filter(|path| !path.is_empty() || rules.is_empty());
     Subscription {
         rules,
@@ -172,40 +174,45 @@ async fn ask_http(channel: &AppChannel, deadline: Deadline, world: &dyn World) -
         Ok(request) => request,
         Err(error) => return Discovery::Refused(error.to_string()),
     };
-    // Past the concurrency limit: an app that is busy with calls is asked nevertheless.
+    // A probe bypasses the concurrency limit, so that a busy app is still asked.
     let exchange = async {
-        let response =
-            channel.probe(request, deadline).await.map_err(|e| Discovery::Away(e.to_string()))?;
+        let response = channel
+            .probe(request, deadline)
+            .await
+            .map_err(|e| Discovery::Unreachable(e.to_string()))?;
         let (parts, content) = response.into_parts();
         let content =
-            body::collect(content, ANSWER_BYTES_MAX).await.map_err(|error| match error {
+            body::collect(content, RESPONSE_BYTES_MAX).await.map_err(|error| match error {
                 body::CollectError::TooLong { .. } => Discovery::Refused(error.to_string()),
-                body::CollectError::Broken(_) => Discovery::Away(error.to_string()),
+                body::CollectError::Broken(_) => Discovery::Unreachable(error.to_string()),
             })?;
         Ok((parts.status, content))
     };
     let (status, content) = match within(world, deadline, exchange).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(asked)) => return asked,
-        Err(elapsed) => return Discovery::Away(elapsed.to_string()),
+        Ok(Ok(response)) => response,
+        Ok(Err(result)) => return result,
+        Err(elapsed) => return Discovery::Unreachable(elapsed.to_string()),
     };
     if status.is_success() {
         return match listing::read(&content) {
-            Ok(list) => Discovery::Wants(list),
+            Ok(list) => Discovery::Subscriptions(list),
             Err(reason) => {
                 Discovery::Refused(format!("GET {} answered {reason}", names::SUBSCRIBE_PATH))
             }
         };
     }
-    let reason = format!("GET {} answered {status}: {}", names::SUBSCRIBE_PATH, words(&content));
+    let reason =
+        format!("GET {} answered {status}: {}", names::SUBSCRIBE_PATH, summarize(&content));
     match status {
-        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Discovery::Wants(Vec::new()),
+        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {
+            Discovery::Subscriptions(Vec::new())
+        }
         StatusCode::REQUEST_TIMEOUT
         | StatusCode::TOO_EARLY
         | StatusCode::TOO_MANY_REQUESTS
         | StatusCode::BAD_GATEWAY
         | StatusCode::SERVICE_UNAVAILABLE
-        | StatusCode::GATEWAY_TIMEOUT => Discovery::Troubled(reason),
+        | StatusCode::GATEWAY_TIMEOUT => Discovery::Transient(reason),
         _ => Discovery::Refused(reason),
     }
 }

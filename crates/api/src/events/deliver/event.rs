@@ -1,8 +1,8 @@
 //! Decodes a message into a CloudEvent and chooses its route, or returns the verdict for an undeliverable message.
 //!
-//! A message is opened once and then only passed on: the app gets the publisher's bytes, not a copy that was parsed and
-//! written again. What is no event (not a JSON object, an `expiration` that has passed, no rule that wants it) never
-//! reaches the app; it is given up, with a reason that says what to do.
+//! A message is parsed once and then passed on unchanged: the app gets the publisher's bytes, not a re-serialized copy.
+//! An undeliverable message (not a JSON object, past its `expiration`, matching no rule) never reaches the app; if it
+//! is given up, the reason names the remedy.
 
 use super::subscription::Subscription;
 use crate::names;
@@ -16,12 +16,12 @@ use outrigger_events::{
 use outrigger_kernel::Wall;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The `source` of an envelope made here, around bytes whose publisher is unknown.
+/// The `source` of an envelope built here around a raw payload, whose publisher is unknown.
 const UNKNOWN_SOURCE: &str = "Dapr";
-/// Most bytes of message metadata that go along as headers: servers refuse requests whose headers are too long.
+/// Most bytes of metadata sent as headers: servers refuse requests whose headers are too long.
 const METADATA_BYTES_MAX: usize = 4 * 1024;
 
-/// Opens the messages of one subscription.
+/// Decodes the messages of one subscription.
 #[derive(Debug)]
 pub(crate) struct EventReader {
     pubsub: Arc<str>,
@@ -40,25 +40,25 @@ enum AppPath {
     ByRules(Routes),
 }
 
-/// A message, opened.
+/// A decoded message.
 #[derive(Debug)]
 pub(crate) struct Event {
-    /// What the app is to know it by: the envelope's `id`.
+    /// The id that the app sees: the envelope's `id`.
     pub(crate) id: String,
     /// The path that the routes picked.
     pub(crate) path: String,
     /// The envelope as bytes.
     pub(crate) json: Bytes,
-    /// The envelope to look into.
+    /// The parsed envelope.
     pub(crate) envelope: Envelope,
-    /// The message as it came; its id is unique among all that are under way.
+    /// The original message; its id is unique among the messages in flight.
     pub(crate) delivery: Delivery,
     /// Whether the envelope was made here.
     pub(crate) raw: bool,
 }
 
 impl Event {
-    /// What was published and what it is: the envelope, or the bytes of a message that came without one.
+    /// The published bytes and their media type: the envelope, or the raw payload.
     pub(crate) fn published(&self) -> (&Bytes, &'static str) {
         if self.raw {
             (&self.delivery.data, names::OCTET_STREAM)
@@ -68,15 +68,15 @@ impl Event {
     }
 }
 
-/// By what names events are judged.
+/// The ids by which a bulk response refers to `events`.
 pub(crate) fn ids(events: &[Event]) -> Vec<String> {
     events.iter().map(|event| event.delivery.id.clone()).collect()
 }
 
 impl EventReader {
-    /// How messages of `subscription` are opened. With `http`, paths have to be ones that can be requested.
+    /// A reader for the messages of `subscription`. With `http`, its paths must be valid URL paths.
     pub(crate) fn new(subscription: &Subscription, http: bool) -> Result<Self, String> {
-        let path = |path: &str| if http { requestable(path) } else { Ok(path.to_owned()) };
+        let path = |path: &str| if http { url_path(path) } else { Ok(path.to_owned()) };
         let mut rules = Vec::with_capacity(subscription.rules.len());
         for rule in &subscription.rules {
             rules.push((rule.condition.as_str(), path(&rule.path)?));
@@ -101,7 +101,7 @@ impl EventReader {
         })
     }
 
-    /// Opens a message.
+    /// Decodes a message and chooses its path. The error is the verdict for an undeliverable message.
     pub(crate) fn open(&self, delivery: Delivery, now: Wall) -> Result<Event, Verdict> {
         let (json, envelope) = if self.raw { self.wrap(&delivery) } else { parse(&delivery.data) }?;
         if envelope.is_expired(now) {
@@ -110,7 +110,7 @@ impl EventReader {
         let path = match &self.path {
             AppPath::Fixed(path) => path.clone(),
             AppPath::ByRules(routes) => {
-                routes.pick(&envelope.to_value()).ok_or_else(|| self.unwanted())?.to_owned()
+                routes.pick(&envelope.to_value()).ok_or_else(|| self.unmatched())?.to_owned()
             }
         };
         let id = Some(envelope.id()).filter(|id| !id.is_empty());
@@ -118,7 +118,7 @@ impl EventReader {
         Ok(Event { id, path, json, envelope, delivery, raw: self.raw })
     }
 
-    /// An envelope around a message that came without one, with the trace that travelled beside it.
+    /// Wraps a raw payload in an envelope, with the trace context from its metadata.
     fn wrap(&self, delivery: &Delivery) -> Result<(Bytes, Envelope), Verdict> {
         let Delivery { id, topic, data, metadata, .. } = delivery;
         let (_, mut envelope) = parse(&self.names.wrap_raw(id, topic, &self.pubsub, data))?;
@@ -138,8 +138,8 @@ impl EventReader {
         Ok((envelope.to_json(), envelope))
     }
 
-    /// Not wanted is not failed: an event that no route takes is kept where there is a place for it, and done otherwise.
-    fn unwanted(&self) -> Verdict {
+    /// The verdict for an event that matches no route: it is dead-lettered if possible, and acknowledged otherwise.
+    fn unmatched(&self) -> Verdict {
         if self.keeps_unmatched {
             Verdict::drop("no route wants it, and there is no default")
         } else {
@@ -157,8 +157,8 @@ fn parse(json: &Bytes) -> Result<(Bytes, Envelope), Verdict> {
     Ok((json.clone(), envelope))
 }
 
-/// A path as it can be requested: with a slash in front, and nothing in it that no URL may have.
-fn requestable(path: &str) -> Result<String, String> {
+/// Adds a leading slash if it is missing, and checks that the result is a valid URL path.
+fn url_path(path: &str) -> Result<String, String> {
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     match PathAndQuery::try_from(path.as_str()) {
         Ok(_) => Ok(path),
@@ -166,8 +166,8 @@ fn requestable(path: &str) -> Result<String, String> {
     }
 }
 
-/// What is attached to a message (why it is a dead letter, what its publisher added) as headers. What would say something
-/// about the request itself, cannot be a header, or would make too many of them stays behind.
+/// Adds a message's metadata (the publisher's, and dead-letter notes) to `headers`. Entries that are reserved, invalid
+/// as headers, or beyond the size limit are skipped.
 pub(crate) fn attach(headers: &mut HeaderMap, metadata: &BTreeMap<String, String>) {
     let mut room = METADATA_BYTES_MAX;
     for (name, value) in metadata {
@@ -176,7 +176,7 @@ pub(crate) fn attach(headers: &mut HeaderMap, metadata: &BTreeMap<String, String
             continue;
         }
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
-            && !is_ours(name.as_str())
+            && !is_reserved(name.as_str())
         {
             room -= bytes;
             headers.insert(name, value);
@@ -184,9 +184,9 @@ pub(crate) fn attach(headers: &mut HeaderMap, metadata: &BTreeMap<String, String
     }
 }
 
-/// Headers that no publisher may set: they say what the request is, or who sends it.
-fn is_ours(name: &str) -> bool {
-    const OURS: [&str; 17] = [
+/// Whether publishers may not set this header, because it describes the request or its sender.
+fn is_reserved(name: &str) -> bool {
+    const RESERVED: [&str; 17] = [
         "host",
         "connection",
         "keep-alive",
@@ -207,7 +207,7 @@ fn is_ours(name: &str) -> bool {
     ];
     // In gRPC the ending "-bin" announces another encoding.
     let parts = ["grpc-", "dapr-", "proxy-", "x-forwarded-"];
-    OURS.contains(&name)
+    RESERVED.contains(&name)
         || parts.iter().any(|part| name.starts_with(part))
         || name.ends_with("-bin")
 }
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_event_is_given_up_and_never_a_panic() {
+    fn invalid_events_are_dropped_without_a_panic() {
         let reader = EventReader::new(&subscription(), true).unwrap();
         for weird in ["", "7", "[]", "\"text\"", "{", "{\"a\":}", "\u{0}\u{ffff}", "nul"] {
             assert!(
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_can_be_a_header_goes_along() {
+    fn only_valid_unreserved_metadata_becomes_headers() {
         let mut headers = HeaderMap::new();
         let metadata = [
             ("dead-letter.reason", "the app answered 500"),

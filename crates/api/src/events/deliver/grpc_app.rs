@@ -1,16 +1,16 @@
 //! Deliveries to an app that speaks gRPC: `OnTopicEvent`, or `OnBulkTopicEvent` under its present or its older name.
 //!
-//! | answer | verdict |
+//! | response | verdict |
 //! |---|---|
-//! | `SUCCESS`, `DROP` | done, given up |
-//! | `RETRY` or an unknown number | again |
-//! | `UNIMPLEMENTED` | given up |
-//! | any other error | again, unless the policy's status list leaves it out |
+//! | `SUCCESS`, `DROP` | ack, drop |
+//! | `RETRY` or an unknown number | retry |
+//! | `UNIMPLEMENTED` | drop |
+//! | any other error | retry, unless the policy's status list leaves it out |
 
 use super::{
-    delivery::{Context, Transport, is_away, unanswered},
+    delivery::{Context, Transport, is_unreachable, without_response},
     event::{Event, ids},
-    http_app::{BULK_ANSWER_BYTES_MAX, again_if_allowed, bulk_metadata, clip},
+    http_app::{BULK_RESPONSE_BYTES_MAX, bulk_metadata, clip, retry_if_allowed},
 };
 use crate::{
     calls::app_grpc::{AppService, call_error},
@@ -24,7 +24,7 @@ use outrigger_kernel::Deadline;
 use outrigger_proto::runtime::v1::{
     self as pb, app_callback_alpha_client::AppCallbackAlphaClient,
     app_callback_client::AppCallbackClient,
-    topic_event_response::TopicEventResponseStatus as Answered,
+    topic_event_response::TopicEventResponseStatus as ResponseStatus,
 };
 use outrigger_resilience::{Class, Matching};
 use prost_types::{ListValue, NullValue, Struct, Value, value::Kind};
@@ -54,16 +54,16 @@ impl Transport for GrpcApp {
         due: Deadline,
     ) -> Result<Vec<Verdict>, String> {
         let call = EventCall { app: self, context, headers, due };
-        let answer = match events {
+        let response = match events {
             [event] if !context.bulk => match topic_event(event, &context.pubsub) {
                 Ok(message) => call.one(message).await,
                 Err(reason) => return Ok(vec![Verdict::drop(reason)]),
             },
-            events => call.several(events).await,
+            events => call.many(events).await,
         };
-        answer.or_else(|status| match call_error(&status) {
-            Some(error) if is_away(error) => Err(error.to_string()),
-            Some(error) => Ok(vec![unanswered(error); events.len()]),
+        response.or_else(|status| match call_error(&status) {
+            Some(error) if is_unreachable(error) => Err(error.to_string()),
+            Some(error) => Ok(vec![without_response(error); events.len()]),
             None => Ok(vec![of_grpc_error(&status, context.retried()); events.len()]),
         })
     }
@@ -86,17 +86,17 @@ struct EventCall<'a> {
 impl EventCall<'_> {
     async fn one(&self, message: pb::TopicEventRequest) -> Result<Vec<Verdict>, Status> {
         let mut client = AppCallbackClient::new(self.service());
-        let answer = client.on_topic_event(self.request(message));
-        Ok(vec![of_grpc(self.counted("OnTopicEvent", answer).await?.status)])
+        let response = client.on_topic_event(self.request(message));
+        Ok(vec![of_grpc(self.counted("OnTopicEvent", response).await?.status)])
     }
 
-    async fn several(&self, events: &[Event]) -> Result<Vec<Verdict>, Status> {
-        let (mut entries, mut unfit) = (Vec::with_capacity(events.len()), HashMap::new());
+    async fn many(&self, events: &[Event]) -> Result<Vec<Verdict>, Status> {
+        let (mut entries, mut undecodable) = (Vec::with_capacity(events.len()), HashMap::new());
         for event in events {
             match bulk_entry(event) {
                 Ok(entry) => entries.push(entry),
                 Err(reason) => {
-                    unfit.insert(event.delivery.id.as_str(), Verdict::drop(reason));
+                    undecodable.insert(event.delivery.id.as_str(), Verdict::drop(reason));
                 }
             }
         }
@@ -113,14 +113,14 @@ impl EventCall<'_> {
         let ids = ids(events);
         let mut verdicts = of_grpc_bulk(self.bulk(message).await?, &ids);
         for (id, verdict) in ids.iter().zip(&mut verdicts) {
-            if let Some(known) = unfit.remove(id.as_str()) {
+            if let Some(known) = undecodable.remove(id.as_str()) {
                 *verdict = known;
             }
         }
         Ok(verdicts)
     }
 
-    /// Calls the present name, and the older one where the app does not know that.
+    /// Calls the current method, and the older one if the app does not implement it.
     async fn bulk(
         &self,
         message: pb::TopicEventBulkRequest,
@@ -128,20 +128,20 @@ impl EventCall<'_> {
         let older = &self.app.older;
         if !older.load(Ordering::Relaxed) {
             let client = AppCallbackClient::new(self.service());
-            let mut client = client.max_decoding_message_size(BULK_ANSWER_BYTES_MAX);
-            let answer = client.on_bulk_topic_event(self.request(message.clone()));
-            match self.counted("OnBulkTopicEvent", answer).await {
+            let mut client = client.max_decoding_message_size(BULK_RESPONSE_BYTES_MAX);
+            let response = client.on_bulk_topic_event(self.request(message.clone()));
+            match self.counted("OnBulkTopicEvent", response).await {
                 Err(status) if status.code() == Code::Unimplemented => {}
-                answer => return answer,
+                response => return response,
             }
         }
         let client = AppCallbackAlphaClient::new(self.service());
-        let mut client = client.max_decoding_message_size(BULK_ANSWER_BYTES_MAX);
+        let mut client = client.max_decoding_message_size(BULK_RESPONSE_BYTES_MAX);
         #[expect(deprecated, reason = "apps on older SDKs know no other name")]
-        let answer = client.on_bulk_topic_event_alpha1(self.request(message));
-        let answer = self.counted("OnBulkTopicEventAlpha1", answer).await;
-        older.store(answer.is_ok(), Ordering::Relaxed);
-        answer
+        let response = client.on_bulk_topic_event_alpha1(self.request(message));
+        let response = self.counted("OnBulkTopicEventAlpha1", response).await;
+        older.store(response.is_ok(), Ordering::Relaxed);
+        response
     }
 
     fn service(&self) -> AppService {
@@ -162,22 +162,22 @@ impl EventCall<'_> {
     async fn counted<T>(
         &self,
         method: &'static str,
-        answer: impl Future<Output = Result<Response<T>, Status>>,
+        response: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
         let world = self.context.world();
         let started = Started::now(world);
-        let answer = answer.await;
-        let status = answer.as_ref().err();
-        // One that the app has not seen was no call.
-        if !status.and_then(call_error).is_some_and(is_away) {
+        let response = response.await;
+        let status = response.as_ref().err();
+        // A request that never reached the app is not counted.
+        if !status.and_then(call_error).is_some_and(is_unreachable) {
             let code = status.map_or(Code::Ok, Status::code);
             self.context.target.metrics.grpc_called(method, code, started.elapsed(world));
         }
-        answer.map(Response::into_inner)
+        response.map(Response::into_inner)
     }
 }
 
-/// An event as the app gets it, taken out of its envelope. The error says why it cannot be.
+/// Unpacks an event into the gRPC request. Fails if its payload cannot be decoded.
 pub(crate) fn topic_event(event: &Event, pubsub: &str) -> Result<pb::TopicEventRequest, String> {
     let envelope = &event.envelope;
     Ok(pb::TopicEventRequest {
@@ -220,7 +220,7 @@ pub(crate) fn bulk_entry(event: &Event) -> Result<pb::TopicEventBulkRequestEntry
     })
 }
 
-/// Always there, if empty: clients' libraries look into it without asking.
+/// Always present, even if empty: client libraries read it without checking.
 fn extensions(event: &Event) -> Option<Struct> {
     let member = |(name, json): (&str, &str)| {
         Some((name.to_owned(), convert(serde_json::from_str(json).ok()?)))
@@ -228,7 +228,7 @@ fn extensions(event: &Event) -> Option<Struct> {
     Some(Struct { fields: event.envelope.extensions().filter_map(member).collect() })
 }
 
-/// JSON as a protobuf value. The reader that made the tree bounds its depth.
+/// JSON as a protobuf value. The JSON parser has limited the depth of the recursion.
 pub(crate) fn convert(json: serde_json::Value) -> Value {
     let kind = match json {
         serde_json::Value::Null => Kind::NullValue(NullValue::NullValue.into()),
@@ -246,31 +246,31 @@ pub(crate) fn convert(json: serde_json::Value) -> Value {
     Value { kind: Some(kind) }
 }
 
-/// The verdict that a number of a gRPC answer is.
+/// The verdict for the status of a gRPC response.
 pub(super) fn of_grpc(status: i32) -> Verdict {
-    match Answered::try_from(status) {
-        Ok(Answered::Success) => Verdict::Ack,
-        Ok(Answered::Retry) => Verdict::retry("the app answered RETRY"),
-        Ok(Answered::Drop) => Verdict::drop("the app answered DROP"),
+    match ResponseStatus::try_from(status) {
+        Ok(ResponseStatus::Success) => Verdict::Ack,
+        Ok(ResponseStatus::Retry) => Verdict::retry("the app answered RETRY"),
+        Ok(ResponseStatus::Drop) => Verdict::drop("the app answered DROP"),
         Err(_) => Verdict::retry(format!("the app answered with the unknown status {status}")),
     }
 }
 
-/// The verdict that a gRPC error is.
+/// The verdict for a gRPC error.
 pub(super) fn of_grpc_error(error: &Status, matching: Option<&Matching>) -> Verdict {
     let reason = format!("the app answered {:?}: {}", error.code(), clip(error.message()));
     if error.code() == Code::Unimplemented {
         return Verdict::drop(reason);
     }
     let code = u16::try_from(i32::from(error.code())).unwrap_or_default();
-    again_if_allowed(matching, Class::Grpc(code), reason)
+    retry_if_allowed(matching, Class::Grpc(code), reason)
 }
 
 /// The verdicts on a bulk sent by gRPC, one for each of `ids`.
-pub(super) fn of_grpc_bulk(answer: pb::TopicEventBulkResponse, ids: &[String]) -> Vec<Verdict> {
-    let said: HashMap<String, i32> =
-        answer.statuses.into_iter().map(|entry| (entry.entry_id, entry.status)).collect();
-    let verdict = |id: &String| match said.get(id) {
+pub(super) fn of_grpc_bulk(response: pb::TopicEventBulkResponse, ids: &[String]) -> Vec<Verdict> {
+    let statuses: HashMap<String, i32> =
+        response.statuses.into_iter().map(|entry| (entry.entry_id, entry.status)).collect();
+    let verdict = |id: &String| match statuses.get(id) {
         Some(status) => of_grpc(*status),
         None => Verdict::retry("the app's answer has no status for this event"),
     };
@@ -284,7 +284,7 @@ mod tests {
     use outrigger_resilience::Matching;
 
     #[test]
-    fn a_policy_names_what_is_worth_another_attempt() {
+    fn the_policy_selects_the_codes_to_retry() {
         let matching = Matching::parse("500-599", "14").unwrap();
         let unavailable = tonic::Status::unavailable("busy");
         assert_eq!(word(&of_grpc_error(&unavailable, Some(&matching))), "again");
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn grpc_answers() {
+    fn grpc_responses() {
         for (status, expected) in [(0, "done"), (1, "again"), (2, "given up"), (9, "again")] {
             assert_eq!(word(&of_grpc(status)), expected, "{status}");
         }

@@ -1,18 +1,18 @@
 //! Deliveries to an app that speaks HTTP: one POST per event, the envelope as its body; or one per bulk.
 //!
-//! | answer | verdict |
+//! | response | verdict |
 //! |---|---|
-//! | 2xx without a body, or with one that is no JSON object | done |
-//! | 2xx with `status` absent, empty or `SUCCESS` | done |
-//! | 2xx with `status` `DROP` | given up |
-//! | 2xx with `status` `RETRY` or any other word | again |
-//! | 404 | given up: the app will never listen there |
-//! | anything else | again, unless the policy's status list leaves it out: then given up |
+//! | 2xx without a body, or with one that is not a JSON object | ack |
+//! | 2xx with `status` absent, empty or `SUCCESS` | ack |
+//! | 2xx with `status` `DROP` | drop |
+//! | 2xx with `status` `RETRY` or any other word | retry |
+//! | 404 | drop: the app will never listen there |
+//! | anything else | retry, unless the policy's status list leaves it out: then drop |
 //!
-//! In a bulk a missing or empty status means "again": an app that says nothing of a message has not handled it.
+//! In a bulk a missing or empty status means retry: the app has not confirmed that message.
 
 use super::{
-    delivery::{Context, Transport, is_away, unanswered},
+    delivery::{Context, Transport, is_unreachable, without_response},
     event::{Event, ids},
 };
 use crate::{metrics::Served, names, trace::Started};
@@ -34,19 +34,19 @@ use std::{
     sync::Arc,
 };
 
-/// Largest answer to one event; what is longer is not a status, and counts as no JSON.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Largest answer to a bulk.
-pub(super) const BULK_ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Largest response to one event; a longer body is treated as empty.
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+/// Largest response to a bulk.
+pub(super) const BULK_RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 const SUCCESS: &str = "SUCCESS";
 const RETRY: &str = "RETRY";
 const DROP: &str = "DROP";
 
-/// What calls that deliver events are counted under; their paths are the app's own, of which there may be any number.
+/// The metric label of deliveries, in place of the app's paths, of which there may be any number.
 const ROUTE: &str = "subscription";
 
-/// How long an app has for an event before it counts as not handled.
+/// The header with the time that the app has for an event.
 const TIMEOUT_MS: HeaderName = HeaderName::from_static(context::TIMEOUT_MS);
 
 /// An app that takes events by HTTP.
@@ -62,17 +62,17 @@ impl Transport for HttpApp {
         due: Deadline,
     ) -> Result<Vec<Verdict>, String> {
         let Some(first) = events.first() else { return Ok(Vec::new()) };
-        let (content_type, content, answer_max) = if context.bulk {
-            // Not that of one event: clients' libraries would try to unwrap it.
-            (names::JSON, written(context, events), BULK_ANSWER_BYTES_MAX)
+        let (content_type, content, response_max) = if context.bulk {
+            // Not the CloudEvents type: client libraries would try to unwrap the bulk.
+            (names::JSON, bulk_body(context, events), BULK_RESPONSE_BYTES_MAX)
         } else {
-            (names::CLOUD_EVENT_JSON, first.json.clone(), ANSWER_BYTES_MAX)
+            (names::CLOUD_EVENT_JSON, first.json.clone(), RESPONSE_BYTES_MAX)
         };
         let (world, length) = (context.world(), content.len());
         let started = Started::now(world);
         let mut request = Request::new(body::full(content));
         *request.method_mut() = Method::POST;
-        // The path was tried when the subscription was made.
+        // The path was validated when the subscription was created.
         *request.uri_mut() = first.path.parse().unwrap_or_default();
         *request.headers_mut() = headers.clone();
         let headers = request.headers_mut();
@@ -84,15 +84,15 @@ impl Transport for HttpApp {
         }
         let failed = |reason: String| Ok(vec![Verdict::retry(reason); events.len()]);
         let (withdrawn, timeouts) = (context.leaving.cancelled(), Timeouts::until(due).end_by(due));
-        let answer = match self.0.send_unless(withdrawn, request, timeouts).await {
-            Ok(answer) => answer,
-            Err(error) if is_away(&error) => return Err(error.to_string()),
-            Err(error) => return Ok(vec![unanswered(&error); events.len()]),
+        let response = match self.0.send_unless(withdrawn, request, timeouts).await {
+            Ok(response) => response,
+            Err(error) if is_unreachable(&error) => return Err(error.to_string()),
+            Err(error) => return Ok(vec![without_response(&error); events.len()]),
         };
-        let status = answer.status();
-        let content = match body::collect(answer.into_body(), answer_max).await {
+        let status = response.status();
+        let content = match body::collect(response.into_body(), response_max).await {
             Ok(content) => content,
-            // An answer this long is not a status; it says as little as none.
+            // A body this long is not a status: treat it as empty.
             Err(body::CollectError::TooLong { .. }) => Bytes::new(),
             Err(error @ body::CollectError::Broken(_)) => return failed(error.to_string()),
         };
@@ -112,8 +112,8 @@ impl Transport for HttpApp {
     }
 }
 
-/// Several events in one body.
-fn written(context: &Context, events: &[Event]) -> Bytes {
+/// The body of a bulk request.
+fn bulk_body(context: &Context, events: &[Event]) -> Bytes {
     let entry = |event: &Event| {
         let (bytes, content_type) = event.published();
         BulkEntry {
@@ -128,37 +128,37 @@ fn written(context: &Context, events: &[Event]) -> Bytes {
     bulk(&id, names::BULK_EVENT_TYPE, &context.topic, &context.pubsub, &metadata, &entries)
 }
 
-/// What is said of a bulk as a whole.
+/// The metadata of a bulk as a whole.
 pub(super) fn bulk_metadata(pubsub: &str) -> BTreeMap<String, String> {
     BTreeMap::from([("pubsubName".to_owned(), pubsub.to_owned())])
 }
 
-/// The verdict on one event that was posted.
+/// The verdict in the response to one event.
 pub(super) fn of_http(status: StatusCode, body: &[u8], matching: Option<&Matching>) -> Verdict {
     if !status.is_success() {
-        return of_refusal(status, body, matching);
+        return of_error_status(status, body, matching);
     }
-    let Ok(Value::Object(answer)) = serde_json::from_slice(body) else { return Verdict::Ack };
-    match field(&answer, "status") {
+    let Ok(Value::Object(response)) = serde_json::from_slice(body) else { return Verdict::Ack };
+    match field(&response, "status") {
         None | Some(Value::Null) => Verdict::Ack,
-        Some(Value::String(word)) => of_word(word),
-        // Not a status of ours, so the body is whatever the app answers to any caller.
+        Some(Value::String(word)) => of_status_text(word),
+        // Not one of our statuses: the body is the app's ordinary response.
         Some(_) => Verdict::Ack,
     }
 }
 
-/// The verdict that an HTTP status other than 2xx is.
-fn of_refusal(status: StatusCode, body: &[u8], matching: Option<&Matching>) -> Verdict {
+/// The verdict for an HTTP status other than 2xx.
+fn of_error_status(status: StatusCode, body: &[u8], matching: Option<&Matching>) -> Verdict {
     if status == StatusCode::NOT_FOUND {
         return Verdict::drop("the app answered 404: it has no such path");
     }
-    let said = words(body);
-    let colon = if said.is_empty() { "" } else { ": " };
-    let reason = format!("the app answered {status}{colon}{said}");
-    again_if_allowed(matching, Class::Http(status.as_u16()), reason)
+    let reported = summarize(body);
+    let colon = if reported.is_empty() { "" } else { ": " };
+    let reason = format!("the app answered {status}{colon}{reported}");
+    retry_if_allowed(matching, Class::Http(status.as_u16()), reason)
 }
 
-fn of_word(word: &str) -> Verdict {
+fn of_status_text(word: &str) -> Verdict {
     match word {
         "" | SUCCESS => Verdict::Ack,
         RETRY => Verdict::retry("the app answered RETRY"),
@@ -169,7 +169,7 @@ fn of_word(word: &str) -> Verdict {
     }
 }
 
-/// The verdicts on a bulk that was posted, one for each of `ids`.
+/// The verdicts in the response to a bulk, one for each of `ids`.
 pub(super) fn of_http_bulk(
     status: StatusCode,
     body: &[u8],
@@ -177,10 +177,12 @@ pub(super) fn of_http_bulk(
     matching: Option<&Matching>,
 ) -> Vec<Verdict> {
     if !status.is_success() {
-        return vec![of_refusal(status, body, matching); ids.len()];
+        return vec![of_error_status(status, body, matching); ids.len()];
     }
     let statuses = match serde_json::from_slice(body) {
-        Ok(Value::Object(answer)) => field(&answer, "statuses").and_then(Value::as_array).cloned(),
+        Ok(Value::Object(response)) => {
+            field(&response, "statuses").and_then(Value::as_array).cloned()
+        }
         _ => None,
     };
     let Some(statuses) = statuses else {
@@ -191,29 +193,29 @@ pub(super) fn of_http_bulk(
         let id = field(entry, "entryId")?.as_str()?.to_owned();
         Some((id, field(entry, "status").and_then(Value::as_str).unwrap_or_default().to_owned()))
     };
-    let said: HashMap<String, String> = statuses.iter().filter_map(entry).collect();
-    let verdict = |id: &String| match said.get(id).map(String::as_str) {
+    let reported: HashMap<String, String> = statuses.iter().filter_map(entry).collect();
+    let verdict = |id: &String| match reported.get(id).map(String::as_str) {
         None | Some("") => Verdict::retry("the app's answer has no status for this event"),
-        Some(word) => of_word(word),
+        Some(word) => of_status_text(word),
     };
     ids.iter().map(verdict).collect()
 }
 
-/// A member of a JSON object; letter case does not matter, as it does not for the clients' own readers.
+/// A member of a JSON object, ignoring letter case as the client libraries do.
 pub(super) fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     object.get(name).or_else(|| {
         object.iter().find(|(member, _)| member.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     })
 }
 
-/// The beginning of a text of unknown length, for a reason that people read.
+/// The first 200 characters of `text`, for an error reason.
 pub(super) fn clip(text: &str) -> &str {
     let end = text.char_indices().nth(200).map_or(text.len(), |(at, _)| at);
     &text[..end]
 }
 
-/// What an answer says to people: its beginning in one line, of a web page without the tags.
-pub(super) fn words(body: &[u8]) -> String {
+/// The beginning of a response body as one line of text, without HTML tags.
+pub(super) fn summarize(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
     let is_page = text.trim_start().starts_with('<');
     let (mut plain, mut in_tag) = (String::new(), false);
@@ -233,7 +235,7 @@ pub(super) fn words(body: &[u8]) -> String {
     clip(&line.join(" ")).to_owned()
 }
 
-pub(super) fn again_if_allowed(
+pub(super) fn retry_if_allowed(
     matching: Option<&Matching>,
     class: Class,
     reason: String,
@@ -246,13 +248,13 @@ pub(super) fn again_if_allowed(
 
 #[cfg(test)]
 mod tests {
-    use super::{of_http, of_http_bulk, words};
+    use super::{of_http, of_http_bulk, summarize};
     use crate::events::deliver::tests::word;
     use http::StatusCode;
     use outrigger_resilience::Matching;
 
     #[test]
-    fn http_answers() {
+    fn http_responses() {
         for (status, body, expected) in [
             (200, "", "done"),
             (204, "", "done"),
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_names_what_is_worth_another_attempt() {
+    fn the_policy_selects_the_statuses_to_retry() {
         let matching = Matching::parse("500-599", "14").unwrap();
         for (status, expected) in [(503, "again"), (400, "given up"), (404, "given up")] {
             let code = StatusCode::from_u16(status).unwrap();
@@ -289,10 +291,10 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_told_in_the_apps_words() {
+    fn the_reason_quotes_the_response_body() {
         let page =
             b"<!DOCTYPE html>\n<title>Error</title><pre>TypeError: no id\n  at /app.js</pre>";
-        for (body, said) in [
+        for (body, reported) in [
             (&b""[..], "500 Internal Server Error"),
             (b"no id\r\n", "500 Internal Server Error: no id"),
             (b"\xff\0a < b", "500 Internal Server Error: \u{fffd} a < b"),
@@ -301,14 +303,14 @@ mod tests {
             let verdict = of_http(StatusCode::INTERNAL_SERVER_ERROR, body, None);
             assert_eq!(
                 verdict,
-                outrigger_events::Verdict::retry(format!("the app answered {said}"))
+                outrigger_events::Verdict::retry(format!("the app answered {reported}"))
             );
         }
-        assert_eq!(words("\u{fc}".repeat(1_000).as_bytes()).chars().count(), 200);
+        assert_eq!(summarize("\u{fc}".repeat(1_000).as_bytes()).chars().count(), 200);
     }
 
     #[test]
-    fn bulk_answers() {
+    fn bulk_responses() {
         let ids: Vec<String> = ["a", "b", "c", "d", "e"].map(str::to_owned).to_vec();
         let body = r#"{"statuses":[{"entryId":"a","status":"SUCCESS"},{"entryId":"b","status":"DROP"},
             {"entryId":"c","status":""},{"entryId":"e"},{"entryId":7},"x",{"entryId":"z","status":"DROP"}]}"#;

@@ -28,16 +28,16 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Most events that one stream has unsettled.
 const IN_FLIGHT_MAX: usize = 1_024;
-/// Most events of which it is remembered who is done with them.
+/// Most events for which the finished listeners are remembered.
 const REMEMBERED_MAX: usize = 10_000;
-/// How far a stream may be behind the others: so many events, or 32 MiB of larger ones.
+/// How far a stream may lag behind the others: this many events, or 32 MiB of larger ones.
 const BEHIND_MAX: usize = 1_024;
 const BEHIND_UNIT_BYTES: usize = 32 * 1024;
-/// How long the others wait for a stream that is as far behind as it may be.
+/// How long the others wait for a stream that has reached that limit.
 const BEHIND_WAIT: Duration = Duration::from_secs(60);
-/// The pause before a stream that is behind gets an event again.
-const AGAIN_PAUSE: Duration = Duration::from_secs(1);
-/// The number of the route; streams count from 0.
+/// The pause before a lagging stream gets a failed event again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The listener number of the route; streams count from 0.
 const ROUTE: u64 = u64::MAX;
 
 /// One stream among those of a topic.
@@ -47,11 +47,11 @@ struct StreamListener {
     subscription: Arc<Subscription>,
     consumer: Arc<AppConsumer<Queue>>,
     gone: CancellationToken,
-    /// Room for events that are done without it.
+    /// Buffer capacity for events that were settled without this stream.
     behind: Arc<Semaphore>,
 }
 
-/// What the route or a stream said of events, by their places in the batch.
+/// The verdicts of the route or of one stream, by index in the batch.
 struct ListenerVerdicts {
     number: u64,
     verdicts: Vec<(usize, Verdict)>,
@@ -60,7 +60,7 @@ struct ListenerVerdicts {
 type PendingVerdicts = BoxFuture<'static, ListenerVerdicts>;
 
 impl StreamListener {
-    /// Has the app judge an event; says nothing if the stream ends first.
+    /// Delivers an event; returns no verdict if the stream ends first.
     fn deliver(&self, place: usize, delivery: Delivery) -> PendingVerdicts {
         let (number, consumer, gone) = (self.number, Arc::clone(&self.consumer), self.gone.clone());
         Box::pin(async move {
@@ -75,39 +75,39 @@ impl StreamListener {
     }
 }
 
-/// Events that streams have not judged yet, by the stream's number and their place in the batch.
+/// Events that still lack a stream's verdict, by stream number and index in the batch.
 type Slow = BTreeMap<(u64, usize), (StreamListener, Delivery)>;
 
 /// The streams of one topic.
 #[derive(Debug)]
 pub(crate) struct Listeners {
-    /// By their numbers.
+    /// The open streams, by number.
     present: watch::Sender<BTreeMap<u64, StreamListener>>,
     next: AtomicU64,
-    /// By the ids of deliveries.
+    /// By delivery id.
     done: Mutex<HashMap<String, Done>>,
     /// Most events that one stream has unsettled.
     in_flight: usize,
     /// One for each batch that may wait for slow streams.
     slow_waits: Semaphore,
-    /// One token for each batch under way.
+    /// One token for each batch in flight.
     under_way: TaskTracker,
-    /// Cancelled once no stream is to get anything new.
-    quiet: CancellationToken,
-    /// Cancelled once they are to end.
+    /// Cancelled when the streams are to get no new events.
+    draining: CancellationToken,
+    /// Cancelled when the streams are to end.
     ended: CancellationToken,
 }
 
-/// Who is done with an event.
+/// The listeners that have finished an event.
 #[derive(Debug, Default)]
 struct Done {
     by: Vec<u64>,
-    /// Why one of them gave it up.
+    /// The reason, if a listener dropped the event.
     dropped: Option<String>,
 }
 
 impl Listeners {
-    /// None yet. `in_flight` is how many events may be under way.
+    /// An empty set. `in_flight` is the in-flight limit of each stream.
     pub(super) fn new(in_flight: u32) -> Arc<Self> {
         let in_flight = usize::try_from(in_flight).unwrap_or(usize::MAX).clamp(1, IN_FLIGHT_MAX);
         Arc::new(Self {
@@ -117,21 +117,22 @@ impl Listeners {
             in_flight,
             slow_waits: Semaphore::new(in_flight / 2),
             under_way: TaskTracker::new(),
-            quiet: CancellationToken::new(),
+            draining: CancellationToken::new(),
             ended: CancellationToken::new(),
         })
     }
 
-    /// Registers a stream that is about to begin; it gets what comes from now on.
+    /// Registers a new stream, which gets all events from now on.
     pub(super) fn join(
         self: &Arc<Self>,
         subscription: Arc<Subscription>,
         mut context: Context,
     ) -> StreamChannel {
-        let (gone, quiet) = (self.ended.child_token(), self.quiet.clone());
+        let (gone, draining) = (self.ended.child_token(), self.draining.clone());
         context.leaving = gone.clone();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let place = Membership { listeners: Arc::clone(self), number, gone: gone.clone(), quiet };
+        let place =
+            Membership { listeners: Arc::clone(self), number, gone: gone.clone(), draining };
         let (channel, transport) = StreamChannel::new(place, self.in_flight);
         let consumer = Arc::new(AppConsumer { context, transport });
         let behind = Arc::new(Semaphore::new(BEHIND_MAX));
@@ -140,17 +141,17 @@ impl Listeners {
         channel
     }
 
-    /// The stream `number` has ended.
+    /// Removes the stream `number`.
     pub(super) fn leave(&self, number: u64) {
         self.present.send_modify(|present| drop(present.remove(&number)));
     }
 
-    /// How many there are.
+    /// The number of streams.
     pub(super) fn count(&self) -> usize {
         self.present.borrow().len()
     }
 
-    /// What they asked for, each wish once.
+    /// The distinct subscriptions of the streams.
     pub(super) fn subscriptions(&self) -> Vec<Arc<Subscription>> {
         let mut all: Vec<Arc<Subscription>> = Vec::new();
         for listener in self.present.borrow().values() {
@@ -161,18 +162,18 @@ impl Listeners {
         all
     }
 
-    /// Waits until there is none.
-    pub(super) async fn deserted(&self) {
+    /// Waits until there are no streams.
+    pub(super) async fn empty(&self) {
         // The sender is in `self`.
         drop(self.present.subscribe().wait_for(BTreeMap::is_empty).await);
     }
 
-    /// What waits to be read by the app stays here. To be called once the group is left.
-    pub(super) fn hand_out_no_more(&self) {
-        self.quiet.cancel();
+    /// Stops sending events to the app, including queued ones. Call it after leaving the group.
+    pub(super) fn stop_sending(&self) {
+        self.draining.cancel();
     }
 
-    /// Waits until nothing is under way any more.
+    /// Waits until no batch is in flight.
     pub(super) async fn settled(&self) {
         self.under_way.close();
         self.under_way.wait().await;
@@ -183,7 +184,7 @@ impl Listeners {
         self.ended.cancel();
     }
 
-    /// Has the route and all streams judge a batch.
+    /// Delivers a batch to the route and all streams, and combines their verdicts.
     pub(super) async fn judge(
         &self,
         world: &Arc<dyn World>,
@@ -192,30 +193,33 @@ impl Listeners {
     ) -> Vec<Verdict> {
         let _under_way = self.under_way.token();
         if let (None, [event]) = (&route, &batch[..])
-            && let Some(verdict) = self.ask_the_only_one(event).await
+            && let Some(verdict) = self.deliver_to_single_stream(event).await
         {
             return vec![verdict];
         }
         loop {
             let next = self.present.borrow().keys().next_back().map_or(0, |last| last + 1);
-            let said = Box::pin(self.ask(world, route.clone(), &batch)).await;
-            let judged = batch.iter().zip(said).map(|(event, said)| self.decide(&event.id, said));
+            let collected = Box::pin(self.deliver_to_all(world, route.clone(), &batch)).await;
+            let judged = batch
+                .iter()
+                .zip(collected)
+                .map(|(event, collected)| self.combine(&event.id, collected));
             let judged: Vec<Option<Verdict>> = judged.collect();
-            if judged.iter().any(Option::is_some) || self.quiet.is_cancelled() {
+            if judged.iter().any(Option::is_some) || self.draining.is_cancelled() {
                 let ended = || Verdict::retry("the stream ended");
                 return judged.into_iter().map(|verdict| verdict.unwrap_or_else(ended)).collect();
             }
-            // All have gone: it is for the next one, unless the subscription ends.
+            // All streams have ended: wait for a new one, unless the subscription ends.
             let mut present = self.present.subscribe();
             tokio::select! {
                 joined = present.wait_for(|present| present.range(next..).next().is_some()) => drop(joined),
-                () = self.quiet.cancelled() => {}
+                () = self.draining.cancelled() => {}
             }
         }
     }
 
-    /// What most apps have is one stream, whose verdict is the whole answer. `None` if there are others, or it ended.
-    async fn ask_the_only_one(&self, event: &Delivery) -> Option<Verdict> {
+    /// The fast path for a single stream, which most apps have. `None` if there are other streams, or the stream ended.
+    async fn deliver_to_single_stream(&self, event: &Delivery) -> Option<Verdict> {
         let pending = {
             let (present, done) = (self.present.borrow(), self.done());
             let mut present = present.values();
@@ -225,64 +229,64 @@ impl Listeners {
         pending.await.verdicts.pop().map(|(_, verdict)| verdict)
     }
 
-    /// Asks all who are not done with the events; answers what they said of each.
-    async fn ask(
+    /// Delivers each event to the listeners that have not finished it. Returns their verdicts per event.
+    async fn deliver_to_all(
         &self,
         world: &Arc<dyn World>,
         route: Option<Arc<dyn Consumer>>,
         batch: &[Delivery],
     ) -> Vec<Vec<Verdict>> {
-        let (mut asked, mut slow) = (FuturesUnordered::<PendingVerdicts>::new(), Slow::new());
-        let (places, events) = self.undone(ROUTE, batch);
+        let (mut deliveries, mut slow) = (FuturesUnordered::<PendingVerdicts>::new(), Slow::new());
+        let (places, events) = self.unfinished(ROUTE, batch);
         let route = route.filter(|_| !places.is_empty());
         let mut waits_for_route = route.is_some();
         if let Some(route) = route {
-            asked.push(Box::pin(async move {
+            deliveries.push(Box::pin(async move {
                 let verdicts = places.into_iter().zip(route.deliver(events).await).collect();
                 ListenerVerdicts { number: ROUTE, verdicts }
             }));
         }
         let streams = self.present.borrow().clone();
         for (number, listener) in streams {
-            let (places, events) = self.undone(number, batch);
+            let (places, events) = self.unfinished(number, batch);
             for (place, event) in places.into_iter().zip(events) {
-                asked.push(listener.deliver(place, event.clone()));
+                deliveries.push(listener.deliver(place, event.clone()));
                 slow.insert((number, place), (listener.clone(), event));
             }
         }
-        let (mut said, mut wait_permit) = (vec![Vec::new(); batch.len()], None);
-        while let Some(ListenerVerdicts { number, verdicts }) = asked.next().await {
+        let (mut collected, mut wait_permit) = (vec![Vec::new(); batch.len()], None);
+        while let Some(ListenerVerdicts { number, verdicts }) = deliveries.next().await {
             waits_for_route &= number != ROUTE;
             if verdicts.is_empty() {
                 slow.retain(|(gone, _), _| *gone != number);
             }
             for (place, verdict) in verdicts {
                 slow.remove(&(number, place));
-                self.note(&batch[place].id, number, &verdict);
-                said[place].push(verdict);
+                self.mark_finished(&batch[place].id, number, &verdict);
+                collected[place].push(verdict);
             }
-            if waits_for_route || slow.is_empty() || self.are_open(batch, &said) {
+            if waits_for_route || slow.is_empty() || self.any_without_verdict(batch, &collected) {
                 continue;
             }
             wait_permit = wait_permit.or_else(|| self.slow_waits.try_acquire().ok());
             if wait_permit.is_none() {
-                self.go_on_without(world, slow, asked).await;
+                self.detach_slow_streams(world, slow, deliveries).await;
                 break;
             }
         }
-        said
+        collected
     }
 
-    /// Lets streams have the rest of their events from memory.
-    async fn go_on_without(
+    /// Stops waiting for slow streams: a background task delivers their remaining events from memory.
+    async fn detach_slow_streams(
         &self,
         world: &Arc<dyn World>,
         slow: Slow,
-        mut asked: FuturesUnordered<PendingVerdicts>,
+        mut deliveries: FuturesUnordered<PendingVerdicts>,
     ) {
         let mut room = Vec::with_capacity(slow.len());
         for (listener, event) in slow.values() {
-            self.note(&event.id, listener.number, &Verdict::Ack);
+            self.mark_finished(&event.id, listener.number, &Verdict::Ack);
             let units = (event.data.len() / BEHIND_UNIT_BYTES).clamp(1, BEHIND_MAX);
             let units = u32::try_from(units).unwrap_or(u32::MAX);
             let taken = Arc::clone(&listener.behind).acquire_many_owned(units);
@@ -298,14 +302,15 @@ impl Listeners {
         let pause = Arc::clone(world);
         let rest = async move {
             let _room = room;
-            while let Some(ListenerVerdicts { number, verdicts }) = asked.next().await {
+            while let Some(ListenerVerdicts { number, verdicts }) = deliveries.next().await {
                 for (place, verdict) in verdicts {
                     let again = slow.get(&(number, place));
                     let again = again.filter(|_| verdict.is_failure());
                     if let Some((listener, event)) = again {
-                        pause.sleep(AGAIN_PAUSE).await;
+                        pause.sleep(RETRY_PAUSE).await;
                         let deadline = Deadline(Mono(u64::MAX));
-                        asked.push(listener.deliver(place, Delivery { deadline, ..event.clone() }));
+                        deliveries
+                            .push(listener.deliver(place, Delivery { deadline, ..event.clone() }));
                     }
                 }
             }
@@ -313,29 +318,29 @@ impl Listeners {
         drop(world.spawn("events of slow streams", Box::pin(rest)));
     }
 
-    /// The events that `number` is not done with, and their places.
-    fn undone(&self, number: u64, batch: &[Delivery]) -> (Vec<usize>, Vec<Delivery>) {
+    /// The events that listener `number` has not finished, and their indexes.
+    fn unfinished(&self, number: u64, batch: &[Delivery]) -> (Vec<usize>, Vec<Delivery>) {
         let done = self.done();
         let is_done = |id: &str| done.get(id).is_some_and(|done| done.by.contains(&number));
-        let undone = batch.iter().enumerate().filter(|(_, event)| !is_done(&event.id));
-        undone.map(|(place, event)| (place, event.clone())).unzip()
+        let unfinished = batch.iter().enumerate().filter(|(_, event)| !is_done(&event.id));
+        unfinished.map(|(place, event)| (place, event.clone())).unzip()
     }
 
     /// Whether one of the events has no verdict yet.
-    fn are_open(&self, batch: &[Delivery], said: &[Vec<Verdict>]) -> bool {
+    fn any_without_verdict(&self, batch: &[Delivery], collected: &[Vec<Verdict>]) -> bool {
         let done = self.done();
-        let mut both = batch.iter().zip(said);
-        both.any(|(event, said)| said.is_empty() && !done.contains_key(&event.id))
+        let mut both = batch.iter().zip(collected);
+        both.any(|(event, collected)| collected.is_empty() && !done.contains_key(&event.id))
     }
 
-    /// Remembers who is done with the event.
-    fn note(&self, id: &str, number: u64, verdict: &Verdict) {
+    /// Remembers that listener `number` has finished the event, unless it failed.
+    fn mark_finished(&self, id: &str, number: u64, verdict: &Verdict) {
         if verdict.is_failure() {
             return;
         }
         let mut done = self.done();
         if done.len() >= REMEMBERED_MAX && !done.contains_key(id) {
-            // Some will get an event twice.
+            // Some listeners will get an event twice.
             done.clear();
         }
         let done = done.entry(id.to_owned()).or_default();
@@ -345,8 +350,9 @@ impl Listeners {
         }
     }
 
-    /// What the verdicts are together: again if one says so, else given up if one ever did. `None` if there are none.
-    fn decide(&self, id: &str, verdicts: Vec<Verdict>) -> Option<Verdict> {
+    /// Combines verdicts: retry if any listener failed, else drop if any ever dropped the event. `None` if there are
+    /// none.
+    fn combine(&self, id: &str, verdicts: Vec<Verdict>) -> Option<Verdict> {
         let again = verdicts.iter().find(|verdict| verdict.is_failure());
         if let Some(again) = again {
             return Some(again.clone());

@@ -1,17 +1,15 @@
 //! Event delivery: subscribes to topics on behalf of an app and pushes their events to it.
 //!
 //! ```text
-//!   resource files --.
-//!   the app's answer +--> merge --> reconciler --> events::Broker::subscribe --> AppConsumer
-//!                                                                              |  HttpApp    POST the envelope
-//!   the app's streams ------------> stream ------> events::Broker::subscribe --+  GrpcApp    OnTopicEvent
-//!                                                                              |  Queue      its streams
-//!                                                       answer --> Verdict <---'
+//!   resource files ----.
+//!   the app's response +--> merge --> reconciler --.                                     HttpApp  POST the envelope
+//!                                                  +--> TopicConsumer --> AppConsumer -- GrpcApp  OnTopicEvent
+//!   the app's streams --------------> stream ------'    (the broker calls it)            Queue    its streams
 //! ```
 //!
-//! One [`Subscriptions`] per app. It learns what the app wants, subscribes as the consumer group of the component, hands
-//! the app its events in the shape it speaks, and turns each answer into a verdict. Retries, pauses, dead letters and
-//! what survives a restart are the block's (`outrigger_events`); what an answer means is this folder's.
+//! There is one [`Subscriptions`] per app. It discovers the app's subscriptions, subscribes as the component's consumer
+//! group, sends events in the app's protocol, and turns each response into a verdict. Retries, backoff, dead letters
+//! and durability belong to `outrigger_events`; interpreting responses belongs here.
 //!
 //! | file | what |
 //! |---|---|
@@ -20,16 +18,16 @@
 //! | `discovery.rs` | asking the app for its subscriptions |
 //! | `delivery.rs` | the consumer that the broker calls; one delivery, through the policy stack |
 //! | `event.rs` | from a message to an event, its path and its headers |
-//! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and what its answer means |
+//! | `http_app.rs`, `grpc_app.rs` | calling the app, with one event or many, and interpreting its response |
 //! | `stream.rs`, `stream_channel.rs` | streaming subscriptions |
 //! | `listeners.rs` | fan-out of an event to a route and streams |
 //! | `slow_start.rs` | a growing limit for many subscriptions that open together |
 //!
-//! The invariants: an event is acknowledged only because the app said so; whatever is no event is given up with a reason
-//! and never reaches the app; an app that cannot be reached costs a message no attempt; leaving a group comes before
-//! giving its messages back, so that stopping costs no attempt either.
+//! Invariants: an event is acknowledged only on the app's response; a message that is not a valid event is given up
+//! with a reason and never reaches the app; an unreachable app costs a message no attempt; a subscription leaves its
+//! group before it returns its messages, so that stopping costs no attempt either.
 //!
-//! It is not: a queue. Nothing waits here but what the app was handed.
+//! Nothing is queued here except deliveries in flight.
 
 mod delivery;
 mod discovery;

@@ -7,9 +7,9 @@
 //!  a change of what should be, or of health; something that failed --'  '-- compare, then change only the difference
 //! ```
 //!
-//! Until the app has said what it wants nothing is served, because its answer may send a declared topic elsewhere. From
-//! then on every turn compares what should be with what is: what is the same is left alone; a subscription that changed
-//! is opened anew before the old one leaves, so that there is no gap, and the old one may finish what it is at.
+//! Nothing is served until the app has listed its subscriptions, because its response may reroute a declared topic.
+//! From then on each pass compares the desired and the active subscriptions. Unchanged ones are left alone. A changed
+//! one is opened again before the old one leaves, so that there is no gap, and the old one may finish its deliveries.
 
 use super::{
     delivery::{AppConsumer, Context, DeliveryTarget, TopicConsumer},
@@ -34,39 +34,39 @@ use std::{
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-/// How long a subscription that is replaced or removed may finish what it is at.
+/// How long a replaced or removed subscription may finish its deliveries.
 const CHANGE_GRACE: Duration = Duration::from_secs(30);
 /// Most subscriptions that are being opened at once; each takes some ten kilobytes meanwhile.
 const OPENING_MAX: usize = 500;
 /// How long opening a subscription may take before it counts as failed.
 const OPEN_WAIT: Duration = Duration::from_secs(10);
-/// How long, beyond the time of grace, the last verdicts may take to be committed.
+/// How long, beyond the grace period, the last verdicts may take to be committed.
 const SETTLING_MAX: Duration = Duration::from_secs(6);
 /// How long to wait before a subscription that was lost is opened again.
 const LOST_PAUSE: Duration = Duration::from_millis(100);
-/// When to try again what failed.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+/// The pause before a failed subscribe is retried.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Reconciler {
     shared: Arc<Shared>,
     app: App,
     serving: BTreeMap<Key, ActiveSubscription>,
     leaving: FuturesUnordered<BoxFuture<'static, Left>>,
-    /// Why something is not served; remembered so that it is said once.
+    /// Why each refused subscription is not served; remembered so that it is logged once.
     refusals: BTreeMap<Key, String>,
-    try_again: Option<BoxFuture<'static, ()>>,
+    retry_timer: Option<BoxFuture<'static, ()>>,
 }
 
-/// What is known of the app.
+/// The state of the app, and of the discovery of its subscriptions.
 #[derive(Default)]
 struct App {
     listens: bool,
-    /// Waiting for it to listen.
+    /// The wait for its port to open.
     waiting: Option<BoxFuture<'static, ()>>,
     was_healthy: bool,
-    /// What it said it wants; `None` until it was asked.
-    asked: Option<Vec<Arc<Subscription>>>,
-    /// The question that is under way.
+    /// Its programmatic subscriptions; `None` until discovery has ended.
+    programmatic: Option<Vec<Arc<Subscription>>>,
+    /// The running discovery.
     asking: Option<BoxFuture<'static, Option<Vec<Subscription>>>>,
     /// The [`Desired::asking`] that was last acted upon.
     asked_for: u64,
@@ -77,7 +77,7 @@ struct ActiveSubscription {
     subscription: Arc<Subscription>,
     component: Arc<PubsubComponent>,
     handle: SubscriptionHandle,
-    /// The way to the app.
+    /// The consumer that calls the app.
     route: Arc<dyn Consumer>,
     leaving: CancellationToken,
 }
@@ -85,7 +85,7 @@ struct ActiveSubscription {
 /// Why a subscription is not served.
 struct Refusal {
     problem: Problem,
-    passing: bool,
+    transient: bool,
 }
 
 impl Reconciler {
@@ -96,7 +96,7 @@ impl Reconciler {
             serving: BTreeMap::new(),
             leaving: FuturesUnordered::new(),
             refusals: BTreeMap::new(),
-            try_again: None,
+            retry_timer: None,
         }
     }
 
@@ -107,32 +107,32 @@ impl Reconciler {
             let settled = match desired.stage {
                 Stage::Gone => return,
                 Stage::Rest(grace) => {
-                    self.rest(grace).await;
+                    self.stop_all(grace).await;
                     self.list(&merge(&desired.declared, &[]), "the app does not run");
                     true
                 }
-                Stage::Serve => self.turn(&mut desired).await,
+                Stage::Serve => self.reconcile(&mut desired).await,
             };
             let routes = self.serving.iter();
             let routes = routes.map(|(key, served)| (key.clone(), Arc::clone(&served.route)));
-            self.shared.streams.follow(routes.collect());
+            self.shared.streams.set_routes(routes.collect());
             self.shared.progress.send_replace(Progress { number: desired.number, settled });
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = changed(&mut desired.health) => {}
-                () = finished(&mut self.try_again) => {}
+                () = finished(&mut self.retry_timer) => {}
                 () = finished(&mut self.app.waiting) => self.app.listens = true,
-                wanted = finished(&mut self.app.asking) => self.app.said(wanted),
+                wanted = finished(&mut self.app.asking) => self.app.set_programmatic(wanted),
                 () = drive(&mut self.leaving) => {}
                 () = any_ended(&self.serving) => self.drop_ended().await,
             }
         }
     }
 
-    /// Does what can be done now. Whether nothing is left to do.
-    async fn turn(&mut self, desired: &mut Desired) -> bool {
+    /// Runs one reconciliation pass. Returns whether nothing is left to do.
+    async fn reconcile(&mut self, desired: &mut Desired) -> bool {
         let healthy = desired.health.as_mut().is_none_or(|verdict| {
-            // Marked as seen, so that only what comes after it wakes us.
+            // Marked as seen, so that only later changes wake the loop.
             *verdict.borrow_and_update() == Health::Healthy
         });
         let desired = &*desired;
@@ -143,26 +143,27 @@ impl Reconciler {
             return true;
         };
         self.ask_when_ready(&channel, healthy, desired.asking);
-        let Some(asked) = &self.app.asked else {
+        let Some(programmatic) = &self.app.programmatic else {
             self.list(
                 &merge(&desired.declared, &[]),
                 "the app has not yet said what it subscribes to",
             );
             return self.app.listens && !healthy;
         };
-        let wanted = merge(&desired.declared, asked);
+        let wanted = merge(&desired.declared, programmatic);
         self.end_unwanted(&wanted, desired);
         let held_back = desired.paused || !healthy;
         for served in self.serving.values() {
             if held_back { served.handle.pause() } else { served.handle.resume() }
         }
         let failed = !held_back && self.serve(&wanted, desired, &channel).await;
-        self.try_again = failed.then(|| self.shared.target.world.sleep(TRY_AGAIN));
+        self.retry_timer = failed.then(|| self.shared.target.world.sleep(RETRY_PAUSE));
         self.list(&wanted, "the app is unhealthy or paused");
         !failed && (held_back || self.app.asking.is_none())
     }
 
-    /// Sees to it that the app is asked: once it listens and is well, and again when it has recovered or is to be asked anew.
+    /// Starts discovery once the app listens and is healthy, and again when it has recovered or a new discovery was
+    /// requested.
     fn ask_when_ready(&mut self, channel: &Arc<AppChannel>, healthy: bool, number: u64) {
         let recovered = healthy && !self.app.was_healthy;
         if !self.app.listens {
@@ -182,11 +183,11 @@ impl Reconciler {
             self.app.asking =
                 Some(Box::pin(async move { discovery::ask(&channel, &*world).await }));
         } else {
-            self.app.said(None);
+            self.app.set_programmatic(None);
         }
     }
 
-    /// Ends what is not wanted any more, or what cannot be served any more.
+    /// Ends the subscriptions that are no longer wanted, or whose component is gone.
     fn end_unwanted(&mut self, wanted: &[Arc<Subscription>], desired: &Desired) {
         let wanted: BTreeSet<Key> = wanted.iter().map(|one| one.key()).collect();
         let gone = |key: &Key, _: &mut ActiveSubscription| {
@@ -218,7 +219,7 @@ impl Reconciler {
         self.leaving.push(Box::pin(leave(served, grace)));
     }
 
-    /// Serves what is wanted and not served as it should be. Whether something failed that may work later.
+    /// Opens the wanted subscriptions that are missing or have changed. Returns whether one failed transiently.
     async fn serve(
         &mut self,
         wanted: &[Arc<Subscription>],
@@ -258,9 +259,9 @@ impl Reconciler {
                     }
                 }
                 Err(refusal) => {
-                    failed |= refusal.passing;
-                    // What is served by other terms than it should be is not served.
-                    if !refusal.passing
+                    failed |= refusal.transient;
+                    // Do not keep serving it with outdated settings.
+                    if !refusal.transient
                         && let Some(old) = self.serving.remove(&key)
                     {
                         self.leave(old, CHANGE_GRACE);
@@ -272,7 +273,7 @@ impl Reconciler {
         failed
     }
 
-    /// Opens a subscription. Nothing is changed here, so that many can be opened at once.
+    /// Opens a subscription. The future does not borrow the reconciler, so that many can run at once.
     fn open(
         &self,
         key: Key,
@@ -289,7 +290,7 @@ impl Reconciler {
             let (component, context) =
                 match check(&subscription, component, target.clone(), &channel) {
                     Ok(checked) => checked,
-                    Err(problem) => return (key, Err(Refusal { problem, passing: false })),
+                    Err(problem) => return (key, Err(Refusal { problem, transient: false })),
                 };
             let leaving = context.leaving.clone();
             let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
@@ -319,14 +320,14 @@ impl Reconciler {
                 Ok(Err(error)) => Err(refused(&error)),
                 Err(elapsed) => Err(Refusal {
                     problem: Problem::new("SUBSCRIBE", Kind::Timeout, elapsed.to_string()),
-                    passing: true,
+                    transient: true,
                 }),
             };
             (key, opened)
         })
     }
 
-    /// Says once why something is not served.
+    /// Records why a subscription is not served, and logs a new reason once.
     fn refuse(&mut self, key: &Key, problem: &Problem) {
         let text = problem.to_string();
         if self.refusals.get(key) != Some(&text) {
@@ -345,7 +346,8 @@ impl Reconciler {
         }
     }
 
-    /// Lists all that is `wanted`, each with what keeps it from being served: its own reason, or else `waiting`.
+    /// Publishes the list of `wanted` subscriptions. Each that is not served gets its refusal as the reason, or else
+    /// `waiting`.
     fn list(&self, wanted: &[Arc<Subscription>], waiting: &str) {
         let listed = wanted.iter().map(|one| {
             let key = one.key();
@@ -355,14 +357,14 @@ impl Reconciler {
         self.shared.listed.store(Arc::new(listed.collect()));
     }
 
-    /// Leaves everything, and forgets the app: the next one that listens may be another.
-    async fn rest(&mut self, grace: Duration) {
+    /// Ends all subscriptions, and forgets the app: the next process that listens may be a different one.
+    async fn stop_all(&mut self, grace: Duration) {
         self.app = App::default();
-        self.try_again = None;
+        self.retry_timer = None;
         for served in std::mem::take(&mut self.serving).into_values() {
             self.leave(served, grace);
         }
-        // What left before has a grace of its own, which may be longer than there is time now.
+        // Subscriptions that began to leave earlier may have a longer grace period than is allowed now.
         let world = Arc::clone(&self.shared.target.world);
         let deadline = Deadline::after(&*world, grace.saturating_add(SETTLING_MAX));
         let all = async {
@@ -393,11 +395,11 @@ async fn drive(leaving: &mut FuturesUnordered<BoxFuture<'static, Left>>) {
 }
 
 impl App {
-    /// The app was asked; an answer that says nothing changes nothing.
-    fn said(&mut self, wanted: Option<Vec<Subscription>>) {
+    /// Stores the result of discovery; `None` keeps the earlier subscriptions.
+    fn set_programmatic(&mut self, wanted: Option<Vec<Subscription>>) {
         match wanted {
-            Some(wanted) => self.asked = Some(wanted.into_iter().map(Arc::new).collect()),
-            None => drop(self.asked.get_or_insert_default()),
+            Some(wanted) => self.programmatic = Some(wanted.into_iter().map(Arc::new).collect()),
+            None => drop(self.programmatic.get_or_insert_default()),
         }
     }
 }
@@ -409,14 +411,14 @@ fn report(left: Left) {
     }
 }
 
-/// Leaves in the right order: the group first, so that what is given back does not count as failed; then
-/// deliveries stop waiting for an app that is away.
+/// Leaves the group first, so that returned messages do not count as failed; then cancels the waits for an unreachable
+/// app.
 async fn leave(served: ActiveSubscription, grace: Duration) -> Left {
     let waiting = served.leaving;
     futures_util::join!(served.handle.stop(grace), async move { waiting.cancel() }).0
 }
 
-/// What has to be true before a broker is asked.
+/// Validates a subscription before the broker is called.
 fn check(
     subscription: &Subscription,
     component: Option<Arc<PubsubComponent>>,
@@ -448,20 +450,20 @@ fn check(
 }
 
 fn refused(error: &SubscribeError) -> Refusal {
-    let passing = !matches!(error, SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_));
-    let kind = if passing { Kind::Unavailable } else { Kind::Invalid };
-    Refusal { problem: Problem::new("SUBSCRIBE", kind, error.to_string()), passing }
+    let transient = !matches!(error, SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_));
+    let kind = if transient { Kind::Unavailable } else { Kind::Invalid };
+    Refusal { problem: Problem::new("SUBSCRIBE", kind, error.to_string()), transient }
 }
 
-/// The answer of what is under way in `slot`, which is empty then; never, where nothing is.
+/// Awaits the future in `slot` and empties the slot; pending forever if it is empty.
 async fn finished<T>(slot: &mut Option<BoxFuture<'static, T>>) -> T {
     let Some(work) = slot else { return pending().await };
-    let answer = work.await;
+    let output = work.await;
     *slot = None;
-    answer
+    output
 }
 
-/// The next change of health; never, where it is not watched any more.
+/// Waits for the next change of health; pending forever if health is not watched.
 async fn changed(health: &mut Option<watch::Receiver<Health>>) {
     let Some(verdict) = health else { return pending().await };
     if verdict.changed().await.is_err() {

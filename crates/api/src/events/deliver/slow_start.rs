@@ -14,7 +14,7 @@ const INITIAL: usize = 32;
 const STEPS: u32 = 8;
 const STEP: Duration = Duration::from_millis(500);
 
-/// The limit for so many `subscriptions` that open now, if they need one.
+/// The shared limit for this number of `subscriptions` that open now, if they need one.
 pub(super) fn limit(world: &Arc<dyn World>, subscriptions: usize) -> Option<Arc<Semaphore>> {
     let limit = (subscriptions > INITIAL).then(|| Arc::new(Semaphore::new(0)))?;
     let (growing, clock) = (Arc::clone(&limit), Arc::clone(world));
@@ -45,7 +45,7 @@ impl Consumer for SlowStart {
             tokio::select! {
                 biased;
                 () = self.leaving.cancelled() => vec![Verdict::Release; batch.len()],
-                // An error says that the limit has ended.
+                // An error means that the limit has ended.
                 _permit = self.limit.acquire() => self.consumer.deliver(batch).await,
             }
         })
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_limit_doubles_and_ends_and_a_stop_hands_out_nothing() {
+    async fn the_limit_doubles_then_ends_and_a_stop_delivers_nothing() {
         let world: Arc<dyn World> = SimWorld::new(1);
         assert!(limit(&world, INITIAL).is_none());
         for (stops, total) in [(false, 5_000), (true, 64)] {

@@ -7,12 +7,12 @@
 //!                   the route, if there is one
 //! ```
 //!
-//! Streams of one topic are one subscription, and each gets all of its events ([`listeners`](super::listeners)). While the app
-//! has a route for the topic too, they have none of their own: the route's subscription brings them the events.
+//! All streams of a topic share one subscription, and each gets all of its events ([`listeners`](super::listeners)).
+//! While the app also has a route for the topic, the streams use the route's subscription instead.
 //!
-//! Whatever ends streams (the app hung up, the component changed, the runtime stops), what was not settled waits for the next
-//! one; it is not counted as a failed attempt. So the order in which a subscription ends matters: first the group is left, then
-//! the deliveries that wait are let go.
+//! However streams end (the app disconnects, the component changes, the runtime stops), unsettled events wait for the
+//! next stream and do not count as failed attempts. So the order of shutdown matters: first leave the group, then
+//! cancel the waiting deliveries.
 
 use super::{
     delivery::{Context, DeliveryTarget, TopicConsumer},
@@ -37,17 +37,17 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 /// Most streams of one app.
 const STREAMS_MAX: usize = 1_000;
-/// How long a stream may finish what it is at when its component changes.
+/// How long a stream may finish its events in flight when its component changes.
 const CHANGE_GRACE: Duration = Duration::from_secs(5);
 
-/// What a stream asks for.
+/// The initial request of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StreamOpening {
     /// The topic.
     pub(crate) topic: String,
     /// Options, such as `rawPayload`.
     pub(crate) metadata: BTreeMap<String, String>,
-    /// Where events go that were given up.
+    /// The topic for events that are given up.
     pub(crate) dead_letter_topic: Option<String>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) enum StreamRefused {
     /// It names no topic.
     #[error("the topic is missing")]
     NoTopic,
-    /// It names many topics by a pattern.
+    /// The topic is a wildcard pattern.
     #[error("{0}")]
     Pattern(String),
     /// The component's scopes do not let the app subscribe to the topic.
@@ -81,15 +81,15 @@ pub(crate) enum StreamRefused {
     Broker(#[from] SubscribeError),
 }
 
-/// The app's routes that are served, by their topics.
-pub(super) type Routes = BTreeMap<Key, Arc<dyn Consumer>>;
+/// The app's active routes, by topic.
+pub(super) type ActiveRoutes = BTreeMap<Key, Arc<dyn Consumer>>;
 
 /// The subscriptions that streams have opened.
 #[derive(Default)]
-pub(crate) struct Streams {
+pub(crate) struct StreamingSubscriptions {
     open: Mutex<Open>,
     tasks: TaskTracker,
-    routes: watch::Sender<Routes>,
+    routes: watch::Sender<ActiveRoutes>,
     /// Whether the app has ever opened a stream. Until then deliveries need not look for streams.
     pub(super) ever_opened: AtomicBool,
 }
@@ -104,17 +104,17 @@ struct Open {
 /// One topic, and the streams subscribed to it.
 #[derive(Debug)]
 struct StreamTopic {
-    /// What the first of them asked for, which counts for retries and dead letters.
+    /// The first stream's subscription, which decides retries and dead letters.
     subscription: Arc<Subscription>,
     component: Arc<PubsubComponent>,
     listeners: Arc<Listeners>,
-    /// Whether the broker has it; `None` until that is known.
+    /// The result of subscribing at the broker; `None` until it is known.
     opened: watch::Sender<Option<Result<(), SubscribeError>>>,
-    /// How long the streams may go on once they are told to end.
+    /// Set to the grace period when the streams are to end.
     stop: watch::Sender<Option<Duration>>,
 }
 
-impl Streams {
+impl StreamingSubscriptions {
     /// Opens a stream. Dropping either of its directions ends it.
     pub(crate) async fn begin(
         self: &Arc<Self>,
@@ -145,7 +145,7 @@ impl Streams {
         Ok(channel.into_stream())
     }
 
-    /// Joins the streams of the same topic, whose subscription begins with the first of them.
+    /// Adds a stream to its topic; the first stream starts the topic's subscription.
     fn enter(
         self: &Arc<Self>,
         target: &DeliveryTarget,
@@ -159,7 +159,7 @@ impl Streams {
         if open.topics.values().map(|topic| topic.listeners.count()).sum::<usize>() >= STREAMS_MAX {
             return Err(StreamRefused::TooMany);
         }
-        // A stream has no rules, so there is nothing in it that could be refused.
+        // A stream has no rules, so this cannot fail.
         let context = Context::new(target.clone(), &component, &subscription, false)
             .map_err(|_| StreamRefused::NoTopic)?;
         let subscription = Arc::new(subscription);
@@ -181,19 +181,19 @@ impl Streams {
         open.next += 1;
         open.topics.insert(number, Arc::clone(&topic));
         let channel = topic.listeners.join(subscription, context);
-        let place = TopicGuard { streams: Arc::clone(self), number, _tracked: self.tasks.token() };
-        let serving = serve(place, Arc::clone(&topic), target.clone());
+        let guard = TopicGuard { streams: Arc::clone(self), number, _tracked: self.tasks.token() };
+        let serving = serve(guard, Arc::clone(&topic), target.clone());
         let _task = target.world.spawn("topic stream", Box::pin(serving));
         Ok((topic, channel))
     }
 
-    /// What the streams listen to.
+    /// The subscriptions of all streams.
     pub(crate) fn list(&self) -> Vec<Arc<Subscription>> {
         self.open().topics.values().flat_map(|topic| topic.listeners.subscriptions()).collect()
     }
 
-    /// Says which routes of the app are served.
-    pub(super) fn follow(&self, routes: Routes) {
+    /// Updates the app's active routes.
+    pub(super) fn set_routes(&self, routes: ActiveRoutes) {
         self.routes.send_replace(routes);
     }
 
@@ -219,13 +219,13 @@ impl Streams {
         }
     }
 
-    /// Takes new streams again.
+    /// Accepts new streams again.
     pub(crate) fn reopen(&self) {
         self.open().closed = false;
         self.tasks.reopen();
     }
 
-    /// Ends all streams and takes no new ones. Apps have `grace` to settle what they were sent.
+    /// Ends all streams and refuses new ones. The app has `grace` to settle its events in flight.
     pub(crate) async fn close(&self, grace: Duration) {
         {
             let mut open = self.open();
@@ -243,35 +243,35 @@ impl Streams {
     }
 }
 
-impl fmt::Debug for Streams {
+impl fmt::Debug for StreamingSubscriptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.open().fmt(f)
     }
 }
 
 impl StreamTopic {
-    /// Whether its streams are subscribed to the topic `key`, and stay so.
+    /// Whether its streams are subscribed to the topic `key`, and are not ending.
     fn is_subscribed_to(&self, key: &Key) -> bool {
         self.subscription.key() == *key && self.stop.borrow().is_none()
     }
 }
 
-/// A topic's entry among the open ones.
+/// Removes a topic from the open topics when dropped.
 struct TopicGuard {
-    streams: Arc<Streams>,
+    streams: Arc<StreamingSubscriptions>,
     number: u64,
     _tracked: TaskTrackerToken,
 }
 
 impl TopicGuard {
-    /// Lets no more streams join, unless one has come meanwhile. Whether it did.
-    fn close_if_deserted(&self, listeners: &Listeners) -> bool {
+    /// Removes the topic, so that no more streams join it, unless it has a stream. Returns whether it was removed.
+    fn close_if_empty(&self, listeners: &Listeners) -> bool {
         let mut open = self.streams.open();
-        let deserted = listeners.count() == 0;
-        if deserted {
+        let empty = listeners.count() == 0;
+        if empty {
             open.topics.remove(&self.number);
         }
-        deserted
+        empty
     }
 }
 
@@ -281,18 +281,18 @@ impl Drop for TopicGuard {
     }
 }
 
-/// Sees to it that the streams of `topic` get its events, until they have ended.
-async fn serve(place: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
-    let (key, streams) = (topic.subscription.key(), Arc::clone(&place.streams));
+/// Supplies the streams of `topic` with events until they have ended, through the route's subscription or their own.
+async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
+    let (key, streams) = (topic.subscription.key(), Arc::clone(&guard.streams));
     let (mut routes, listeners) = (streams.routes.subscribe(), &topic.listeners);
     loop {
         if routes.borrow_and_update().contains_key(&key) {
             topic.opened.send_replace(Some(Ok(())));
             tokio::select! {
                 () = until_routed(&mut routes, &key, false) => {}
-                grace = until_ended(&place, &topic) => {
-                    listeners.hand_out_no_more();
-                    // What is not settled by then is given up with the streams.
+                grace = until_ended(&guard, &topic) => {
+                    listeners.stop_sending();
+                    // Events that are unsettled by then are abandoned with the streams.
                     let deadline = Deadline::after(&*target.world, grace);
                     let _ = within(&*target.world, deadline, listeners.settled()).await;
                     break;
@@ -311,8 +311,8 @@ async fn serve(place: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         let handle = match topic.component.broker.subscribe(options, consumer).await {
             Ok(handle) => handle,
             Err(error) => {
-                // Before the answer: a client that retries begins anew.
-                drop(place);
+                // Before the response, so that a client that retries starts afresh.
+                drop(guard);
                 topic.opened.send_replace(Some(Err(error)));
                 break;
             }
@@ -323,34 +323,34 @@ async fn serve(place: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
                 handle.stop(CHANGE_GRACE).await;
                 continue;
             }
-            grace = until_ended(&place, &topic) => grace,
-            // The group was forgotten, or its dispatcher died: the app sees its streams end, and opens others.
+            grace = until_ended(&guard, &topic) => grace,
+            // The group was deleted, or its dispatcher died: the app sees its streams end, and opens new ones.
             () = handle.ended() => Duration::ZERO,
         };
-        // In this order: the group knows that we leave before any delivery is let go.
-        futures_util::join!(handle.stop(grace), async { listeners.hand_out_no_more() });
+        // In this order: the dispatcher must know that we leave before any delivery is cancelled.
+        futures_util::join!(handle.stop(grace), async { listeners.stop_sending() });
         break;
     }
     listeners.end();
 }
 
-/// Waits until the app has a route for the topic, or has none.
-async fn until_routed(routes: &mut watch::Receiver<Routes>, key: &Key, has_one: bool) {
+/// Waits until the presence of a route for the topic equals `has_one`.
+async fn until_routed(routes: &mut watch::Receiver<ActiveRoutes>, key: &Key, has_one: bool) {
     // The sender lives as long as the streams do.
     drop(routes.wait_for(|routes| routes.contains_key(key) == has_one).await);
 }
 
-/// Waits until the streams are to end; answers how long they may go on.
-async fn until_ended(place: &TopicGuard, topic: &StreamTopic) -> Duration {
+/// Waits until the streams are to end, and returns their grace period.
+async fn until_ended(guard: &TopicGuard, topic: &StreamTopic) -> Duration {
     let mut stop = topic.stop.subscribe();
     loop {
         tokio::select! {
             // The sender is in `topic`.
-            told = stop.wait_for(Option::is_some) => {
-                return told.ok().and_then(|grace| *grace).unwrap_or_default();
+            stopped = stop.wait_for(Option::is_some) => {
+                return stopped.ok().and_then(|grace| *grace).unwrap_or_default();
             }
-            () = topic.listeners.deserted() => {
-                if place.close_if_deserted(&topic.listeners) {
+            () = topic.listeners.empty() => {
+                if guard.close_if_empty(&topic.listeners) {
                     return Duration::ZERO;
                 }
             }

@@ -23,13 +23,13 @@ use std::{
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// From how many unsettled events on those are forgotten that took too long.
+/// From this many unsettled events on, those that timed out are removed.
 const UNSETTLED_MAX: usize = 1_024;
 
-/// Towards the app: a stream of events, which ends when the subscription does. Dropping it ends the stream.
+/// The events to send to the app; ends when the subscription does. Dropping it ends the stream.
 pub(crate) type Events = BoxStream<'static, pb::TopicEventRequest>;
 
-/// From the app: what became of the events. Dropping it ends the stream.
+/// Takes the app's verdicts. Dropping it ends the stream.
 #[derive(Debug)]
 pub(crate) struct Verdicts {
     unsettled: Arc<Unsettled>,
@@ -37,24 +37,23 @@ pub(crate) struct Verdicts {
 }
 
 impl Verdicts {
-    /// Settles the event `id` with a status as it comes by gRPC. Returns whether such an event was waited for; one that
-    /// took too long is not any more.
+    /// Settles the event `id` with a gRPC status. Returns false if no such event is pending, as after its timeout.
     pub(crate) fn settle(&self, id: &str, status: i32) -> bool {
         self.unsettled.settle(id, of_grpc(status))
     }
 }
 
-/// The events that an app was sent and has not settled yet, by the id that it knows them by.
+/// The events that were sent to the app and are not settled yet, by event id.
 ///
-/// The id is the publisher's choice, so two events under way may have the same. Each verdict then settles the one that
-/// has waited longest; which of the two does not matter, as both need one.
+/// The publisher chooses the id, so two events in flight may have the same. A verdict then settles the older one; each
+/// needs its own verdict anyway.
 #[derive(Debug, Default)]
 struct Unsettled(Mutex<HashMap<String, VecDeque<oneshot::Sender<Verdict>>>>);
 
 impl Unsettled {
     fn add(&self, id: &str, verdict: oneshot::Sender<Verdict>) {
         let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Those that took too long are delivered elsewhere by now.
+        // Events that timed out have been redelivered by now.
         if events.len() >= UNSETTLED_MAX {
             events.retain(|_, waiting| waiting.iter().any(|verdict| !verdict.is_closed()));
         }
@@ -73,17 +72,17 @@ impl Unsettled {
     }
 }
 
-/// An event on its way, and where its verdict goes.
+/// A queued event, and the sender for its verdict.
 type Queued = (pb::TopicEventRequest, oneshot::Sender<Verdict>);
 
-/// The way to the app over one stream.
+/// The transport over one stream.
 #[derive(Debug)]
 pub(super) struct Queue {
     events: mpsc::Sender<Queued>,
-    /// One for each event that the app may have unsettled.
-    places: Semaphore,
-    /// Cancelled once nothing new is to go this way.
-    quiet: CancellationToken,
+    /// One permit for each event that the app may have unsettled.
+    permits: Semaphore,
+    /// Cancelled when the stream is to get no new events.
+    draining: CancellationToken,
 }
 
 impl Transport for Queue {
@@ -103,38 +102,38 @@ impl Transport for Queue {
         };
         let (settle, verdict) = oneshot::channel();
         let queued = async {
-            let place = self.places.acquire().await.ok()?;
+            let place = self.permits.acquire().await.ok()?;
             self.events.send((message, settle)).await.ok()?;
             Some(place)
         };
         let place = tokio::select! {
             place = queued => place,
-            () = self.quiet.cancelled() => None,
+            () = self.draining.cancelled() => None,
         };
         let verdict = if place.is_some() { verdict.await.ok() } else { None };
         match verdict {
             Some(verdict) => Ok(vec![verdict]),
-            None if self.quiet.is_cancelled() => Ok(vec![Verdict::retry("the stream ended")]),
+            None if self.draining.is_cancelled() => Ok(vec![Verdict::retry("the stream ended")]),
             // `StreamListener::deliver` knows that it is gone.
             None => pending().await,
         }
     }
 }
 
-/// A stream's membership among the listeners, which each of its directions has: dropping one of them gives it up.
+/// A stream's membership among the listeners. Each direction has a clone, and dropping either ends the membership.
 #[derive(Clone, Debug)]
 pub(super) struct Membership {
     pub(super) listeners: Arc<Listeners>,
     pub(super) number: u64,
-    /// Cancelled once the stream has ended, or is to.
+    /// Cancelled when the stream has ended, or is to end.
     pub(super) gone: CancellationToken,
-    /// Cancelled once it is to get nothing new.
-    pub(super) quiet: CancellationToken,
+    /// Cancelled when the stream is to get no new events.
+    pub(super) draining: CancellationToken,
 }
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        // Before the stream counts as gone, so that it is not asked again.
+        // Before the cancellation, so that the stream gets no further event.
         self.listeners.leave(self.number);
         self.gone.cancel();
     }
@@ -150,7 +149,8 @@ impl StreamChannel {
     /// A channel for at most `in_flight` unsettled events, and its sending end.
     pub(super) fn new(place: Membership, in_flight: usize) -> (Self, Queue) {
         let (events, queued) = mpsc::channel(in_flight);
-        let queue = Queue { events, places: Semaphore::new(in_flight), quiet: place.quiet.clone() };
+        let queue =
+            Queue { events, permits: Semaphore::new(in_flight), draining: place.draining.clone() };
         (Self { place, queued }, queue)
     }
 
@@ -164,7 +164,7 @@ impl StreamChannel {
     }
 }
 
-/// The events of a queue as the app gets them, each noted until it is settled.
+/// Turns the queue into the stream of events, and registers each as unsettled.
 fn events(
     queued: mpsc::Receiver<Queued>,
     unsettled: Arc<Unsettled>,
@@ -173,8 +173,8 @@ fn events(
     stream::unfold((queued, unsettled, place), |(mut queued, unsettled, place)| async move {
         loop {
             let (event, verdict) = queued.recv().await?;
-            // One that waited too long is being delivered elsewhere by now.
-            if !verdict.is_closed() && !place.quiet.is_cancelled() {
+            // An event that timed out in the queue has been redelivered by now.
+            if !verdict.is_closed() && !place.draining.is_cancelled() {
                 unsettled.add(&event.id, verdict);
                 return Some((event, (queued, unsettled, place)));
             }
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(second.await, Ok(Verdict::drop("no")));
         assert!(!unsettled.settle("a", Verdict::Ack) && !unsettled.settle("b", Verdict::Ack));
 
-        // Given up, and then one that is not.
+        // A cancelled delivery, then a live one.
         drop(sent("c"));
         let third = sent("c");
         assert!(unsettled.settle("c", Verdict::Ack));

@@ -1,17 +1,16 @@
 //! The definition of a subscription (broker, topic, routes), how duplicates are merged, and its retry defaults.
 //!
-//! Subscriptions come from three places and look the same from here on: resource files ([`Subscription::declared`]), the
-//! app itself when it is asked (`discovery`), and streams that the app opens. A broker and topic that is wanted twice is
-//! served once:
+//! Subscriptions have three sources and one form: resource files ([`Subscription::declared`]), the app's response
+//! (`discovery`), and streams that the app opens. Two subscriptions to the same broker and topic are merged:
 //!
 //! | wanted by | against | wins |
 //! |---|---|---|
 //! | the app, when asked | a resource file | the app |
 //! | a resource file | a later resource file | the first, with a warning |
-//! | the app, when asked | the same answer, further down | the last, with a warning |
+//! | the app, when asked | a later entry of the same response | the last, with a warning |
 //! | a stream | anything | neither: each gets all events |
 //!
-//! How many messages the app gets at once, how often each is tried, and what comes after:
+//! The retries of a failed message:
 //!
 //! | policy `inbound` | dead-letter topic | a message that fails |
 //! |---|---|---|
@@ -19,11 +18,11 @@
 //! | none | yes | is retried 3 times, 100 ms to 10 s apart, then dead-lettered |
 //! | none | no | is retried for ever, 100 ms to 10 s apart |
 //!
-//! With a `circuitBreaker`, an app that fails too often is left alone for a while: what is under way waits as long as its
-//! delivery may take, and only then counts as failed.
+//! With a `circuitBreaker`, an app that fails too often is not called for a while: deliveries in flight wait until
+//! their timeout, and only then count as failed.
 //!
-//! The reference dead-letters on the first failure where there is no policy. Three quick retries cost a second and save
-//! the message that met a restart or a lock; a policy with `maxRetries: 0` turns them off.
+//! The reference implementation dead-letters on the first failure if there is no policy. Three quick retries cost a
+//! second and save a message that met a restart or a lock; a policy with `maxRetries: 0` turns them off.
 
 use crate::{events::PubsubComponent, names};
 use outrigger_events::{Batch, SubscribeOptions};
@@ -36,20 +35,20 @@ use std::{
     time::Duration,
 };
 
-/// Messages of a bulk delivery where the subscription gives no number.
+/// The default size of a bulk delivery.
 pub(crate) const BULK_MESSAGES: u32 = 100;
-/// How long a bulk delivery waits to fill where the subscription gives no time.
+/// The default time that a bulk delivery waits to fill.
 pub(crate) const BULK_WAIT: Duration = Duration::from_secs(1);
-/// The longest bulk delivery that can be asked for.
+/// The largest size of a bulk delivery.
 pub(crate) const BULK_MESSAGES_MAX: u32 = 10_000;
-/// The longest wait that can be asked for.
+/// The longest time that a bulk delivery may wait to fill.
 pub(crate) const BULK_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// Retries before a message without a policy is dead-lettered.
 const RETRIES: u32 = 3;
-/// The first and the longest pause where there is no policy.
+/// First and longest backoff if there is no policy.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
-/// Messages under way at once where the component names no number.
+/// The default in-flight limit.
 const IN_FLIGHT: u32 = 64;
 
 /// Where a subscription comes from.
@@ -57,7 +56,7 @@ const IN_FLIGHT: u32 = 64;
 pub(crate) enum Kind {
     /// A resource file.
     Declarative,
-    /// The app's answer when it was asked.
+    /// The app's response to discovery.
     Programmatic,
     /// A stream that the app has opened.
     Streaming,
@@ -79,13 +78,13 @@ pub(crate) struct Subscription {
     pub(crate) pubsub: Arc<str>,
     /// The topic.
     pub(crate) topic: Arc<str>,
-    /// Rules, the first that holds wins.
+    /// Routing rules; the first match wins.
     pub(crate) rules: Vec<Rule>,
-    /// The path where no rule holds; `None` gives such events up.
+    /// The path if no rule matches; with `None` such events are not delivered.
     pub(crate) default: Option<String>,
     /// Options, such as `rawPayload`.
     pub(crate) metadata: BTreeMap<String, String>,
-    /// Where events go that were given up.
+    /// The topic for events that are given up.
     pub(crate) dead_letter_topic: Option<String>,
     /// Several events per delivery; `None` for one at a time.
     pub(crate) bulk: Option<Batch>,
@@ -139,12 +138,12 @@ impl Subscription {
         })
     }
 
-    /// What it is served by.
+    /// Its broker and topic.
     pub(crate) fn key(&self) -> Key {
         (Arc::clone(&self.pubsub), Arc::clone(&self.topic))
     }
 
-    /// Why its topic is none: a pattern for several, as some brokers have them.
+    /// The reason for refusing its topic, if that is a wildcard pattern as some brokers have them.
     pub(crate) fn refused_pattern(&self) -> Option<String> {
         let mut levels = self.topic.split(['/', '.']);
         let is_pattern =
@@ -157,7 +156,7 @@ impl Subscription {
         })
     }
 
-    /// How `component` is to serve it.
+    /// The options with which to subscribe at the broker of `component`.
     pub(crate) fn options(&self, component: &PubsubComponent) -> SubscribeOptions {
         let group = component.consumer_group.clone();
         SubscribeOptions {
@@ -171,7 +170,8 @@ impl Subscription {
         }
     }
 
-    /// As `metadata` shows it, with what keeps it from being served. The default is a rule whose condition is empty.
+    /// Its form in the metadata API, with the reason why it is not served. The default path is a rule with an empty
+    /// condition.
     pub(crate) fn listed(&self, not_served: Option<&str>) -> pb::PubsubSubscription {
         let rule = |condition: &str, path: &str| pb::PubsubSubscriptionRule {
             r#match: condition.to_owned(),
@@ -197,12 +197,12 @@ impl Subscription {
     }
 }
 
-/// Messages of one subscription that may be under way at once.
+/// The in-flight limit of each subscription.
 pub(crate) fn in_flight(component: &PubsubComponent) -> u32 {
     if component.max_in_flight == 0 { IN_FLIGHT } else { component.max_in_flight }
 }
 
-/// How events of `component` are tried again: few times without a policy where there is a place for `dead_letters`.
+/// The retry policy for events of `component`. The default is a few retries with `dead_letters`, and unlimited without.
 pub(crate) fn retry(component: &PubsubComponent, dead_letters: bool) -> Retry {
     component.inbound.retry.clone().unwrap_or_else(|| without_policy(dead_letters))
 }
@@ -215,7 +215,7 @@ fn without_policy(dead_letters: bool) -> Retry {
     }
 }
 
-/// Whether a subscription on `old` can go on as it is when the component is `new`.
+/// Whether a subscription on `old` can continue unchanged when the component becomes `new`.
 pub(crate) fn is_same(old: &Arc<PubsubComponent>, new: &Arc<PubsubComponent>) -> bool {
     Arc::ptr_eq(old, new)
         || (old.broker.is(&new.broker)
@@ -225,7 +225,7 @@ pub(crate) fn is_same(old: &Arc<PubsubComponent>, new: &Arc<PubsubComponent>) ->
             && old.max_in_flight == new.max_in_flight)
 }
 
-/// A batch within the bounds; zero stands for the default, as it does on the wire.
+/// Batch settings clamped to the limits; zero means the default, as on the wire.
 pub(crate) fn batch(max_messages: u32, max_wait: Duration) -> Batch {
     Batch {
         max_messages: if max_messages == 0 {
@@ -237,18 +237,18 @@ pub(crate) fn batch(max_messages: u32, max_wait: Duration) -> Batch {
     }
 }
 
-/// What is served at once: by broker and topic.
+/// Identifies a subscription: broker and topic.
 pub(crate) type Key = (Arc<str>, Arc<str>);
 
-/// What is to be served when `declared` stands in resource files and the app, when asked, said `asked`: one subscription a
-/// topic, in the order of the files and then of the app, as the reference lists them.
+/// Merges the subscriptions `declared` in resource files with the `programmatic` ones of the app: one per topic, those
+/// of the files first, as the reference implementation lists them.
 pub(crate) fn merge(
     declared: &[Arc<Subscription>],
-    asked: &[Arc<Subscription>],
+    programmatic: &[Arc<Subscription>],
 ) -> Vec<Arc<Subscription>> {
     let mut wanted: Vec<Arc<Subscription>> = Vec::new();
     let mut places = HashMap::new();
-    for one in declared.iter().chain(asked) {
+    for one in declared.iter().chain(programmatic) {
         let place = *places.entry(one.key()).or_insert(wanted.len());
         match wanted.get_mut(place) {
             None => wanted.push(Arc::clone(one)),
@@ -259,8 +259,8 @@ pub(crate) fn merge(
     wanted
 }
 
-/// Warns of topics that `subscriptions`, which all come from one place, name twice; `used` says which one counts.
-pub(crate) fn warn_of_doubles<'a>(
+/// Logs a warning for each topic that `subscriptions`, all from one source, name twice; `used` says which one counts.
+pub(crate) fn warn_of_duplicates<'a>(
     subscriptions: impl IntoIterator<Item = &'a Subscription>,
     used: &str,
 ) {
@@ -283,22 +283,22 @@ mod tests {
     }
 
     #[test]
-    fn who_wins() {
+    fn the_app_overrides_files_and_the_first_file_wins() {
         let declared = [
             wanted(Kind::Declarative, "b", "/file"),
             wanted(Kind::Declarative, "a", "/first"),
             wanted(Kind::Declarative, "a", "/second"),
         ];
-        let asked = [("c", "/new"), ("b", "/app"), ("b", "/late")]
+        let programmatic = [("c", "/new"), ("b", "/app"), ("b", "/late")]
             .map(|(topic, path)| wanted(Kind::Programmatic, topic, path));
-        let merged = merge(&declared, &asked);
+        let merged = merge(&declared, &programmatic);
         let paths: Vec<_> =
             merged.iter().map(|one| (&*one.topic, one.default.as_deref())).collect();
         assert_eq!(paths, [("b", Some("/late")), ("a", Some("/first")), ("c", Some("/new"))]);
     }
 
     #[test]
-    fn raw_is_a_wish_spelled_in_many_ways() {
+    fn raw_payload_accepts_several_spellings() {
         for (name, value, raw) in [
             ("rawPayload", "true", true),
             ("rawpayload", "1", true),
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_told_from_names() {
+    fn wildcard_patterns_are_refused() {
         for (topic, refused) in [
             ("orders", false),
             ("orders/eu.v1", false),
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_policy_pauses_grow_and_only_dead_letters_end_them() {
+    fn default_retries_back_off_and_are_limited_only_with_dead_letters() {
         assert_eq!(without_policy(false).max_retries, None);
         let retry = without_policy(true);
         assert_eq!(retry.max_retries, Some(3));

@@ -6,9 +6,9 @@
 use super::{
     delivery::DeliveryTarget,
     reconciler::Reconciler,
-    stream::{StreamOpening, StreamRefused, Streams},
+    stream::{StreamOpening, StreamRefused, StreamingSubscriptions},
     stream_channel::{Events, Verdicts},
-    subscription::{Subscription, warn_of_doubles},
+    subscription::{Subscription, warn_of_duplicates},
 };
 use crate::{components::Components, events::PubsubComponent};
 use arc_swap::ArcSwap;
@@ -26,10 +26,10 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// How long, beyond the time of grace, the last verdicts may take to be committed.
+/// How long, beyond the grace period, the last verdicts may take to be committed.
 const SETTLING_MAX: Duration = Duration::from_secs(10);
 
-/// What should be.
+/// The desired state.
 #[derive(Clone, Debug)]
 pub(crate) struct Desired {
     /// Grows with every change.
@@ -38,9 +38,9 @@ pub(crate) struct Desired {
     pub(crate) components: Arc<Components>,
     /// The app's health, where it is watched.
     pub(crate) health: Option<watch::Receiver<Health>>,
-    /// Whether nothing new is to be delivered.
+    /// Whether new deliveries are paused.
     pub(crate) paused: bool,
-    /// Grows whenever the app is to be asked again.
+    /// Incremented to request a new discovery.
     pub(crate) asking: u64,
     pub(crate) stage: Stage,
 }
@@ -48,33 +48,33 @@ pub(crate) struct Desired {
 /// Whether the app is served at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// It is not; what it has it may finish within this time.
+    /// Not served; deliveries in flight have this grace period.
     Rest(Duration),
-    /// It is.
+    /// Served.
     Serve,
     /// The last owner of [`Subscriptions`] is gone.
     Gone,
 }
 
-/// How far it is so.
+/// The reconciler's progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
     /// The last change that was acted upon.
     pub(crate) number: u64,
-    /// Whether nothing is left to do: the app has been asked and everything is served that can be; or it listens, but
-    /// is not well.
+    /// Whether nothing is left to do: discovery has ended and all valid subscriptions are served, or the app listens
+    /// but is unhealthy.
     pub(crate) settled: bool,
 }
 
-/// What callers and the task share.
+/// State shared by callers and the reconciler.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) target: DeliveryTarget,
     pub(crate) desired: watch::Sender<Desired>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// What is wanted and whether it is served, except streams.
+    /// The wanted subscriptions and their status, without streams.
     pub(crate) listed: ArcSwap<Vec<pb::PubsubSubscription>>,
-    pub(crate) streams: Arc<Streams>,
+    pub(crate) streams: Arc<StreamingSubscriptions>,
     started: AtomicBool,
 }
 
@@ -84,7 +84,7 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// None yet; streams can be opened at once, the rest waits for [`Subscriptions::start`].
+    /// Creates an empty set. Streams can be opened at once; other subscriptions wait for [`Subscriptions::start`].
     #[must_use]
     pub fn new(target: DeliveryTarget) -> Self {
         let desired = Desired {
@@ -108,13 +108,13 @@ impl Subscriptions {
         }
     }
 
-    /// Begins: waits until the app listens (and is healthy, where that is watched), asks it what it wants, and serves
-    /// that together with what is `declared`. Later changes of health pause and resume; an app that has come back is
-    /// asked again, as it may be a newer one.
+    /// Waits until the app listens (and is healthy, if that is watched), asks it for its subscriptions, and serves them
+    /// together with the `declared` ones. Later changes of health pause and resume deliveries; a recovered app is asked
+    /// again, as it may be a newer version.
     ///
-    /// Returns once that is done, or once the app listens but is not well; false, if [`Subscriptions::detach`] or
+    /// Returns once that is done, or once the app listens but is unhealthy; false if [`Subscriptions::detach`] or
     /// [`Subscriptions::stop`] came in between. Dropping the future stops nothing. May be called again after either of
-    /// them. `declared` may contain what is scoped to other apps; that is left out.
+    /// them. Entries of `declared` that are scoped to other apps are ignored.
     pub async fn start(
         &self,
         declared: Vec<resources::Subscription>,
@@ -122,7 +122,7 @@ impl Subscriptions {
         health: Option<watch::Receiver<Health>>,
     ) -> bool {
         self.shared.streams.reopen();
-        let declared = self.ours(&declared);
+        let declared = self.for_this_app(&declared);
         self.change(|desired| {
             desired.declared = declared;
             desired.components = components;
@@ -137,14 +137,14 @@ impl Subscriptions {
         self.shared.desired.borrow().stage == Stage::Serve
     }
 
-    /// Changes what is declared and the components it runs on. What stays the same goes on undisturbed; what goes may
-    /// finish what it is at. Returns once that is under way.
+    /// Updates the declared subscriptions and the components. Unchanged subscriptions continue; removed ones may finish
+    /// their deliveries. Returns once the reconciler has acted on the change.
     pub async fn reconcile(
         &self,
         declared: Vec<resources::Subscription>,
         components: Arc<Components>,
     ) {
-        let declared = self.ours(&declared);
+        let declared = self.for_this_app(&declared);
         self.apply(|desired| {
             desired.declared = declared;
             desired.components = components;
@@ -152,13 +152,13 @@ impl Subscriptions {
         .await;
     }
 
-    /// Asks the app again what it wants, for instance because its process was started anew.
+    /// Asks the app for its subscriptions again, for example after its process restarted.
     pub async fn ask_again(&self) {
         self.apply(|desired| desired.asking += 1).await;
     }
 
-    /// Delivers nothing new until [`Subscriptions::resume`]. What is under way goes on, and so do streams, which end by
-    /// themselves when the app is not well.
+    /// Stops new deliveries until [`Subscriptions::resume`]. Deliveries in flight continue, and so do streams, which
+    /// end by themselves when the app fails.
     pub async fn pause(&self) {
         self.apply(|desired| desired.paused = true).await;
     }
@@ -168,7 +168,7 @@ impl Subscriptions {
         self.apply(|desired| desired.paused = false).await;
     }
 
-    /// Waits until nothing is left to do, as [`Subscriptions::start`] does; for an app that never listens, for ever.
+    /// Waits until nothing is left to do, as [`Subscriptions::start`] does; forever if the app never listens.
     pub async fn settled(&self) {
         let number = self.shared.desired.borrow().number;
         let mut progress = self.shared.progress.subscribe();
@@ -176,14 +176,15 @@ impl Subscriptions {
         drop(progress.wait_for(|now| now.number >= number && now.settled).await);
     }
 
-    /// The app's process is gone: ends the deliveries to its port at once. What it had is delivered again, without the
-    /// attempt being counted. Streams end by themselves when a process goes, and a new one may open some.
+    /// Ends the deliveries to the app's port at once, after its process has exited. Messages in flight are redelivered
+    /// without the attempt being counted. Streams end by themselves with the process, and a new process may open new
+    /// ones.
     pub async fn detach(&self) {
         self.apply(|desired| desired.stage = Stage::Rest(Duration::ZERO)).await;
     }
 
-    /// Ends everything: hands out nothing new, gives the app `drain` to finish what it has, then takes the rest back, to
-    /// be delivered after the next start. New streams are refused.
+    /// Ends all subscriptions: starts no new deliveries, gives those in flight `drain` to finish, then requeues the
+    /// rest for the next start. New streams are refused.
     pub async fn stop(&self, drain: Duration) {
         let world = &*self.shared.target.world;
         let all = async {
@@ -196,7 +197,7 @@ impl Subscriptions {
         }
     }
 
-    /// Everything that is wanted, as `metadata` shows it, with what keeps it from being served.
+    /// All wanted subscriptions as the metadata API shows them, each with the reason if it is not served.
     pub(crate) fn list(&self) -> Vec<pb::PubsubSubscription> {
         let mut list = Vec::clone(&self.shared.listed.load());
         list.extend(self.shared.streams.list().iter().map(|one| one.listed(None)));
@@ -215,13 +216,14 @@ impl Subscriptions {
         self.shared.streams.begin(&self.shared.target, component, opening).await
     }
 
-    /// What of `declared` concerns this app. The namespace was looked at when the files were read.
-    fn ours(&self, declared: &[resources::Subscription]) -> Arc<[Arc<Subscription>]> {
+    /// The entries of `declared` that apply to this app. The namespace was checked when the files were read.
+    fn for_this_app(&self, declared: &[resources::Subscription]) -> Arc<[Arc<Subscription>]> {
         let app_id = &*self.shared.target.app_id;
-        let ours = declared.iter().filter(|one| one.head.applies_to(app_id, None));
-        let ours: Arc<[_]> = ours.map(|one| Arc::new(Subscription::declared(one))).collect();
-        warn_of_doubles(ours.iter().map(|one| &**one), "the first");
-        ours
+        let for_this_app = declared.iter().filter(|one| one.head.applies_to(app_id, None));
+        let for_this_app: Arc<[_]> =
+            for_this_app.map(|one| Arc::new(Subscription::declared(one))).collect();
+        warn_of_duplicates(for_this_app.iter().map(|one| &**one), "the first");
+        for_this_app
     }
 
     fn change(&self, change: impl FnOnce(&mut Desired)) -> u64 {
@@ -234,7 +236,7 @@ impl Subscriptions {
         number
     }
 
-    /// Changes what should be, and waits until the change was acted upon.
+    /// Changes the desired state, and waits until the reconciler has acted on it.
     async fn apply(&self, change: impl FnOnce(&mut Desired)) {
         let number = self.change(change);
         if self.shared.started.load(Ordering::Acquire) {

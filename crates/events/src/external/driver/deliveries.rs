@@ -1,10 +1,10 @@
 //! Starts deliveries from an external broker, and settles, retries or dead-letters each message by its verdict.
 
-use super::{DeadLettered, Delivered, Driver};
+use super::{DeadLettered, Driver, InFlightItems};
 use crate::{
     dead_letter::{Cause, Provenance},
     dispatch::{
-        consumers::{Outcome, Stock},
+        consumers::{Outcome, ReadyMessages},
         deliveries::deliver,
     },
     envelope::Envelope,
@@ -19,22 +19,24 @@ use outrigger_kernel::{Deadline, Mono, within};
 use outrigger_keyspace::Stamp;
 use std::{sync::Arc, time::Duration};
 
-/// How long a dead letter may take, and how long after a failure its message is handed out again.
+/// The timeout for publishing a dead letter, and the delay before its message is redelivered if that fails.
 const DEAD_LETTER_WITHIN: Duration = Duration::from_secs(10);
 const DEAD_LETTER_PAUSE: Duration = Duration::from_secs(5);
 
 impl Driver {
-    pub(super) fn stock(&self) -> Stock {
-        Stock { messages: self.messages.available(), since: self.messages.since() }
+    pub(super) fn ready(&self) -> ReadyMessages {
+        ReadyMessages { messages: self.messages.available(), since: self.messages.since() }
     }
 
-    pub(super) fn hand_out(&mut self) {
+    pub(super) fn start_deliveries(&mut self) {
         loop {
             let now = self.world.mono();
-            let Some((subscriber, most)) = self.consumers.pick(self.stock(), now) else { return };
+            let Some((subscriber, max_messages)) = self.consumers.pick(self.ready(), now) else {
+                return;
+            };
             let deadline = Deadline(now.plus(subscriber.delivery_timeout));
-            let mut items: Vec<Item> = Vec::with_capacity(most);
-            while items.len() < most
+            let mut items: Vec<Item> = Vec::with_capacity(max_messages);
+            while items.len() < max_messages
                 && let Some(mut item) = self.messages.take(items.last())
             {
                 let only_for = item.message.metadata.remove(REDRIVE_GROUP);
@@ -55,11 +57,11 @@ impl Driver {
             self.consumers.handed(&subscriber, items.len());
             self.in_flight_count += items.len();
             self.deliveries += 1;
-            let (number, orders) = (self.deliveries, self.orders.clone());
+            let (number, commands) = (self.deliveries, self.commands.clone());
             let (consumer, timeout) =
                 (Arc::clone(&subscriber.consumer), subscriber.delivery_timeout);
-            let task = deliver(&self.world, orders, consumer, timeout, number, deadline, batch);
-            self.in_flight.insert(number, Delivered { items, task: Some(task) });
+            let task = deliver(&self.world, commands, consumer, timeout, number, deadline, batch);
+            self.in_flight.insert(number, InFlightItems { items, task: Some(task) });
         }
     }
 
@@ -78,22 +80,22 @@ impl Driver {
         }
     }
 
-    pub(super) fn judge(&mut self, delivery: u64, outcome: Outcome) {
-        let Some(Delivered { items, .. }) = self.in_flight.remove(&delivery) else { return };
+    pub(super) fn apply_verdicts(&mut self, delivery: u64, outcome: Outcome) {
+        let Some(InFlightItems { items, .. }) = self.in_flight.remove(&delivery) else { return };
         let count = items.len();
         self.in_flight_count -= count;
         let leaving = self.consumers.is_leaving(&self.subscriber);
-        let (verdicts, cut) = match outcome {
-            Outcome::Judged(verdicts) => (verdicts, false),
+        let (verdicts, cancelled) = match outcome {
+            Outcome::Verdicts(verdicts) => (verdicts, false),
             Outcome::Failed(reason) => (vec![Verdict::retry(reason); count], false),
-            Outcome::Cut => (Vec::new(), true),
+            Outcome::Cancelled => (Vec::new(), true),
         };
         let missing = std::iter::repeat_with(|| Verdict::retry("the consumer gave no verdict"));
         let (mut again, mut abandoned) = (Vec::new(), 0);
         for (item, verdict) in items.into_iter().zip(verdicts.into_iter().chain(missing)) {
             match verdict {
                 Verdict::Ack => self.messages.done(&item),
-                Verdict::Retry { reason } | Verdict::Crash { reason } if !leaving && !cut => {
+                Verdict::Retry { reason } | Verdict::Crash { reason } if !leaving && !cancelled => {
                     again.extend(self.retry(item, &reason))
                 }
                 Verdict::Drop { reason } => self.give_up(item, Cause::Dropped, &reason),
@@ -107,7 +109,7 @@ impl Driver {
         self.consumers.returned(&self.subscriber.clone(), count, abandoned, 1);
     }
 
-    /// After a failed attempt: another one later, or none.
+    /// Schedules a retry after a failed attempt, or gives up if the retries are exhausted.
     fn retry(&mut self, mut item: Item, reason: &str) -> Option<(Item, Option<Mono>)> {
         let (failed, retry) = (item.failed.saturating_add(1), &self.subscriber.options.retry);
         if retry.max_retries.is_some_and(|max| failed > max) {
@@ -119,7 +121,7 @@ impl Driver {
         Some((item, Some(self.world.mono().plus(pause))))
     }
 
-    /// No further attempt: to the dead letters, or nowhere.
+    /// Dead-letters `item`, or drops it if there is no dead-letter topic.
     fn give_up(&mut self, item: Item, cause: Cause, reason: &str) {
         let now = self.world.wall();
         let Received { data, content_type, metadata, .. } = item.message.clone();
@@ -128,9 +130,9 @@ impl Driver {
         if let Ok(mut envelope) = Envelope::parse(&dead_letter.data)
             && envelope.is_expired(now)
         {
-            // It must not expire again in the place where people look at it.
+            // A dead letter must not expire before it can be inspected.
             cause = Cause::Expired;
-            envelope.keep_for_ever();
+            envelope.remove_expiration();
             dead_letter.data = envelope.to_json();
         }
         let attempts = match cause {
@@ -151,20 +153,20 @@ impl Driver {
         self.dead_lettering.push(Box::pin(async move {
             let due = Deadline::after(&*world, DEAD_LETTER_WITHIN);
             let publishing = broker.publish(&dead_letters, vec![dead_letter.clone()], due);
-            let answer = match within(&*world, due, publishing).await {
-                Ok(answer) => answer.map_err(|error| error.to_string()),
+            let result = match within(&*world, due, publishing).await {
+                Ok(result) => result.map_err(|error| error.to_string()),
                 Err(elapsed) => Err(elapsed.to_string()),
             };
-            if let (Ok(()), Some(copies)) = (&answer, copies) {
+            if let (Ok(()), Some(copies)) = (&result, copies) {
                 keep_copy(&copies, &dead_letters, dead_letter, due).await;
             }
-            (item, answer)
+            (item, result)
         }));
     }
 
-    /// Without its dead letter a message is not settled, but handed out again.
-    pub(super) fn on_buried(&mut self, (item, answer): DeadLettered) {
-        match answer {
+    /// Settles a message whose dead letter was published, and redelivers it otherwise.
+    pub(super) fn on_dead_lettered(&mut self, (item, result): DeadLettered) {
+        match result {
             Ok(()) => self.messages.done(&item),
             Err(error) => {
                 let (topic, id) = (&*self.topic, &*item.id);

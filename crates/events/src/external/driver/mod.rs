@@ -1,9 +1,9 @@
 //! The driver: the task that reads from an external broker, delivers to one subscription's consumer, and settles the
 //! messages.
 //!
-//! One task per subscription, which owns all it decides on. It is the embedded broker's dispatcher without a log: the system
-//! shares messages out among the members of the group, and failed ones wait in memory. When the reader fails, another one is
-//! made after a pause that grows to [`PAUSES`]`.1`; what the consumer holds meanwhile goes on.
+//! One task per subscription owns all its state. It is like the embedded broker's dispatcher without a log: the
+//! external broker distributes messages among the group's members, and failed messages wait in memory. A failed reader
+//! is replaced after a backoff that grows to [`PAUSES`]`.1`; deliveries in flight continue meanwhile.
 
 mod deliveries;
 
@@ -15,7 +15,7 @@ use crate::{
     Broker,
     dispatch::{
         Running,
-        consumers::{Consumers, Order, Orders, Subscriber},
+        consumers::{Command, CommandSender, Consumers, Subscriber},
         elapsed, finished,
     },
     error::SubscribeError,
@@ -26,32 +26,32 @@ use outrigger_resilience::Backoff;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-/// The first and the longest pause before another reader is made.
+/// First and longest backoff before a new reader is opened.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
-/// How long a system may take for anything but the next message.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+/// The timeout of every request to the broker, except waiting for messages.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a paused subscription stays in its group.
-const STAYS: Duration = Duration::from_secs(10);
-/// How long the system may take to be told what was not handled, at the end.
-const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(2);
-/// Most messages in memory, and most bytes of them, give or take one read.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for releasing unhandled messages at the end.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most messages, and most bytes, in memory; may be exceeded by one read.
 const HELD_MAX: (usize, usize) = (10_000, 32 * 1024 * 1024);
 /// Most messages asked for at once.
 const READ_MAX: usize = 1_000;
 
 type Settled = (Vec<Arc<str>>, Result<(), String>);
-/// A message that was given up, after so many attempts; and whether its dead letter was published.
+/// A message that was given up, and the result of publishing its dead letter.
 type DeadLettered = (Item, Result<(), String>);
 
-/// Messages that the consumer holds.
-struct Delivered {
+/// A delivery in flight.
+struct InFlightItems {
     items: Vec<Item>,
-    /// Gone once it was stopped.
+    /// `None` once it was aborted.
     task: Option<TaskHandle>,
 }
 
-/// What a driver is started with.
-pub(super) struct Start {
+/// The inputs of a driver.
+pub(super) struct DriverStart {
     pub(super) broker: Arc<dyn ExternalBroker>,
     pub(super) world: Arc<dyn World>,
     pub(super) subscriber: Arc<Subscriber>,
@@ -59,8 +59,8 @@ pub(super) struct Start {
     pub(super) copies: Option<Arc<Broker>>,
     pub(super) member: String,
     pub(super) reader: Arc<dyn Reader>,
-    /// For the ends of deliveries.
-    pub(super) orders: Orders,
+    /// For delivery tasks to report their end.
+    pub(super) commands: CommandSender,
 }
 
 pub(super) struct Driver {
@@ -70,36 +70,36 @@ pub(super) struct Driver {
     copies: Option<Arc<Broker>>,
     member: String,
     topic: Arc<str>,
-    orders: Orders,
-    inbox: mpsc::UnboundedReceiver<Order>,
+    commands: CommandSender,
+    inbox: mpsc::UnboundedReceiver<Command>,
     consumers: Consumers,
     messages: Messages,
-    in_flight: HashMap<u64, Delivered>,
-    /// How many messages are in there.
+    in_flight: HashMap<u64, InFlightItems>,
+    /// The number of messages in flight.
     in_flight_count: usize,
     deliveries: u64,
     reader: Option<Arc<dyn Reader>>,
     reading: Running<Result<Vec<Received>, String>>,
     settling: Running<Settled>,
-    keeping: Running<Result<(), String>>,
+    heartbeat: Running<Result<(), String>>,
     /// When the next heartbeat for messages in flight is due.
-    keep_at: Option<Mono>,
+    heartbeat_at: Option<Mono>,
     connecting: Running<Result<Arc<dyn Reader>, SubscribeError>>,
     connect_at: Mono,
-    /// How many readers failed since one has answered.
+    /// Consecutive reader failures since the last successful read.
     failures: u32,
     dead_lettering: FuturesUnordered<BoxFuture<'static, DeadLettered>>,
-    /// Since when nothing may be handed out.
+    /// Since when the consumer accepts no deliveries.
     idle_since: Option<Mono>,
     timer: Option<(Mono, BoxFuture<'static, ()>)>,
 }
 
 impl Driver {
-    pub(super) fn new(start: Start, inbox: mpsc::UnboundedReceiver<Order>) -> Self {
-        let Start { broker, world, subscriber, copies, member, reader, orders } = start;
+    pub(super) fn new(start: DriverStart, inbox: mpsc::UnboundedReceiver<Command>) -> Self {
+        let DriverStart { broker, world, subscriber, copies, member, reader, commands } = start;
         let mut consumers = Consumers::default();
         consumers.join(Arc::clone(&subscriber));
-        let keep_at = reader.lease().map(|lease| world.mono().plus(lease));
+        let heartbeat_at = reader.lease().map(|lease| world.mono().plus(lease));
         Self {
             topic: subscriber.options.topic.as_str().into(),
             connect_at: world.mono(),
@@ -108,7 +108,7 @@ impl Driver {
             subscriber,
             copies,
             member,
-            orders,
+            commands,
             inbox,
             consumers,
             messages: Messages::default(),
@@ -118,8 +118,8 @@ impl Driver {
             reader: Some(reader),
             reading: None,
             settling: None,
-            keeping: None,
-            keep_at,
+            heartbeat: None,
+            heartbeat_at,
             connecting: None,
             failures: 0,
             dead_lettering: FuturesUnordered::new(),
@@ -130,58 +130,58 @@ impl Driver {
 
     pub(super) async fn run(mut self) {
         loop {
-            while let Ok(order) = self.inbox.try_recv() {
-                self.obey(order);
+            while let Ok(command) = self.inbox.try_recv() {
+                self.handle_command(command);
             }
             let now = self.world.mono();
             self.messages.wake(now);
-            self.hand_out();
+            self.start_deliveries();
             self.start_settling();
             if self.is_done() {
                 break;
             }
-            self.rest_or_read(now);
-            self.start_keeping(now);
+            self.read_or_leave(now);
+            self.start_heartbeat(now);
             self.set_timer(now);
             tokio::select! {
                 biased;
-                (ids, answer) = finished(&mut self.settling) => match answer {
+                (ids, result) = finished(&mut self.settling) => match result {
                     Ok(()) => self.messages.settled(&ids),
                     Err(error) => self.lost(&error),
                 },
-                Some(order) = self.inbox.recv() => self.obey(order),
-                Some(buried) = self.dead_lettering.next() => self.on_buried(buried),
-                answer = finished(&mut self.keeping) => {
-                    if let Err(error) = answer {
+                Some(command) = self.inbox.recv() => self.handle_command(command),
+                Some(dead_lettered) = self.dead_lettering.next() => self.on_dead_lettered(dead_lettered),
+                result = finished(&mut self.heartbeat) => {
+                    if let Err(error) = result {
                         self.lost(&error);
                     }
                 }
-                answer = finished(&mut self.connecting) => self.on_connected(answer),
-                answer = finished(&mut self.reading) => self.on_read(answer),
+                result = finished(&mut self.connecting) => self.on_connected(result),
+                result = finished(&mut self.reading) => self.on_read(result),
                 () = elapsed(&mut self.timer) => self.timer = None,
             }
         }
         self.end().await;
     }
 
-    fn obey(&mut self, order: Order) {
-        match order {
-            Order::Pause { subscriber, paused } => self.consumers.pause(&subscriber, paused),
-            Order::Leave { subscriber, reply } => self.consumers.leave(&subscriber, reply, 1),
-            Order::TakeBack { .. } | Order::TakeBackAll => {
+    fn handle_command(&mut self, command: Command) {
+        match command {
+            Command::Pause { subscriber, paused } => self.consumers.pause(&subscriber, paused),
+            Command::Leave { subscriber, reply } => self.consumers.leave(&subscriber, reply, 1),
+            Command::TakeBack { .. } | Command::TakeBackAll => {
                 for delivered in self.in_flight.values_mut() {
                     delivered.task.take().into_iter().for_each(TaskHandle::abort);
                 }
             }
-            Order::Ended { delivery, outcome } => self.judge(delivery, outcome),
-            // It is read where it matters, which is next.
-            Order::HoldUpTo { .. } => {}
+            Command::Ended { delivery, outcome } => self.apply_verdicts(delivery, outcome),
+            // The command only wakes the loop, which reads the new limit.
+            Command::SetInFlightLimit { .. } => {}
             // These are for a dispatcher of several subscriptions.
-            Order::Join { .. } | Order::Close { .. } => {}
+            Command::Join { .. } | Command::Close { .. } => {}
         }
     }
 
-    /// Whether the subscription has left and nothing more can come of what it did.
+    /// Whether the subscription is leaving and has no work in progress.
     fn is_done(&self) -> bool {
         let under_way = !self.in_flight.is_empty() || !self.dead_lettering.is_empty();
         if !self.consumers.is_leaving(&self.subscriber) || under_way || self.settling.is_some() {
@@ -192,11 +192,14 @@ impl Driver {
 
     // Reading.
 
-    /// Reads on, connects anew, or leaves the group for as long as nothing may be handed out.
-    fn rest_or_read(&mut self, now: Mono) {
+    /// Starts a read or a reconnect, or leaves the group while the consumer accepts no deliveries.
+    fn read_or_leave(&mut self, now: Mono) {
         if !self.consumers.any_active() {
             let since = *self.idle_since.get_or_insert(now);
-            if since.plus(STAYS) <= now && self.in_flight.is_empty() && self.settling.is_none() {
+            if since.plus(IDLE_TIMEOUT) <= now
+                && self.in_flight.is_empty()
+                && self.settling.is_none()
+            {
                 self.leave_for_now();
             }
             return;
@@ -215,18 +218,18 @@ impl Driver {
         if messages >= HELD_MAX.0 || bytes >= HELD_MAX.1 {
             return;
         }
-        // Half as many again as the consumer holds: enough to keep it busy, and little that others could have had.
-        let most = self.subscriber.most();
+        // Prefetch 1.5 times the in-flight limit: enough to keep the consumer busy, without starving other members.
+        let in_flight_limit = self.subscriber.in_flight_limit();
         let ahead = self.in_flight_count + self.messages.available();
-        let room = (most + most / 2).saturating_sub(ahead).min(READ_MAX);
+        let room = (in_flight_limit + in_flight_limit / 2).saturating_sub(ahead).min(READ_MAX);
         if room > 0 {
             let reader = Arc::clone(reader);
             self.reading = Some(Box::pin(async move { reader.next(room).await }));
         }
     }
 
-    fn on_read(&mut self, answer: Result<Vec<Received>, String>) {
-        match answer {
+    fn on_read(&mut self, result: Result<Vec<Received>, String>) {
+        match result {
             Ok(messages) => {
                 self.failures = 0;
                 let now = self.world.mono();
@@ -242,24 +245,24 @@ impl Driver {
         Box::pin(async move {
             let options = &subscriber.options;
             let reading = broker.read(&options.topic, &options.group, &member);
-            let deadline = Deadline::after(&*world, ANSWERED_WITHIN);
-            let answer = within(&*world, deadline, reading).await;
-            answer.unwrap_or_else(|elapsed| Err(SubscribeError::External(elapsed.to_string())))
+            let deadline = Deadline::after(&*world, REQUEST_TIMEOUT);
+            let result = within(&*world, deadline, reading).await;
+            result.unwrap_or_else(|elapsed| Err(SubscribeError::External(elapsed.to_string())))
         })
     }
 
-    fn on_connected(&mut self, answer: Result<Arc<dyn Reader>, SubscribeError>) {
-        match answer {
+    fn on_connected(&mut self, result: Result<Arc<dyn Reader>, SubscribeError>) {
+        match result {
             Ok(reader) => {
                 tracing::info!(topic = %self.topic, group = self.group(), "reading again");
-                self.keep_at = reader.lease().map(|lease| self.world.mono().plus(lease));
+                self.heartbeat_at = reader.lease().map(|lease| self.world.mono().plus(lease));
                 self.reader = Some(reader);
             }
             Err(error) => self.pause_after(&error.to_string()),
         }
     }
 
-    /// The reader failed.
+    /// Discards a failed reader, and schedules a reconnect.
     fn lost(&mut self, error: &str) {
         self.drop_reader();
         self.pause_after(error);
@@ -278,12 +281,12 @@ impl Driver {
     }
 
     fn drop_reader(&mut self) {
-        (self.reader, self.reading, self.settling, self.keeping) = (None, None, None, None);
-        self.keep_at = None;
+        (self.reader, self.reading, self.settling, self.heartbeat) = (None, None, None, None);
+        self.heartbeat_at = None;
         self.messages.lost();
     }
 
-    /// Lets the others of the group have what this subscription would keep waiting.
+    /// Leaves the group temporarily, and releases the prefetched messages to other members.
     fn leave_for_now(&mut self) {
         let Some(reader) = self.reader.take() else { return };
         let (receipts, world) = (self.messages.receipts(), Arc::clone(&self.world));
@@ -292,7 +295,7 @@ impl Driver {
         drop(world.spawn("events give back", Box::pin(giving)));
     }
 
-    /// Leaves the group, and then tells the subscriber.
+    /// Leaves the group, and then notifies the subscriber.
     async fn end(mut self) {
         self.reading = None;
         let settled = self.messages.is_settled(self.reader.is_some() && self.failures == 0);
@@ -300,11 +303,12 @@ impl Driver {
         if let Some(reader) = self.reader.take() {
             give_back(reader, receipts, Arc::clone(&self.world)).await;
         }
-        // What it has judged and the system does not know is read again. Then the end of its queue is the answer.
+        // If verdicts are not settled, their messages are read again, and the subscriber's reply is dropped instead of
+        // sent.
         self.consumers.remove_left(u64::from(settled));
     }
 
-    // Telling the system.
+    // Settling and heartbeats.
 
     fn start_settling(&mut self) {
         let Some(reader) = self.reader.as_ref().filter(|_| self.settling.is_none()) else { return };
@@ -315,31 +319,33 @@ impl Driver {
         let (reader, world) = (Arc::clone(reader), Arc::clone(&self.world));
         self.settling = Some(Box::pin(async move {
             let (ids, receipts) = done.into_iter().unzip();
-            (ids, answered(&*world, reader.settle(receipts)).await)
+            (ids, with_timeout(&*world, reader.settle(receipts)).await)
         }));
     }
 
-    fn start_keeping(&mut self, now: Mono) {
-        let Some(reader) = self.reader.as_ref().filter(|_| self.keeping.is_none()) else { return };
-        if self.keep_at.is_none_or(|at| at > now) {
+    fn start_heartbeat(&mut self, now: Mono) {
+        let Some(reader) = self.reader.as_ref().filter(|_| self.heartbeat.is_none()) else {
+            return;
+        };
+        if self.heartbeat_at.is_none_or(|at| at > now) {
             return;
         }
-        self.keep_at = reader.lease().map(|lease| now.plus(lease));
+        self.heartbeat_at = reader.lease().map(|lease| now.plus(lease));
         let receipts = self.messages.receipts();
         if !receipts.is_empty() {
             let (reader, world) = (Arc::clone(reader), Arc::clone(&self.world));
-            self.keeping =
-                Some(Box::pin(async move { answered(&*world, reader.keep(receipts)).await }));
+            self.heartbeat =
+                Some(Box::pin(async move { with_timeout(&*world, reader.keep(receipts)).await }));
         }
     }
 
     fn set_timer(&mut self, now: Mono) {
-        let stock = self.stock();
-        let batch = self.consumers.batch_due(stock).filter(|_| stock.messages > 0);
+        let ready = self.ready();
+        let batch = self.consumers.batch_due(ready).filter(|_| ready.messages > 0);
         let connect = Some(self.connect_at).filter(|_| self.idle_since.is_none());
         let connect = connect.filter(|_| self.reader.is_none() && self.connecting.is_none());
-        let rest = self.idle_since.map(|since| since.plus(STAYS)).filter(|at| *at > now);
-        let keep = self.keep_at.filter(|_| self.keeping.is_none());
+        let rest = self.idle_since.map(|since| since.plus(IDLE_TIMEOUT)).filter(|at| *at > now);
+        let keep = self.heartbeat_at.filter(|_| self.heartbeat.is_none());
         let due = [self.messages.next_due(), batch, connect, rest, keep];
         let due = due.into_iter().flatten().min();
         if self.timer.as_ref().map(|(at, _)| *at) != due {
@@ -353,7 +359,7 @@ impl Driver {
 }
 
 impl Drop for Driver {
-    /// However it ends, what is being handled is taken back.
+    /// Cancels the deliveries in flight.
     fn drop(&mut self) {
         for task in self.in_flight.drain().filter_map(|(_, delivered)| delivered.task) {
             task.abort();
@@ -362,15 +368,15 @@ impl Drop for Driver {
 }
 
 async fn give_back(reader: Arc<dyn Reader>, receipts: Vec<Receipt>, world: Arc<dyn World>) {
-    let deadline = Deadline::after(&*world, GIVEN_BACK_WITHIN);
-    // The system redelivers those that are not reported to it.
-    let _heard = within(&*world, deadline, reader.give_back(receipts)).await;
+    let deadline = Deadline::after(&*world, RELEASE_TIMEOUT);
+    // After a timeout the broker redelivers the messages by itself.
+    let _released = within(&*world, deadline, reader.give_back(receipts)).await;
 }
 
-async fn answered(
+async fn with_timeout(
     world: &dyn World,
     work: BoxFuture<'_, Result<(), String>>,
 ) -> Result<(), String> {
-    let deadline = Deadline::after(world, ANSWERED_WITHIN);
+    let deadline = Deadline::after(world, REQUEST_TIMEOUT);
     within(world, deadline, work).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()))
 }

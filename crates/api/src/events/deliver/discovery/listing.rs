@@ -12,7 +12,7 @@ use outrigger_events::Batch;
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, time::Duration};
 
-/// Reads a list. The error says, after the word "answered", why there is none.
+/// Parses the list. The error text continues a sentence that ends in "answered".
 pub(super) fn read(content: &[u8]) -> Result<Vec<Subscription>, String> {
     if content.iter().all(u8::is_ascii_whitespace) {
         return Ok(Vec::new());
@@ -93,7 +93,7 @@ fn bulk(members: &Map<String, Value>) -> Option<Batch> {
     enabled.then(|| batch(number("maxMessagesCount"), wait))
 }
 
-/// A member that is to be text; absent is as good as null.
+/// An optional string member; null counts as absent.
 fn text(object: &Map<String, Value>, name: &str) -> Result<Option<String>, String> {
     match field(object, name) {
         None | Some(Value::Null) => Ok(None),
@@ -102,7 +102,7 @@ fn text(object: &Map<String, Value>, name: &str) -> Result<Option<String>, Strin
     }
 }
 
-/// A text, number or switch as text.
+/// A string, number or boolean as text.
 fn plain(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_entry_hides_no_other() {
+    fn invalid_entries_are_skipped() {
         let list = read(
             br#"[7, null, {"topic":"t","route":"/"}, {"pubsubname":"p","route":"/"}, {"pubsubname":"p","topic":3},
             {"pubsubname":"p","topic":"t","routes":[]}, {"pubsubname":"p","topic":"t","routes":{"rules":[{"match":"1"}]}},
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_are_no_list() {
+    fn responses_that_are_not_a_list() {
         for none in ["", "  \n", "null", "[]"] {
             assert_eq!(read(none.as_bytes()), Ok(Vec::new()), "{none}");
         }

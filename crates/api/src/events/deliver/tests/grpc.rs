@@ -1,6 +1,6 @@
 //! Apps that speak gRPC.
 
-use super::{Stage, TIMEOUT, declared, event, http_server::free_port, route, subscription, word};
+use super::{Fixture, TIMEOUT, declared, event, http_server::free_port, route, subscription, word};
 use crate::events::deliver::subscription::{Subscription, batch};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -20,7 +20,7 @@ use tokio::{net::TcpListener, sync::mpsc};
 use tonic::{Code, Request, Response, Status};
 use tower_service::Service as _;
 
-/// An app whose answers are in the events: the id is a number of a status or of an error code.
+/// An app whose response is given by the event: its id is the number of a status or of an error code.
 #[derive(Clone)]
 struct App {
     events: mpsc::Sender<(pb::TopicEventRequest, tonic::metadata::MetadataMap)>,
@@ -144,7 +144,7 @@ impl AppCallbackAlpha for App {
 }
 
 async fn serve(
-    stage: &Stage,
+    fixture: &Fixture,
     port: u16,
     wants: Result<Vec<pb::TopicSubscription>, Code>,
     knows_bulk: bool,
@@ -155,7 +155,7 @@ async fn serve(
     let (tell_bulk, bulks) = mpsc::channel(100);
     let app = App { events: tell_event, bulks: tell_bulk, wants, knows_bulk };
     let (callback, alpha) = (AppCallbackServer::new(app.clone()), AppCallbackAlphaServer::new(app));
-    let world = stage.world.clone();
+    let world = fixture.world.clone();
     let accept = async move {
         loop {
             let (socket, _) = listener.accept().await.unwrap();
@@ -169,21 +169,21 @@ async fn serve(
             });
             let connection = async move {
                 let builder = http2::Builder::new(TokioExecutor::new());
-                // How a connection ends is the client's business.
+                // Connection errors are for the client to handle.
                 drop(builder.serve_connection(TokioIo::new(socket), service).await);
             };
             let _task = world.spawn("connection", Box::pin(connection));
         }
     };
-    let task = stage.world.spawn("app", Box::pin(accept));
+    let task = fixture.world.spawn("app", Box::pin(accept));
     Server { port, events, bulks, task: Some(task) }
 }
 
 #[tokio::test]
-async fn answers_of_a_grpc_app() {
-    let stage = Stage::new();
-    let mut server = serve(&stage, 0, Ok(Vec::new()), true).await;
-    let app = stage.grpc_app(&subscription("/orders"), server.port);
+async fn responses_of_a_grpc_app() {
+    let fixture = Fixture::new();
+    let mut server = serve(&fixture, 0, Ok(Vec::new()), true).await;
+    let app = fixture.grpc_app(&subscription("/orders"), server.port);
     for (id, expected) in [
         ("status-0", "done"),
         ("status-1", "again"),
@@ -193,7 +193,8 @@ async fn answers_of_a_grpc_app() {
         ("code-13", "again"),
         ("code-5", "again"),
     ] {
-        let verdicts = stage.soon(app.deliver(vec![stage.delivery(0, event(id, "order"))])).await;
+        let verdicts =
+            fixture.soon(app.deliver(vec![fixture.delivery(0, event(id, "order"))])).await;
         assert_eq!(verdicts.iter().map(word).collect::<Vec<_>>(), [expected], "{id}");
     }
     let (event, metadata) = server.events.recv().await.unwrap();
@@ -218,19 +219,19 @@ async fn answers_of_a_grpc_app() {
 }
 
 #[tokio::test]
-async fn bulks_by_either_name() {
+async fn bulks_use_the_current_or_the_older_method() {
     for knows_bulk in [true, false] {
-        let stage = Stage::new();
-        let mut server = serve(&stage, 0, Ok(Vec::new()), knows_bulk).await;
+        let fixture = Fixture::new();
+        let mut server = serve(&fixture, 0, Ok(Vec::new()), knows_bulk).await;
         let bulk = Some(batch(0, std::time::Duration::ZERO));
         let subscription = Subscription { bulk, ..subscription("/bulk") };
-        let app = stage.grpc_app(&subscription, server.port);
+        let app = fixture.grpc_app(&subscription, server.port);
         for _ in 0..2 {
             let ids = ["status-0", "status-1", "status-2", "code-1"];
             let mut batch: Vec<_> =
-                (0..).zip(ids).map(|(n, id)| stage.delivery(n, event(id, "order"))).collect();
-            batch.push(stage.delivery(9, r#"{"id":"x","data_base64":"%"}"#.to_owned()));
-            let verdicts = stage.soon(app.deliver(batch)).await;
+                (0..).zip(ids).map(|(n, id)| fixture.delivery(n, event(id, "order"))).collect();
+            batch.push(fixture.delivery(9, r#"{"id":"x","data_base64":"%"}"#.to_owned()));
+            let verdicts = fixture.soon(app.deliver(batch)).await;
             let words: Vec<_> = verdicts.iter().map(word).collect();
             assert_eq!(words, ["done", "again", "given up", "again", "given up"]);
             let bulk = server.bulks.recv().await.unwrap();
@@ -244,51 +245,51 @@ async fn bulks_by_either_name() {
 }
 
 #[tokio::test]
-async fn an_app_that_is_away_costs_no_attempt() {
-    let stage = Stage::new();
+async fn an_unreachable_app_costs_no_attempt() {
+    let fixture = Fixture::new();
     let port = free_port().await;
-    let app = stage.grpc_app(&subscription("/o"), port);
-    let mut waiting = app.deliver(vec![stage.delivery(0, event("status-0", "order"))]);
-    let pause = stage.world.sleep(std::time::Duration::from_millis(100));
+    let app = fixture.grpc_app(&subscription("/o"), port);
+    let mut waiting = app.deliver(vec![fixture.delivery(0, event("status-0", "order"))]);
+    let pause = fixture.world.sleep(std::time::Duration::from_millis(100));
     tokio::select! {
         verdicts = &mut waiting => panic!("{verdicts:?}"),
         () = pause => {}
     }
-    let _server = serve(&stage, port, Ok(Vec::new()), true).await;
-    assert_eq!(stage.soon(waiting).await, [Verdict::Ack]);
+    let _server = serve(&fixture, port, Ok(Vec::new()), true).await;
+    assert_eq!(fixture.soon(waiting).await, [Verdict::Ack]);
 }
 
 #[tokio::test]
-async fn the_app_says_what_it_wants() {
-    let stage = Stage::new();
+async fn the_app_lists_its_subscriptions() {
+    let fixture = Fixture::new();
     let wanted = pb::TopicSubscription {
         pubsub_name: "broker".to_owned(),
         topic: "orders".to_owned(),
         ..pb::TopicSubscription::default()
     };
     let nameless = pb::TopicSubscription::default();
-    let mut server = serve(&stage, 0, Ok(vec![nameless, wanted]), true).await;
-    let subscriptions = stage.subscriptions(AppProtocol::Grpc, server.port);
+    let mut server = serve(&fixture, 0, Ok(vec![nameless, wanted]), true).await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Grpc, server.port);
     let files = declared(&[("orders", &route("/file")), ("other", &route("/other"))]);
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
     let topics: Vec<_> =
         subscriptions.list().iter().map(|one| (one.topic.clone(), one.r#type)).collect();
     assert_eq!(topics, [("orders".to_owned(), 2), ("other".to_owned(), 1)]);
-    stage.publish("orders", [event("status-0", "x")]).await;
-    let (event, _) = stage.soon(server.events.recv()).await.unwrap();
+    fixture.publish("orders", [event("status-0", "x")]).await;
+    let (event, _) = fixture.soon(server.events.recv()).await.unwrap();
     assert_eq!((event.id.as_str(), event.path.as_str()), ("status-0", ""));
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
-async fn an_app_without_the_question_wants_nothing() {
+async fn an_app_without_the_list_method_has_no_subscriptions() {
     for code in [Code::Unimplemented, Code::InvalidArgument] {
-        let stage = Stage::new();
-        let server = serve(&stage, 0, Err(code), true).await;
-        let subscriptions = stage.subscriptions(AppProtocol::Grpc, server.port);
+        let fixture = Fixture::new();
+        let server = serve(&fixture, 0, Err(code), true).await;
+        let subscriptions = fixture.subscriptions(AppProtocol::Grpc, server.port);
         let files = declared(&[("orders", &route("/file"))]);
-        stage.soon(subscriptions.start(files, stage.components(), None)).await;
+        fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
         assert!(!subscriptions.list()[0].metadata.contains_key("notServed"), "{code:?}");
-        stage.soon(subscriptions.stop(TIMEOUT)).await;
+        fixture.soon(subscriptions.stop(TIMEOUT)).await;
     }
 }

@@ -1,6 +1,6 @@
-//! An app that speaks HTTP: answers as it is told, and hands every call to the test.
+//! An HTTP app with scripted responses, which passes every request to the test.
 
-use super::Stage;
+use super::Fixture;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -52,16 +52,16 @@ pub(super) async fn free_port() -> u16 {
 }
 
 impl HttpServer {
-    /// An app that answers `answer`; to the question for its subscriptions too.
+    /// An app that responds with `answer`, also to the request for its subscriptions.
     pub(super) async fn start(
-        stage: &Stage,
+        fixture: &Fixture,
         answer: impl Fn(&Call) -> (u16, String) + Send + Sync + 'static,
     ) -> Self {
-        Self::start_on(stage, 0, answer).await
+        Self::start_on(fixture, 0, answer).await
     }
 
     pub(super) async fn start_on(
-        stage: &Stage,
+        fixture: &Fixture,
         port: u16,
         answer: impl Fn(&Call) -> (u16, String) + Send + Sync + 'static,
     ) -> Self {
@@ -71,7 +71,7 @@ impl HttpServer {
         let permits = Arc::new(Semaphore::new(100_000));
         let (answer, world, permits_inside) = (
             Arc::<Answer>::from(Box::new(answer) as Box<Answer>),
-            stage.world.clone(),
+            fixture.world.clone(),
             permits.clone(),
         );
         let accept = async move {
@@ -83,7 +83,7 @@ impl HttpServer {
                     serve(request, answer.clone(), tell.clone(), permits.clone())
                 });
                 let connection = async move {
-                    // How a connection ends is the client's business.
+                    // Connection errors are for the client to handle.
                     drop(
                         http1::Builder::new().serve_connection(TokioIo::new(socket), service).await,
                     );
@@ -91,13 +91,13 @@ impl HttpServer {
                 let _task = world.spawn("connection", Box::pin(connection));
             }
         };
-        let task = Some(stage.world.spawn("app", Box::pin(accept)));
+        let task = Some(fixture.world.spawn("app", Box::pin(accept)));
         Self { port, calls, permits, task }
     }
 
-    /// The next event that came.
-    pub(super) async fn call(&mut self, stage: &Stage) -> Call {
-        stage.soon(self.calls.recv()).await.unwrap()
+    /// The next event received.
+    pub(super) async fn call(&mut self, fixture: &Fixture) -> Call {
+        fixture.soon(self.calls.recv()).await.unwrap()
     }
 
     /// Whether no event has come that the test has not seen.
@@ -123,7 +123,7 @@ async fn serve(
     let call = Call { path: parts.uri.path().to_owned(), headers: parts.headers, content };
     let (status, content) = answer(&call);
     if call.path != "/dapr/subscribe" {
-        // A test that is over listens no more.
+        // The test may have ended already.
         drop(tell.send(call).await);
         permits.acquire().await.unwrap().forget();
     }

@@ -41,8 +41,8 @@ use std::{
 /// How long anything may take before a test has failed.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A broker called "broker", and what an app's subscriptions need.
-struct Stage {
+/// A broker called "broker", and the dependencies of an app's subscriptions.
+struct Fixture {
     world: Arc<SimWorld>,
     metrics: Arc<Metrics>,
     spans: Arc<Spans>,
@@ -58,7 +58,7 @@ impl TelemetrySink for Spans {
     }
 }
 
-impl Stage {
+impl Fixture {
     fn new() -> Self {
         Self::with(|_| {})
     }
@@ -87,11 +87,11 @@ impl Stage {
     fn embedded(&self) -> &Broker {
         match &self.component.broker {
             AnyBroker::Embedded(broker) => broker,
-            AnyBroker::External(_) => panic!("the stage has an embedded broker"),
+            AnyBroker::External(_) => panic!("the fixture has an embedded broker"),
         }
     }
 
-    /// The same component under other terms.
+    /// The same component with changed settings.
     fn changed(&self, change: impl FnOnce(&mut PubsubComponent)) -> Arc<PubsubComponent> {
         let old = &self.component;
         let mut new = PubsubComponent {
@@ -155,7 +155,7 @@ impl Stage {
         self.component.broker.publish(topic, messages, deadline).await.unwrap();
     }
 
-    /// A delivery as the block makes it, due soon.
+    /// A delivery as the broker builds it, with a near deadline.
     fn delivery(&self, number: u64, data: String) -> Delivery {
         Delivery {
             id: format!("entry-{number}"),
@@ -170,7 +170,7 @@ impl Stage {
         }
     }
 
-    /// What `work` gives, within the timeout.
+    /// Awaits `work` within the timeout.
     async fn soon<T>(&self, work: impl Future<Output = T>) -> T {
         let deadline = Deadline::after(&*self.world, TIMEOUT);
         within(&*self.world, deadline, work).await.expect("this takes too long")
@@ -183,7 +183,7 @@ fn components(component: &Arc<PubsubComponent>) -> Arc<Components> {
     Arc::new(components)
 }
 
-/// Retries soon, so many times.
+/// A retry policy with a short backoff.
 fn retry(max_retries: u32, statuses: &str) -> Retry {
     Retry {
         backoff: Backoff::Constant { delay: Duration::from_millis(1) },

@@ -1,7 +1,7 @@
-//! What is served, and how that changes while it runs.
+//! Discovery, reloads, health and shutdown of subscriptions.
 
 use super::{
-    Stage, TIMEOUT, components, declared, event,
+    Fixture, TIMEOUT, components, declared, event,
     http_server::{Call, HttpServer, free_port},
     route,
 };
@@ -17,7 +17,7 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Topic, first path and kind of what is served.
+/// Topic, first path and kind of each served subscription.
 fn listed(list: &[pb::PubsubSubscription]) -> Vec<(String, String, &'static str)> {
     let one = |one: &pb::PubsubSubscription| {
         let path = one.rules.as_ref().unwrap().rules[0].path.clone();
@@ -42,21 +42,21 @@ fn wants(list: &'static str) -> impl Fn(&Call) -> (u16, String) + Send + Sync + 
 
 #[tokio::test]
 async fn the_app_is_asked_once_it_listens_and_wins_over_files() {
-    let stage = Stage::new();
+    let fixture = Fixture::new();
     let port = free_port().await;
-    let subscriptions = Arc::new(stage.subscriptions(AppProtocol::Http, port));
+    let subscriptions = Arc::new(fixture.subscriptions(AppProtocol::Http, port));
     let files = declared(&[("orders", &route("/file")), ("other", &route("/other"))]);
     let mut starting = {
-        let (subscriptions, components) = (subscriptions.clone(), stage.components());
+        let (subscriptions, components) = (subscriptions.clone(), fixture.components());
         Box::pin(async move { subscriptions.start(files, components, None).await })
     };
-    let pause = stage.world.sleep(Duration::from_millis(50));
+    let pause = fixture.world.sleep(Duration::from_millis(50));
     tokio::select! { _ = &mut starting => panic!("the app does not listen yet"), () = pause => {} }
     let waiting = not_served(&subscriptions);
     assert!(waiting.len() == 2 && waiting[0].1.contains("not yet said"), "{waiting:?}");
-    // While it starts it answers an error, twice.
+    // While it starts it returns an error, twice.
     let asked = AtomicU32::new(0);
-    let mut server = HttpServer::start_on(&stage, port, move |call| {
+    let mut server = HttpServer::start_on(&fixture, port, move |call| {
         let list = r#"[{"pubsubname":"broker","topic":"orders","route":"/app"},{"topic":7}]"#;
         match call.path.as_str() {
             "/dapr/subscribe" if asked.fetch_add(1, Ordering::SeqCst) < 2 => (503, String::new()),
@@ -65,17 +65,17 @@ async fn the_app_is_asked_once_it_listens_and_wins_over_files() {
         }
     })
     .await;
-    assert!(stage.soon(starting).await);
+    assert!(fixture.soon(starting).await);
     let expected = [row("orders", "/app", "PROGRAMMATIC"), row("other", "/other", "DECLARATIVE")];
     assert_eq!(listed(&subscriptions.list()), expected);
-    stage.publish("orders", [event("1", "x")]).await;
-    assert_eq!(server.call(&stage).await.path, "/app");
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(server.call(&fixture).await.path, "/app");
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
     assert!(listed(&subscriptions.list()).is_empty());
 }
 
 #[tokio::test]
-async fn an_answer_that_says_nothing_leaves_what_files_declare() {
+async fn an_unusable_response_keeps_declared_subscriptions() {
     for (status, answer) in [
         (200, "<html>"),
         (200, "{}"),
@@ -85,16 +85,16 @@ async fn an_answer_that_says_nothing_leaves_what_files_declare() {
         (500, "<html>"),
         (204, ""),
     ] {
-        let stage = Stage::new();
+        let fixture = Fixture::new();
         let asked = AtomicU32::new(0);
-        let server = HttpServer::start(&stage, move |_| {
+        let server = HttpServer::start(&fixture, move |_| {
             assert_eq!(asked.fetch_add(1, Ordering::SeqCst), 0, "it is asked once");
             (status, answer.to_owned())
         })
         .await;
-        let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
+        let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
         let files = declared(&[("orders", &route("/file"))]);
-        stage.soon(subscriptions.start(files, stage.components(), None)).await;
+        fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
         assert_eq!(
             listed(&subscriptions.list()),
             [row("orders", "/file", "DECLARATIVE")],
@@ -104,24 +104,24 @@ async fn an_answer_that_says_nothing_leaves_what_files_declare() {
 }
 
 #[tokio::test]
-async fn an_app_that_is_not_to_be_asked_is_not() {
-    let stage = Stage::new();
-    let server = HttpServer::start(&stage, |call| panic!("{call:?}")).await;
-    let mut target = stage.target(Some(stage.channel(AppProtocol::Http, server.port)));
+async fn discovery_can_be_turned_off() {
+    let fixture = Fixture::new();
+    let server = HttpServer::start(&fixture, |call| panic!("{call:?}")).await;
+    let mut target = fixture.target(Some(fixture.channel(AppProtocol::Http, server.port)));
     target.ask_for_subscriptions = false;
     let subscriptions = super::Subscriptions::new(target);
     let files = declared(&[("orders", &route("/file"))]);
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
     assert_eq!(subscriptions.list().len(), 1);
 }
 
 #[tokio::test]
-async fn what_may_not_be_or_cannot_be_is_refused_alone() {
-    let stage = Stage::with(|component| {
+async fn forbidden_and_invalid_subscriptions_do_not_affect_others() {
+    let fixture = Fixture::with(|component| {
         component.scopes.protected = ["secret".to_owned()].into();
     });
     let server = HttpServer::start(
-        &stage,
+        &fixture,
         wants(
             r#"[{"pubsubname":"broker","topic":"secret","route":"/s"},
             {"pubsubname":"nobody","topic":"t","route":"/t"},
@@ -135,10 +135,10 @@ async fn what_may_not_be_or_cannot_be_is_refused_alone() {
         ),
     )
     .await;
-    let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let mut files = declared(&[("foreign", &route("/f"))]);
     files[0].head.scopes = vec!["another-app".to_owned()];
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
     assert_eq!(listed(&subscriptions.list()), [row("good", "/g", "PROGRAMMATIC")]);
     let refused = not_served(&subscriptions);
     let topics: Vec<&str> = refused.iter().map(|(topic, _)| topic.as_str()).collect();
@@ -148,66 +148,66 @@ async fn what_may_not_be_or_cannot_be_is_refused_alone() {
 
 #[tokio::test]
 async fn a_reload_changes_the_difference_and_drops_nothing_in_flight() {
-    let stage = Stage::new();
-    let mut server = HttpServer::start(&stage, wants("[]")).await;
-    let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
+    let fixture = Fixture::new();
+    let mut server = HttpServer::start(&fixture, wants("[]")).await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let files = declared(&[("orders", &route("/old")), ("same", &route("/same"))]);
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
     server.permits.forget_permits(usize::MAX);
-    stage.publish("orders", [event("held", "x")]).await;
-    assert_eq!(server.call(&stage).await.path, "/old");
+    fixture.publish("orders", [event("held", "x")]).await;
+    assert_eq!(server.call(&fixture).await.path, "/old");
 
     let files = declared(&[
         ("orders", &route("/new")),
         ("same", &route("/same")),
         ("more", &route("/more")),
     ]);
-    stage.soon(subscriptions.reconcile(files, stage.components())).await;
+    fixture.soon(subscriptions.reconcile(files, fixture.components())).await;
     let paths: Vec<_> =
         listed(&subscriptions.list()).into_iter().map(|(_, path, _)| path).collect();
     assert_eq!(paths, ["/new", "/same", "/more"]);
-    stage.publish("orders", [event("next", "x")]).await;
-    let next = server.call(&stage).await;
+    fixture.publish("orders", [event("next", "x")]).await;
+    let next = server.call(&fixture).await;
     assert_eq!((next.path.as_str(), next.event_id().as_str()), ("/new", "next"));
     server.permits.add_permits(1_000);
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
 
     // Both were acknowledged: nothing comes again.
     let files = declared(&[("orders", &route("/again"))]);
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
-    stage.publish("orders", [event("last", "x")]).await;
-    assert_eq!(server.call(&stage).await.event_id(), "last");
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
+    fixture.publish("orders", [event("last", "x")]).await;
+    assert_eq!(server.call(&fixture).await.event_id(), "last");
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
     assert!(server.is_quiet());
 }
 
 #[tokio::test]
 async fn components_come_and_go() {
-    let stage = Stage::new();
-    let mut server = HttpServer::start(&stage, wants("[]")).await;
-    let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
+    let fixture = Fixture::new();
+    let mut server = HttpServer::start(&fixture, wants("[]")).await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let files = declared(&[("orders", &route("/o"))]);
-    stage.soon(subscriptions.start(files.clone(), Arc::default(), None)).await;
+    fixture.soon(subscriptions.start(files.clone(), Arc::default(), None)).await;
     assert!(listed(&subscriptions.list()).is_empty());
-    stage.soon(subscriptions.reconcile(files.clone(), stage.components())).await;
+    fixture.soon(subscriptions.reconcile(files.clone(), fixture.components())).await;
     assert_eq!(subscriptions.list().len(), 1);
-    let other = stage.changed(|component| component.max_in_flight = 1);
-    stage.soon(subscriptions.reconcile(files.clone(), components(&other))).await;
-    stage.publish("orders", [event("1", "x")]).await;
-    assert_eq!(server.call(&stage).await.event_id(), "1");
-    let closed = stage.changed(|component| component.scopes.allowed = ["else".to_owned()].into());
-    stage.soon(subscriptions.reconcile(files.clone(), components(&closed))).await;
+    let other = fixture.changed(|component| component.max_in_flight = 1);
+    fixture.soon(subscriptions.reconcile(files.clone(), components(&other))).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(server.call(&fixture).await.event_id(), "1");
+    let closed = fixture.changed(|component| component.scopes.allowed = ["else".to_owned()].into());
+    fixture.soon(subscriptions.reconcile(files.clone(), components(&closed))).await;
     assert!(listed(&subscriptions.list()).is_empty());
-    stage.soon(subscriptions.reconcile(files, Arc::default())).await;
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    fixture.soon(subscriptions.reconcile(files, Arc::default())).await;
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
 async fn health_pauses_and_resumes_and_asks_again() {
-    let stage = Stage::new();
+    let fixture = Fixture::new();
     let asked = Arc::new(AtomicU32::new(0));
     let times = asked.clone();
-    let mut server = HttpServer::start(&stage, move |call| match call.path.as_str() {
+    let mut server = HttpServer::start(&fixture, move |call| match call.path.as_str() {
         "/dapr/subscribe" => {
             let newer =
                 if times.fetch_add(1, Ordering::SeqCst) == 0 { "/first" } else { "/second" };
@@ -216,174 +216,174 @@ async fn health_pauses_and_resumes_and_asks_again() {
         _ => (200, String::new()),
     })
     .await;
-    let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let (verdict, health) = watch::channel(Health::Unhealthy);
-    stage.soon(subscriptions.start(Vec::new(), stage.components(), Some(health))).await;
+    fixture.soon(subscriptions.start(Vec::new(), fixture.components(), Some(health))).await;
     assert_eq!(asked.load(Ordering::SeqCst), 0);
 
-    stage.publish("orders", [event("1", "x")]).await;
+    fixture.publish("orders", [event("1", "x")]).await;
     verdict.send_replace(Health::Healthy);
-    assert_eq!(server.call(&stage).await.path, "/first");
+    assert_eq!(server.call(&fixture).await.path, "/first");
 
     verdict.send_replace(Health::Unhealthy);
-    stage.soon(subscriptions.resume()).await;
-    stage.publish("orders", [event("2", "x")]).await;
-    let pause = stage.world.sleep(Duration::from_millis(100));
+    fixture.soon(subscriptions.resume()).await;
+    fixture.publish("orders", [event("2", "x")]).await;
+    let pause = fixture.world.sleep(Duration::from_millis(100));
     pause.await;
     assert!(server.is_quiet(), "it is not well");
     verdict.send_replace(Health::Healthy);
-    assert_eq!(server.call(&stage).await.event_id(), "2");
-    stage.soon(subscriptions.settled()).await;
+    assert_eq!(server.call(&fixture).await.event_id(), "2");
+    fixture.soon(subscriptions.settled()).await;
     assert_eq!(asked.load(Ordering::SeqCst), 2);
-    stage.publish("orders", [event("3", "x")]).await;
-    assert_eq!(server.call(&stage).await.path, "/second");
+    fixture.publish("orders", [event("3", "x")]).await;
+    assert_eq!(server.call(&fixture).await.path, "/second");
 
-    stage.soon(subscriptions.pause()).await;
-    stage.publish("orders", [event("4", "x")]).await;
-    stage.world.sleep(Duration::from_millis(100)).await;
+    fixture.soon(subscriptions.pause()).await;
+    fixture.publish("orders", [event("4", "x")]).await;
+    fixture.world.sleep(Duration::from_millis(100)).await;
     assert!(server.is_quiet(), "it is paused");
-    stage.soon(subscriptions.resume()).await;
-    assert_eq!(server.call(&stage).await.event_id(), "4");
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    fixture.soon(subscriptions.resume()).await;
+    assert_eq!(server.call(&fixture).await.event_id(), "4");
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
-async fn what_an_app_did_not_finish_comes_again_uncounted() {
-    let stage = Stage::new();
-    let mut server = HttpServer::start(&stage, wants("[]")).await;
-    let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
+async fn unfinished_events_are_redelivered_uncounted() {
+    let fixture = Fixture::new();
+    let mut server = HttpServer::start(&fixture, wants("[]")).await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let spec = format!("  deadLetterTopic: dead\n{}", route("/o"));
     let files = declared(&[("orders", &spec)]);
     server.permits.forget_permits(usize::MAX);
     for round in 0..6 {
-        stage.soon(subscriptions.start(files.clone(), stage.components(), None)).await;
+        fixture.soon(subscriptions.start(files.clone(), fixture.components(), None)).await;
         if round == 0 {
-            stage.publish("orders", [event("1", "x")]).await;
+            fixture.publish("orders", [event("1", "x")]).await;
         }
-        assert_eq!(server.call(&stage).await.path, "/o", "{round}");
+        assert_eq!(server.call(&fixture).await.path, "/o", "{round}");
         if round % 2 == 0 {
-            stage.soon(subscriptions.stop(Duration::ZERO)).await;
+            fixture.soon(subscriptions.stop(Duration::ZERO)).await;
         } else {
-            stage.soon(subscriptions.detach()).await;
+            fixture.soon(subscriptions.detach()).await;
         }
     }
 }
 
 /// An app that takes one event at a time, and a stop or a reload while others wait for their turn.
 #[tokio::test]
-async fn what_waits_for_a_free_place_stays_when_a_subscription_ends() {
-    let stage = Stage::with(|component| component.inbound.retry = Some(super::retry(0, "")));
-    let mut server = HttpServer::start(&stage, wants("[]")).await;
+async fn events_queued_for_the_app_are_kept_when_a_subscription_ends() {
+    let fixture = Fixture::with(|component| component.inbound.retry = Some(super::retry(0, "")));
+    let mut server = HttpServer::start(&fixture, wants("[]")).await;
     let channel = AppChannel::new(
-        stage.channel(AppProtocol::Http, server.port).target(),
+        fixture.channel(AppProtocol::Http, server.port).target(),
         ChannelSettings { max_concurrency: Some(1), ..ChannelSettings::default() },
-        stage.world.clone(),
+        fixture.world.clone(),
     );
-    let subscriptions = super::Subscriptions::new(stage.target(Some(channel)));
+    let subscriptions = super::Subscriptions::new(fixture.target(Some(channel)));
     let files = declared(&[("orders", &route("/o"))]);
     server.permits.forget_permits(usize::MAX);
-    stage.publish("orders", (0..20).map(|n| event(&n.to_string(), "x"))).await;
+    fixture.publish("orders", (0..20).map(|n| event(&n.to_string(), "x"))).await;
     for round in 0..2 {
-        stage.soon(subscriptions.start(files.clone(), stage.components(), None)).await;
-        let under_way = server.call(&stage).await.event_id();
-        // Long enough for the others to stand in line.
-        stage.world.sleep(Duration::from_millis(100)).await;
+        fixture.soon(subscriptions.start(files.clone(), fixture.components(), None)).await;
+        let under_way = server.call(&fixture).await.event_id();
+        // Long enough for the other events to be queued.
+        fixture.world.sleep(Duration::from_millis(100)).await;
         let ending = async {
             match round {
                 0 => subscriptions.stop(TIMEOUT).await,
-                _ => subscriptions.reconcile(Vec::new(), stage.components()).await,
+                _ => subscriptions.reconcile(Vec::new(), fixture.components()).await,
             }
         };
         let free = async {
-            stage.world.sleep(Duration::from_millis(100)).await;
+            fixture.world.sleep(Duration::from_millis(100)).await;
             server.permits.add_permits(1);
         };
-        stage.soon(async { tokio::join!(ending, free) }).await;
-        stage.world.sleep(Duration::from_millis(100)).await;
+        fixture.soon(async { tokio::join!(ending, free) }).await;
+        fixture.world.sleep(Duration::from_millis(100)).await;
         assert!(server.is_quiet(), "another one came after {under_way}");
     }
     server.permits.add_permits(1_000);
-    stage.soon(subscriptions.reconcile(files, stage.components())).await;
+    fixture.soon(subscriptions.reconcile(files, fixture.components())).await;
     let mut rest = Vec::new();
     for _ in 2..20 {
-        rest.push(server.call(&stage).await.event_id());
+        rest.push(server.call(&fixture).await.event_id());
     }
     rest.sort_unstable();
     rest.dedup();
     assert_eq!(rest.len(), 18, "all others come, and none was counted as failed");
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
 async fn an_app_without_a_port_gets_nothing_and_is_not_waited_for() {
-    let stage = Stage::new();
-    let subscriptions = super::Subscriptions::new(stage.target(None));
+    let fixture = Fixture::new();
+    let subscriptions = super::Subscriptions::new(fixture.target(None));
     let files = declared(&[("orders", &route("/o"))]);
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
     assert!(not_served(&subscriptions)[0].1.contains("no port"));
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
-    let never_started = super::Subscriptions::new(stage.target(None));
-    stage.soon(never_started.reconcile(Vec::new(), stage.components())).await;
-    stage.soon(never_started.stop(TIMEOUT)).await;
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
+    let never_started = super::Subscriptions::new(fixture.target(None));
+    fixture.soon(never_started.reconcile(Vec::new(), fixture.components())).await;
+    fixture.soon(never_started.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
-async fn a_start_that_was_overtaken_says_so() {
-    let stage = Stage::new();
-    let subscriptions = Arc::new(stage.subscriptions(AppProtocol::Http, free_port().await));
-    let starting = subscriptions.start(Vec::new(), stage.components(), None);
+async fn an_interrupted_start_returns_false() {
+    let fixture = Fixture::new();
+    let subscriptions = Arc::new(fixture.subscriptions(AppProtocol::Http, free_port().await));
+    let starting = subscriptions.start(Vec::new(), fixture.components(), None);
     let detaching = subscriptions.detach();
-    let (served, ()) = stage.soon(async { tokio::join!(starting, detaching) }).await;
+    let (served, ()) = fixture.soon(async { tokio::join!(starting, detaching) }).await;
     assert!(!served);
 }
 
 #[tokio::test]
-async fn leaving_an_app_that_is_away_costs_no_attempt() {
-    let stage = Stage::with(|component| component.inbound.retry = Some(super::retry(0, "")));
-    let server = HttpServer::start(&stage, wants("[]")).await;
+async fn leaving_an_unreachable_app_costs_no_attempt() {
+    let fixture = Fixture::with(|component| component.inbound.retry = Some(super::retry(0, "")));
+    let server = HttpServer::start(&fixture, wants("[]")).await;
     let port = server.port;
-    let mut target = stage.target(Some(stage.channel(AppProtocol::Http, port)));
+    let mut target = fixture.target(Some(fixture.channel(AppProtocol::Http, port)));
     target.ask_for_subscriptions = false;
     let subscriptions = super::Subscriptions::new(target);
     let spec = format!("  deadLetterTopic: dead\n{}", route("/o"));
     let files = declared(&[("orders", &spec), ("dead", &route("/dead"))]);
-    stage.soon(subscriptions.start(files.clone(), stage.components(), None)).await;
+    fixture.soon(subscriptions.start(files.clone(), fixture.components(), None)).await;
     drop(server);
-    stage.publish("orders", [event("1", "x")]).await;
+    fixture.publish("orders", [event("1", "x")]).await;
     // Long enough for the delivery to be waiting for the app.
-    stage.world.sleep(Duration::from_millis(200)).await;
-    stage.soon(subscriptions.detach()).await;
-    let mut server = HttpServer::start_on(&stage, port, wants("[]")).await;
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
-    assert_eq!(server.call(&stage).await.path, "/o");
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    fixture.world.sleep(Duration::from_millis(200)).await;
+    fixture.soon(subscriptions.detach()).await;
+    let mut server = HttpServer::start_on(&fixture, port, wants("[]")).await;
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
+    assert_eq!(server.call(&fixture).await.path, "/o");
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
 }
 
 #[tokio::test]
 async fn a_subscription_that_ended_by_itself_is_opened_again() {
-    let stage = Stage::new();
-    let mut server = HttpServer::start(&stage, |call| {
+    let fixture = Fixture::new();
+    let mut server = HttpServer::start(&fixture, |call| {
         (if call.path == "/dapr/subscribe" { 404 } else { 200 }, String::new())
     })
     .await;
-    let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let files = declared(&[("orders", &route("/file"))]);
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
-    stage.publish("orders", [event("1", "x")]).await;
-    assert_eq!(server.call(&stage).await.path, "/file");
-    let forget = stage.component.broker.forget("orders", "app");
-    stage.soon(forget).await.unwrap();
-    // Forgetting forgets what was published until the group is back; keep publishing until it hears something.
-    let heard = async {
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(server.call(&fixture).await.path, "/file");
+    let forget = fixture.component.broker.forget("orders", "app");
+    fixture.soon(forget).await.unwrap();
+    // Events published before the group is registered again may be lost; keep publishing until one arrives.
+    let received = async {
         loop {
-            stage.publish("orders", [event("2", "x")]).await;
-            let pause = stage.world.sleep(Duration::from_millis(50));
+            fixture.publish("orders", [event("2", "x")]).await;
+            let pause = fixture.world.sleep(Duration::from_millis(50));
             tokio::select! {
-                call = server.call(&stage) => break call,
+                call = server.call(&fixture) => break call,
                 () = pause => {}
             }
         }
     };
-    assert_eq!(stage.soon(heard).await.path, "/file");
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
+    assert_eq!(fixture.soon(received).await.path, "/file");
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
 }

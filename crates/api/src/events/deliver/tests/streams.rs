@@ -1,7 +1,7 @@
 //! Streams that an app opens.
 
 use super::{
-    Stage, Subscriptions, TIMEOUT, components, declared, event, http_server::HttpServer, route,
+    Fixture, Subscriptions, TIMEOUT, components, declared, event, http_server::HttpServer, route,
 };
 use crate::events::deliver::{
     StreamOpening, StreamRefused,
@@ -17,143 +17,143 @@ fn opening(topic: &str) -> StreamOpening {
 }
 
 async fn open(
-    stage: &Stage,
+    fixture: &Fixture,
     subscriptions: &Subscriptions,
     opening: StreamOpening,
 ) -> (Events, Verdicts) {
-    let opened = subscriptions.open_stream(Arc::clone(&stage.component), opening);
-    stage.soon(opened).await.unwrap()
+    let opened = subscriptions.open_stream(Arc::clone(&fixture.component), opening);
+    fixture.soon(opened).await.unwrap()
 }
 
-async fn next(stage: &Stage, events: &mut Events) -> pb::TopicEventRequest {
-    stage.soon(events.next()).await.unwrap()
+async fn next(fixture: &Fixture, events: &mut Events) -> pb::TopicEventRequest {
+    fixture.soon(events.next()).await.unwrap()
 }
 
 #[tokio::test]
 async fn events_come_and_verdicts_settle_them() {
-    let stage = Stage::new();
-    let subscriptions = Subscriptions::new(stage.target(None));
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
     let wish = StreamOpening { dead_letter_topic: Some("dead".to_owned()), ..opening("orders") };
-    let (mut events, judge) = open(&stage, &subscriptions, wish).await;
-    let (mut dead, dead_judge) = open(&stage, &subscriptions, opening("dead")).await;
+    let (mut events, judge) = open(&fixture, &subscriptions, wish).await;
+    let (mut dead, dead_judge) = open(&fixture, &subscriptions, opening("dead")).await;
     let listed = subscriptions.list();
     assert_eq!(listed.len(), 2);
     assert_eq!(listed[0].r#type(), pb::PubsubSubscriptionType::Streaming);
 
-    stage.publish("orders", [event("1", "x")]).await;
-    let first = next(&stage, &mut events).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    let first = next(&fixture, &mut events).await;
     assert_eq!(
         (first.id.as_str(), first.path.as_str(), first.pubsub_name.as_str()),
         ("1", "/", "broker")
     );
     assert_eq!(first.data, r#"{"n":12345678901234567890}"#);
     assert!(judge.settle("1", 1));
-    assert!(!judge.settle("1", 0) && !judge.settle("nobody", 0));
-    assert_eq!(next(&stage, &mut events).await.id, "1");
+    assert!(!judge.settle("1", 0) && !judge.settle("unknown", 0));
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
     assert!(judge.settle("1", 2));
-    assert_eq!(next(&stage, &mut dead).await.id, "1");
+    assert_eq!(next(&fixture, &mut dead).await.id, "1");
     assert!(dead_judge.settle("1", 0));
-    stage.publish("orders", [event("2", "x")]).await;
-    assert_eq!(next(&stage, &mut events).await.id, "2");
+    fixture.publish("orders", [event("2", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "2");
     assert!(judge.settle("2", 0));
 }
 
 #[tokio::test]
-async fn what_a_stream_leaves_goes_to_the_others_without_being_counted() {
-    let stage = Stage::with(|component| component.inbound.retry = Some(super::retry(0, "")));
-    let subscriptions = Subscriptions::new(stage.target(None));
-    stage.publish("orders", [event("1", "x")]).await;
-    // Were one of these counted, there would be no further attempt.
+async fn events_of_an_ended_stream_are_redelivered_uncounted() {
+    let fixture = Fixture::with(|component| component.inbound.retry = Some(super::retry(0, "")));
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    fixture.publish("orders", [event("1", "x")]).await;
+    // If one of these counted as an attempt, there would be no further one.
     for half in 0..4 {
-        let (mut events, judge) = open(&stage, &subscriptions, opening("orders")).await;
-        assert_eq!(next(&stage, &mut events).await.id, "1");
-        // Either half takes the stream with it.
+        let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+        assert_eq!(next(&fixture, &mut events).await.id, "1");
+        // Dropping either half ends the stream.
         if half % 2 == 0 {
             drop(events);
             drop(judge);
         } else {
             drop(judge);
-            assert!(stage.soon(events.next()).await.is_none());
+            assert!(fixture.soon(events.next()).await.is_none());
         }
     }
-    let (mut events, judge) = open(&stage, &subscriptions, opening("orders")).await;
-    assert_eq!(next(&stage, &mut events).await.id, "1");
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
     assert!(judge.settle("1", 0));
 }
 
 #[tokio::test]
 async fn each_stream_of_a_topic_gets_all() {
-    let stage = Stage::with(|component| component.inbound.retry = Some(super::retry(9, "")));
-    let subscriptions = Subscriptions::new(stage.target(None));
-    let (mut first, first_judge) = open(&stage, &subscriptions, opening("orders")).await;
-    let (mut second, second_judge) = open(&stage, &subscriptions, opening("orders")).await;
+    let fixture = Fixture::with(|component| component.inbound.retry = Some(super::retry(9, "")));
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut first, first_judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    let (mut second, second_judge) = open(&fixture, &subscriptions, opening("orders")).await;
     assert_eq!(subscriptions.list().len(), 1);
-    stage.publish("orders", [event("1", "x")]).await;
-    assert_eq!(next(&stage, &mut first).await.id, "1");
-    assert_eq!(next(&stage, &mut second).await.id, "1");
-    // The one that wants it again gets it again, and the other one does not.
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut first).await.id, "1");
+    assert_eq!(next(&fixture, &mut second).await.id, "1");
+    // Only the stream that asked for a retry gets the event again.
     assert!(first_judge.settle("1", 0) && second_judge.settle("1", 1));
-    assert_eq!(next(&stage, &mut second).await.id, "1");
+    assert_eq!(next(&fixture, &mut second).await.id, "1");
     assert!(second_judge.settle("1", 0));
-    stage.publish("orders", [event("2", "x")]).await;
-    assert_eq!(next(&stage, &mut second).await.id, "2");
-    assert_eq!(next(&stage, &mut first).await.id, "2");
-    // One that goes has no say any more.
+    fixture.publish("orders", [event("2", "x")]).await;
+    assert_eq!(next(&fixture, &mut second).await.id, "2");
+    assert_eq!(next(&fixture, &mut first).await.id, "2");
+    // The verdict of a stream that ended is not needed.
     assert!(second_judge.settle("2", 0));
     drop((first, first_judge));
-    stage.publish("orders", [event("3", "x")]).await;
-    assert_eq!(next(&stage, &mut second).await.id, "3");
+    fixture.publish("orders", [event("3", "x")]).await;
+    assert_eq!(next(&fixture, &mut second).await.id, "3");
     assert!(second_judge.settle("3", 0));
-    stage.soon(subscriptions.stop(TIMEOUT)).await;
-    let stats = stage.embedded().stats().await.unwrap();
+    fixture.soon(subscriptions.stop(TIMEOUT)).await;
+    let stats = fixture.embedded().stats().await.unwrap();
     assert_eq!(stats[0].groups[0].lag, 0);
 }
 
 #[tokio::test]
 async fn a_route_and_the_streams_of_its_topic_get_all() {
-    let stage = Stage::new();
-    let mut server = HttpServer::start(&stage, |call| {
+    let fixture = Fixture::new();
+    let mut server = HttpServer::start(&fixture, |call| {
         (if call.path == "/dapr/subscribe" { 404 } else { 200 }, String::new())
     })
     .await;
-    let subscriptions = stage.subscriptions(AppProtocol::Http, server.port);
-    let (mut early, early_judge) = open(&stage, &subscriptions, opening("orders")).await;
+    let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
+    let (mut early, early_judge) = open(&fixture, &subscriptions, opening("orders")).await;
     let files = declared(&[("orders", &route("/orders"))]);
-    stage.soon(subscriptions.start(files, stage.components(), None)).await;
-    let (mut late, late_judge) = open(&stage, &subscriptions, opening("orders")).await;
+    fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
+    let (mut late, late_judge) = open(&fixture, &subscriptions, opening("orders")).await;
     let ids: Vec<String> = (0..20).map(|number| number.to_string()).collect();
     for id in &ids {
-        stage.publish("orders", [event(id, "x")]).await;
-        assert_eq!(server.call(&stage).await.event_id(), *id);
+        fixture.publish("orders", [event(id, "x")]).await;
+        assert_eq!(server.call(&fixture).await.event_id(), *id);
         for (events, judge) in [(&mut early, &early_judge), (&mut late, &late_judge)] {
-            assert_eq!(next(&stage, events).await.id, *id);
+            assert_eq!(next(&fixture, events).await.id, *id);
             assert!(judge.settle(id, 0));
         }
     }
     // Without the route the streams go on.
-    stage.soon(subscriptions.reconcile(Vec::new(), stage.components())).await;
-    stage.publish("orders", [event("last", "x")]).await;
-    assert_eq!(next(&stage, &mut early).await.id, "last");
+    fixture.soon(subscriptions.reconcile(Vec::new(), fixture.components())).await;
+    fixture.publish("orders", [event("last", "x")]).await;
+    assert_eq!(next(&fixture, &mut early).await.id, "last");
     assert!(server.is_quiet());
 }
 
 #[tokio::test]
 async fn a_stalled_stream_holds_up_no_other() {
     for in_flight in [1, 4] {
-        let stage = Stage::with(|component| component.max_in_flight = in_flight);
-        let subscriptions = Subscriptions::new(stage.target(None));
-        let (mut stalled, stalled_judge) = open(&stage, &subscriptions, opening("orders")).await;
-        let (mut events, judge) = open(&stage, &subscriptions, opening("orders")).await;
+        let fixture = Fixture::with(|component| component.max_in_flight = in_flight);
+        let subscriptions = Subscriptions::new(fixture.target(None));
+        let (mut stalled, stalled_judge) = open(&fixture, &subscriptions, opening("orders")).await;
+        let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
         let ids: Vec<String> = (0..50).map(|number| number.to_string()).collect();
         for id in &ids {
-            stage.publish("orders", [event(id, "x")]).await;
-            assert_eq!(next(&stage, &mut events).await.id, *id);
+            fixture.publish("orders", [event(id, "x")]).await;
+            assert_eq!(next(&fixture, &mut events).await.id, *id);
             assert!(judge.settle(id, 0));
         }
         // It has missed none.
         let mut seen = Vec::new();
         for _ in &ids {
-            let event = next(&stage, &mut stalled).await;
+            let event = next(&fixture, &mut stalled).await;
             assert!(stalled_judge.settle(&event.id, 0));
             seen.push(event.id);
         }
@@ -163,36 +163,36 @@ async fn a_stalled_stream_holds_up_no_other() {
 
 #[tokio::test]
 async fn a_slow_stream_has_its_event_delivered_again() {
-    let stage = Stage::with(|component| {
+    let fixture = Fixture::with(|component| {
         component.inbound.timeout = Some(Duration::from_millis(100));
     });
-    let subscriptions = Subscriptions::new(stage.target(None));
-    let (mut events, judge) = open(&stage, &subscriptions, opening("orders")).await;
-    stage.publish("orders", [event("1", "x")]).await;
-    assert_eq!(next(&stage, &mut events).await.id, "1");
-    assert_eq!(next(&stage, &mut events).await.id, "1");
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
     assert!(judge.settle("1", 0));
 }
 
 #[tokio::test]
-async fn weird_events_never_reach_a_stream() {
-    let stage = Stage::new();
-    let subscriptions = Subscriptions::new(stage.target(None));
-    let (mut events, judge) = open(&stage, &subscriptions, opening("orders")).await;
+async fn invalid_events_never_reach_a_stream() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
     let bad_data = r#"{"id":"x","data_base64":"%%%"}"#.to_owned();
-    stage.publish("orders", ["junk".to_owned(), "7".to_owned(), bad_data, "{}".to_owned()]).await;
-    let event = next(&stage, &mut events).await;
+    fixture.publish("orders", ["junk".to_owned(), "7".to_owned(), bad_data, "{}".to_owned()]).await;
+    let event = next(&fixture, &mut events).await;
     assert!(!event.id.is_empty(), "an event without an id gets one to be settled by");
     assert!(judge.settle(&event.id, 0));
 }
 
 #[tokio::test]
 async fn stopping_lets_streams_finish() {
-    let stage = Stage::new();
-    let subscriptions = Arc::new(Subscriptions::new(stage.target(None)));
-    let (mut events, judge) = open(&stage, &subscriptions, opening("orders")).await;
-    stage.publish("orders", [event("1", "x")]).await;
-    assert_eq!(next(&stage, &mut events).await.id, "1");
+    let fixture = Fixture::new();
+    let subscriptions = Arc::new(Subscriptions::new(fixture.target(None)));
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
     let mut stopping = {
         let subscriptions = subscriptions.clone();
         Box::pin(async move { subscriptions.stop(TIMEOUT).await })
@@ -203,33 +203,35 @@ async fn stopping_lets_streams_finish() {
         () = std::future::ready(()) => {}
     }
     assert!(judge.settle("1", 0));
-    stage.soon(stopping).await;
-    assert!(stage.soon(events.next()).await.is_none());
-    let refused = subscriptions.open_stream(Arc::clone(&stage.component), opening("orders")).await;
+    fixture.soon(stopping).await;
+    assert!(fixture.soon(events.next()).await.is_none());
+    let refused =
+        subscriptions.open_stream(Arc::clone(&fixture.component), opening("orders")).await;
     assert_eq!(refused.err(), Some(StreamRefused::Stopping));
 }
 
 #[tokio::test]
-async fn streams_of_a_component_that_goes_end() {
-    let stage = Stage::new();
-    let subscriptions = Subscriptions::new(stage.target(None));
-    stage.soon(subscriptions.start(Vec::new(), stage.components(), None)).await;
-    let (mut events, _judge) = open(&stage, &subscriptions, opening("orders")).await;
-    stage.soon(subscriptions.reconcile(Vec::new(), stage.components())).await;
-    stage.publish("orders", [event("1", "x")]).await;
-    assert_eq!(next(&stage, &mut events).await.id, "1");
+async fn streams_end_when_their_component_is_removed() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    fixture.soon(subscriptions.start(Vec::new(), fixture.components(), None)).await;
+    let (mut events, _judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    fixture.soon(subscriptions.reconcile(Vec::new(), fixture.components())).await;
+    fixture.publish("orders", [event("1", "x")]).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "1");
     assert!(_judge.settle("1", 0));
-    let other = stage.changed(|component| component.consumer_group = "another".to_owned());
-    stage.soon(subscriptions.reconcile(Vec::new(), components(&other))).await;
-    assert!(stage.soon(events.next()).await.is_none());
+    let other = fixture.changed(|component| component.consumer_group = "another".to_owned());
+    fixture.soon(subscriptions.reconcile(Vec::new(), components(&other))).await;
+    assert!(fixture.soon(events.next()).await.is_none());
 }
 
 #[tokio::test]
 async fn refusals() {
-    let stage = Stage::with(|component| component.scopes.protected = ["secret".to_owned()].into());
-    let subscriptions = Subscriptions::new(stage.target(None));
+    let fixture =
+        Fixture::with(|component| component.scopes.protected = ["secret".to_owned()].into());
+    let subscriptions = Subscriptions::new(fixture.target(None));
     let refuse = async |opening: StreamOpening| {
-        let opened = subscriptions.open_stream(Arc::clone(&stage.component), opening).await;
+        let opened = subscriptions.open_stream(Arc::clone(&fixture.component), opening).await;
         opened.map(drop).unwrap_err()
     };
     assert_eq!(refuse(opening("")).await, StreamRefused::NoTopic);
