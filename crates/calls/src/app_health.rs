@@ -12,26 +12,26 @@ use tokio::sync::watch;
 /// Whether an app can be called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// It can.
+    /// The app passes its health checks.
     Healthy,
-    /// It cannot, or it is not known yet.
+    /// The app fails its health checks, or has not passed one yet.
     Unhealthy,
 }
 
-/// Turns single answers into a verdict.
-struct Verdict {
+/// Derives an app's health from single probe results.
+struct HealthState {
     threshold: u32,
     failures: u32,
     health: Health,
 }
 
-impl Verdict {
-    /// Of an app that was not asked yet. `threshold` failures in a row (at least one) make a healthy app unhealthy.
+impl HealthState {
+    /// The state before the first probe. `threshold` failures in a row (at least one) make a healthy app unhealthy.
     fn new(threshold: u32) -> Self {
         Self { threshold: threshold.max(1), failures: 0, health: Health::Unhealthy }
     }
 
-    /// Takes an answer in; `Some` when it changes the verdict.
+    /// Records a probe result; returns the new health if it changed.
     fn observe(&mut self, succeeded: bool) -> Option<Health> {
         self.failures = if succeeded { 0 } else { self.failures.saturating_add(1) };
         let health = match (succeeded, self.health) {
@@ -46,7 +46,7 @@ impl Verdict {
 /// Probes an app once, until a deadline; the error says why the probe failed.
 pub type Probe = Box<dyn Fn(Deadline) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// Asks with `GET path`, which begins with a slash; a 2xx answer is good.
+/// A probe that sends `GET path` (`path` begins with a slash) and succeeds on a 2xx response.
 #[must_use]
 pub fn http_probe(channel: &Arc<AppChannel>, path: String) -> Probe {
     let channel = Arc::clone(channel);
@@ -54,8 +54,8 @@ pub fn http_probe(channel: &Arc<AppChannel>, path: String) -> Probe {
         let (channel, request) = (Arc::clone(&channel), Request::get(&*path).body(body::empty()));
         Box::pin(async move {
             let request = request.map_err(|error| error.to_string())?;
-            let answer = channel.probe(request, deadline).await;
-            let status = answer.map_err(|error| error.to_string())?.status();
+            let result = channel.probe(request, deadline).await;
+            let status = result.map_err(|error| error.to_string())?.status();
             if status.is_success() { Ok(()) } else { Err(format!("status {status}")) }
         })
     })
@@ -66,7 +66,7 @@ pub fn http_probe(channel: &Arc<AppChannel>, path: String) -> Probe {
 pub struct ProbeSettings {
     /// The time between two probes.
     pub interval: Duration,
-    /// How long an answer may take.
+    /// The timeout of one probe.
     pub timeout: Duration,
     /// How many failed probes in a row make a healthy app unhealthy.
     pub threshold: u32,
@@ -79,7 +79,8 @@ pub struct AppHealth {
 }
 
 impl AppHealth {
-    /// Starts asking, at once and then every interval, and lets `channel` know every verdict, beginning with unhealthy.
+    /// Starts probing, at once and then at every interval, and keeps the health of `channel` up to date. The app starts
+    /// as unhealthy.
     #[must_use]
     pub fn start(
         channel: &Arc<AppChannel>,
@@ -87,19 +88,19 @@ impl AppHealth {
         settings: ProbeSettings,
         world: &Arc<dyn World>,
     ) -> Self {
-        let (tell, verdict) = watch::channel(Health::Unhealthy);
+        let (sender, verdict) = watch::channel(Health::Unhealthy);
         channel.set_healthy(false);
-        let checking = check(Arc::clone(channel), probe, settings, Arc::clone(world), tell);
+        let checking = check(Arc::clone(channel), probe, settings, Arc::clone(world), sender);
         Self { verdict, task: Some(world.spawn("app health", Box::pin(checking))) }
     }
 
-    /// The verdict now.
+    /// The current health.
     #[must_use]
     pub fn now(&self) -> Health {
         *self.verdict.borrow()
     }
 
-    /// The verdict and every change of it.
+    /// A receiver of the current health and its changes.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Health> {
         self.verdict.clone()
@@ -113,23 +114,23 @@ async fn check(
     probe: Probe,
     settings: ProbeSettings,
     world: Arc<dyn World>,
-    tell: watch::Sender<Health>,
+    sender: watch::Sender<Health>,
 ) {
-    let mut verdict = Verdict::new(settings.threshold);
+    let mut verdict = HealthState::new(settings.threshold);
     loop {
-        let asked = world.mono();
-        let deadline = Deadline(asked.plus(settings.timeout));
-        let answer = within(&*world, deadline, probe(deadline)).await;
-        let answer = answer.unwrap_or_else(|_| Err("no answer in time".to_owned()));
-        if let Some(health) = verdict.observe(answer.is_ok()) {
+        let started = world.mono();
+        let deadline = Deadline(started.plus(settings.timeout));
+        let result = within(&*world, deadline, probe(deadline)).await;
+        let result = result.unwrap_or_else(|_| Err("no answer in time".to_owned()));
+        if let Some(health) = verdict.observe(result.is_ok()) {
             channel.set_healthy(health == Health::Healthy);
-            tell.send_replace(health);
-            match answer {
+            sender.send_replace(health);
+            match result {
                 Ok(()) => tracing::info!(app = ?channel, "app is healthy"),
                 Err(reason) => tracing::warn!(app = ?channel, %reason, "app is unhealthy"),
             }
         }
-        let next = Deadline(asked.plus(settings.interval));
+        let next = Deadline(started.plus(settings.interval));
         // A probe slower than the interval is not followed by the next one at once.
         world.sleep(next.remaining(world.mono()).max(PAUSE_MIN)).await;
     }
@@ -151,14 +152,14 @@ impl fmt::Debug for AppHealth {
 
 #[cfg(test)]
 mod tests {
-    use super::{Health, Verdict};
+    use super::{Health, HealthState};
 
     #[test]
-    fn one_good_answer_heals_and_so_many_bad_ones_in_a_row_do_not() {
-        let mut verdict = Verdict::new(3);
+    fn one_success_makes_healthy_and_consecutive_failures_unhealthy() {
+        let mut verdict = HealthState::new(3);
         assert_eq!(verdict.health, Health::Unhealthy);
-        let answers = [false, true, true, false, false, true, false, false, false, false, true];
-        let verdicts = answers.map(|succeeded| verdict.observe(succeeded));
+        let results = [false, true, true, false, false, true, false, false, false, false, true];
+        let verdicts = results.map(|succeeded| verdict.observe(succeeded));
         let mut expected = [None; 11];
         expected[1] = Some(Health::Healthy);
         expected[8] = Some(Health::Unhealthy);
@@ -167,8 +168,8 @@ mod tests {
     }
 
     #[test]
-    fn a_threshold_of_nothing_counts_as_one() {
-        let mut verdict = Verdict::new(0);
+    fn a_threshold_of_zero_counts_as_one() {
+        let mut verdict = HealthState::new(0);
         assert_eq!(verdict.observe(true), Some(Health::Healthy));
         assert_eq!(verdict.observe(false), Some(Health::Unhealthy));
     }

@@ -1,14 +1,14 @@
 //! Streaming request and response bodies, which are never buffered whole.
 //!
-//! One erased type for all of them, so that a body can come from a socket, from memory or from a test and no code on the
-//! way has to care. Data and trailers pass; back-pressure is the pull of the task that polls.
+//! All bodies have one erased type, so that code need not care whether a body comes from a socket, from memory or from
+//! a test. Data and trailers pass through; polling provides the back-pressure.
 
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, Empty, Full, StreamBody, combinators::UnsyncBoxBody};
 
-/// An error of unknown origin.
+/// A type-erased error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A request or response body.
@@ -26,13 +26,13 @@ pub fn full(content: impl Into<Bytes>) -> Body {
     Full::new(content.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A body of known content with trailers behind it.
+/// A body of known content, followed by trailers.
 pub(crate) fn with_trailers(content: Bytes, trailers: HeaderMap) -> Body {
     let frames = [Frame::data(content), Frame::trailers(trailers)].map(Ok::<_, BoxError>);
     streamed(StreamBody::new(futures_util::stream::iter(frames)))
 }
 
-/// A body that comes from somewhere else, piece by piece.
+/// Wraps a streaming body.
 #[must_use]
 pub fn streamed<B>(body: B) -> Body
 where
@@ -45,13 +45,13 @@ where
 /// Why a body could not be read to its end.
 #[derive(Debug, thiserror::Error)]
 pub enum CollectError {
-    /// It is longer than allowed.
+    /// The body exceeds the limit.
     #[error("the body is longer than {limit} bytes")]
     TooLong {
         /// The limit in bytes.
         limit: usize,
     },
-    /// It ended in an error.
+    /// The body returned an error.
     #[error("the body ended early: {0}")]
     Broken(BoxError),
 }
@@ -72,7 +72,7 @@ pub async fn collect(mut body: Body, limit: usize) -> Result<Bytes, CollectError
         if data.len() > limit.saturating_sub(first.len() + rest.len()) {
             return Err(too_long());
         }
-        // Most bodies come in one piece, which is then handed on as it is.
+        // Most bodies come in one frame, which is returned without a copy.
         if first.is_empty() && rest.is_empty() {
             first = data;
         } else {
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn collects_what_fits_and_nothing_more() {
+    async fn collect_enforces_its_limit() {
         assert_eq!(collect(empty(), 0).await.unwrap(), "");
         assert_eq!(collect(full("whole"), 5).await.unwrap(), "whole");
         assert_eq!(collect(pieces(&["a", "", "bc", "d"]), 4).await.unwrap(), "abcd");

@@ -5,9 +5,9 @@
 //!   call --> key: app, method + path, header --> its own rate limit --> its own few cells of the bulkhead --> target
 //! ```
 //!
-//! Callers decide how many keys there are, so both are of a fixed size: the limits of `outrigger_resilience` forget the key
-//! that least is held against, and cells are dealt by a hash. A call that lacks what is asked for counts with all others
-//! that lack it.
+//! Callers decide how many keys there are, so both have a fixed size: the rate limiter of `outrigger_resilience` evicts
+//! the key that has used the least of its quota, and cells are assigned by a hash. Calls that lack a part of the key,
+//! such as the header, share one key.
 
 use crate::{Body, CallError, CallPolicy, invoke::Outgoing};
 use http::{HeaderName, HeaderValue, Response};
@@ -20,10 +20,10 @@ use std::{borrow::Cow, sync::Arc};
 pub(crate) const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
 pub(crate) const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 
-/// What a call counts under. Calls that are equal in all that is named count together.
+/// The parts of a call that make up its key. Calls that are equal in all selected parts share a limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LimitKey {
-    /// The app that calls, as far as it is proved.
+    /// The calling app, if it is authenticated.
     pub caller: bool,
     /// Method and path.
     pub route: bool,
@@ -34,26 +34,26 @@ pub struct LimitKey {
 /// A rate limit for each key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallerRateLimit {
-    /// What is one key.
+    /// The parts of a call that make up its key.
     pub by: LimitKey,
-    /// What holds for each.
+    /// The quota of each key.
     pub quota: Quota,
-    /// How it is counted.
+    /// The rate limiting algorithm.
     pub algorithm: Algorithm,
-    /// About how many keys are remembered at a time.
+    /// The approximate maximum number of keys that are tracked.
     pub keys_max: usize,
 }
 
-/// A bulkhead in cells, of which each key has a few.
+/// A bulkhead divided into cells, of which each key may use a few (shuffle sharding).
 #[derive(Clone, Debug, PartialEq)]
 pub struct CallerBulkhead {
-    /// What is one key.
+    /// The parts of a call that make up its key.
     pub by: LimitKey,
     /// The cells.
     pub cells: CellBulkheadSettings,
 }
 
-/// Limits by key, as far as there are any, with what they know. Clones share it.
+/// The per-key limits of a policy, if any, with their state. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct CallerLimits {
     limit: Option<Arc<(CallerRateLimit, KeyedRateLimiter)>>,
@@ -80,14 +80,14 @@ impl LimitKey {
         [namespace.into(), app.into(), method.into(), path.into(), value]
     }
 
-    /// Whether it takes more to know the key than the request itself.
+    /// Whether the key needs the caller or the operation, which the request itself does not have.
     fn needs_call_info(&self) -> bool {
         self.caller || self.route
     }
 }
 
 impl CallerLimits {
-    /// With nothing counted yet. The seed should be random, so that callers cannot choose keys that are taken for one.
+    /// Limits with fresh state. The seed should be random, so that callers cannot choose keys that collide.
     #[must_use]
     pub fn new(
         limit: Option<CallerRateLimit>,
@@ -106,28 +106,31 @@ impl CallerLimits {
         Self { limit, bulkhead }
     }
 
-    /// The same for another target, of which nothing is known yet.
+    /// A copy with fresh state, for another target.
     pub(crate) fn anew(&self, seed: u64) -> Self {
         let limit = self.limit.as_ref().map(|limit| limit.0.clone());
         Self::new(limit, self.bulkhead.as_ref().map(|bulkhead| bulkhead.0.clone()), seed)
     }
 
-    /// The same with what `old` knows, as far as it is set as before.
+    /// A copy that takes over the state of `old` for each limit whose settings have not changed.
     pub(crate) fn keeping(&self, old: &Self) -> Self {
-        Self { limit: kept(&self.limit, &old.limit), bulkhead: kept(&self.bulkhead, &old.bulkhead) }
+        Self {
+            limit: old_if_unchanged(&self.limit, &old.limit),
+            bulkhead: old_if_unchanged(&self.bulkhead, &old.bulkhead),
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
         self.limit.is_none() && self.bulkhead.is_none()
     }
 
-    /// Whether the caller, or the method inside of a message, has to be known.
+    /// Whether a limit needs the caller, or the method name inside a message.
     pub(crate) fn need_call_info(&self) -> bool {
         self.limit.as_ref().is_some_and(|limit| limit.0.by.needs_call_info())
             || self.bulkhead.as_ref().is_some_and(|bulkhead| bulkhead.0.by.needs_call_info())
     }
 
-    /// The caller's part of the bulkhead, where each has one.
+    /// The emptiest of the bulkhead cells of the request's key, if there is such a bulkhead.
     pub(crate) fn cell(&self, request: &Outgoing, now: Mono) -> Option<Bulkhead> {
         let (settings, cells) = &**self.bulkhead.as_ref()?;
         let tenant = settings.by.key(request).join("\n");
@@ -135,8 +138,8 @@ impl CallerLimits {
     }
 }
 
-/// The old one of two, if it is set as the new one.
-fn kept<S: PartialEq, T>(
+/// `old` if its settings equal those of `new`, else `new`.
+fn old_if_unchanged<S: PartialEq, T>(
     new: &Option<Arc<(S, T)>>,
     old: &Option<Arc<(S, T)>>,
 ) -> Option<Arc<(S, T)>> {
@@ -146,34 +149,34 @@ fn kept<S: PartialEq, T>(
 
 /// The caller's remaining quota, for the response headers.
 #[derive(Debug)]
-pub(crate) struct Counted([Option<HeaderValue>; 2]);
+pub(crate) struct RateLimitHeaders([Option<HeaderValue>; 2]);
 
-impl Counted {
-    /// Adds it to what other hops say of limits of theirs.
-    pub(crate) fn write_headers(self, answer: &mut Response<Body>) {
+impl RateLimitHeaders {
+    /// Appends the rate limit headers to those of other hops.
+    pub(crate) fn write_headers(self, response: &mut Response<Body>) {
         for (name, value) in [RATE_LIMIT_POLICY, RATE_LIMIT].into_iter().zip(self.0) {
             if let Some(value) = value {
-                answer.headers_mut().append(name, value);
+                response.headers_mut().append(name, value);
             }
         }
     }
 }
 
 impl CallPolicy {
-    /// Counts a call, where each key has a limit of its own.
+    /// Counts a call against the rate limit of its key, if there is one. Fails if the limit is exceeded.
     pub(crate) fn count(
         &self,
         request: &Outgoing,
         target: &str,
         now: Mono,
-    ) -> Result<Option<Counted>, CallError> {
+    ) -> Result<Option<RateLimitHeaders>, CallError> {
         let Some(limit) = &self.options().limits.limit else { return Ok(None) };
         let (CallerRateLimit { by, quota, .. }, limiter) = &**limit;
         let key = by.key(request);
         let decision = limiter.decide(&key.each_ref().map(|part| &**part), 1, now);
         if decision.allowed {
             let values = [quota.field(target).to_string(), decision.field(target).to_string()];
-            return Ok(Some(Counted(values.map(|text| HeaderValue::try_from(text).ok()))));
+            return Ok(Some(RateLimitHeaders(values.map(|text| HeaderValue::try_from(text).ok()))));
         }
         self.report_decision(reason::RATE_LIMITED);
         Err(CallError::NotAdmitted {

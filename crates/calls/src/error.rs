@@ -1,7 +1,7 @@
 //! Errors of a call that got no response.
 //!
-//! Two questions decide what the caller does next, so every variant answers them: who has to act
-//! ([`CallError::kind`]), and can the callee have seen anything ([`CallError::nothing_sent`]).
+//! Two questions decide what the caller does next, so every variant answers them: who has to act ([`CallError::kind`]),
+//! and whether the callee may have received the request ([`CallError::nothing_sent`]).
 
 use crate::{
     BadPath, BoxError, Refusal,
@@ -13,7 +13,7 @@ use outrigger_kernel::Kind;
 use outrigger_resilience::{Open, Quota};
 use std::{fmt, io, sync::Arc, time::Duration};
 
-/// A call that got no answer.
+/// Why a call got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// No app of that name is known.
@@ -24,7 +24,7 @@ pub enum CallError {
         /// Its namespace.
         namespace: String,
     },
-    /// The app was there a moment ago, and no runtime has it now.
+    /// The app recently lost its last instance, and may be restarting.
     #[error("the app {app:?} is away: it was there a moment ago and may be starting again")]
     Away {
         /// The app.
@@ -41,30 +41,30 @@ pub enum CallError {
     NoRouteToPeer {
         /// The app id asked for.
         app: String,
-        /// Where it is.
+        /// The app's endpoint.
         endpoint: String,
         /// What is missing, and what to do about it.
         reason: String,
     },
-    /// It could not be found out where the app is.
+    /// Name resolution for the app failed.
     #[error("it is not known where the app {app:?} of the namespace {namespace:?} is: {reason}")]
     Unresolved {
         /// The app id asked for.
         app: String,
         /// Its namespace.
         namespace: String,
-        /// Why not.
+        /// Why resolution failed.
         reason: String,
     },
     /// The target is not an app id, an endpoint's name or a URL.
     #[error("{target:?} cannot be called: {reason}")]
     BadTarget {
-        /// What was asked for.
+        /// The target as given.
         target: String,
         /// What is wrong with it.
         reason: &'static str,
     },
-    /// The path could mean different things to the one who checks it and to the one who serves it.
+    /// The path is invalid, or the access list and the app could read it differently.
     #[error(transparent)]
     BadPath(#[from] BadPath),
     /// The callee's access list refuses the caller.
@@ -73,66 +73,66 @@ pub enum CallError {
     /// No connection could be made.
     #[error("cannot connect to {target}: {source}")]
     Connect {
-        /// Where to.
+        /// The address.
         target: String,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The connection is there, but TLS did not come up on it.
+    /// The socket connected, but the TLS handshake failed.
     #[error("no TLS connection to {target}: {reason}")]
     Tls {
-        /// Where to.
+        /// The address.
         target: String,
-        /// Why not.
+        /// Why the handshake failed.
         reason: String,
     },
-    /// Out of time.
+    /// The call timed out.
     #[error("{target} timed out: {waiting_for}")]
     Timeout {
-        /// Who was called.
+        /// The callee.
         target: String,
-        /// What did not happen in time.
+        /// The phase in which the call timed out.
         waiting_for: Phase,
     },
-    /// As many calls as allowed are under way and as many as allowed wait.
+    /// The concurrency limit is reached and its queue is full.
     #[error("{target} has {limit} calls under way and {waiting} waiting, no more are accepted")]
     Overloaded {
-        /// Who was called.
+        /// The callee.
         target: String,
-        /// How many calls may be under way.
+        /// The maximum number of calls in flight.
         limit: usize,
-        /// How many calls wait for their turn.
+        /// The number of waiting calls.
         waiting: usize,
     },
-    /// The policy of the target did not let it through.
+    /// The target's policy rejected the call.
     #[error("{target}: not admitted ({reason})")]
     NotAdmitted {
-        /// Who was called.
+        /// The callee.
         target: String,
-        /// Why; a word of [`outrigger_resilience::reason`].
+        /// One of the constants of [`outrigger_resilience::reason`].
         reason: &'static str,
-        /// When to come back, if that is known.
+        /// When to retry, if known.
         retry_after: Option<Duration>,
-        /// The limit there is, if it is one of calls in a time.
+        /// The quota that was exceeded, if a rate limit rejected the call.
         quota: Option<Quota>,
     },
-    /// It is not to be called for the time being.
+    /// A feature flag has switched off calls to the target.
     #[error("{target} is not called while the feature flag {flag} is on")]
     SwitchedOff {
-        /// Who was called.
+        /// The callee.
         target: String,
         /// The flag.
         flag: String,
     },
-    /// What could be done about a failure was done: the caller need not try again.
+    /// Retries are exhausted: the caller should not retry.
     #[error("{source} (attempts: {attempts})")]
     Tried {
         /// How many attempts were made.
         attempts: u32,
-        /// How the last one ended.
+        /// The error of the last attempt.
         source: Box<CallError>,
     },
-    /// The call that several waited for ended so.
+    /// The error of a call that several callers shared (single flight).
     #[error("{0}")]
     Shared(Arc<CallError>),
     /// The app's health check fails.
@@ -141,52 +141,52 @@ pub enum CallError {
         /// The app.
         app: String,
     },
-    /// All instances that are well say that they do not do what the call needs.
+    /// All healthy instances report a capability that the call requires as not ready.
     #[error("no instance of the app {app:?} does {need:?} at the moment")]
     Unready {
         /// The app.
         app: String,
-        /// What the call needs.
+        /// The required capability.
         need: String,
     },
-    /// The circuit breaker refused.
+    /// The circuit breaker is open.
     #[error("{target}: {open}")]
     BreakerOpen {
-        /// Who was called.
+        /// The callee.
         target: String,
-        /// How open it is.
+        /// The breaker's rejection.
         open: Open,
     },
-    /// The caller's body ended in an error before an answer was there.
+    /// The request body returned an error before there was a response.
     #[error("the request body ended early: {0}")]
     RequestBody(BoxError),
-    /// The connection broke, or what came back was not HTTP, before an answer was there.
+    /// The connection broke, or returned something other than HTTP, before there was a response.
     #[error("the connection to {target} broke before an answer came: {source}")]
     Broken {
-        /// Who was called.
+        /// The callee.
         target: String,
-        /// Whether the callee can be sure to have seen nothing of the request.
+        /// Whether the callee has certainly received nothing of the request.
         nothing_sent: bool,
-        /// What happened.
+        /// The underlying error.
         source: BoxError,
     },
-    /// The process of this machine that hosts the app says why there is no answer.
+    /// An error reported by the peer runtime that hosts the app.
     #[error("{reason}")]
     Relayed {
-        /// The caller's next move.
+        /// The error's kind, which says who has to act.
         kind: Kind,
-        /// The gRPC status that says the same.
+        /// The equivalent gRPC status code.
         code: Code,
-        /// Whether the app can be sure to have seen nothing of the request.
+        /// Whether the app has certainly received nothing of the request.
         nothing_sent: bool,
-        /// What that process says.
+        /// The peer's error message.
         reason: String,
-        /// What it says on trying again, as [`CallError::advice`] does.
+        /// The peer's retry headers; see [`CallError::advice`].
         advice: Vec<(HeaderName, HeaderValue)>,
     },
 }
 
-/// What a call that ran out of time was waiting for.
+/// What a call was waiting for when it timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Admission under the concurrency limit.
@@ -195,7 +195,7 @@ pub enum Phase {
     Connection,
     /// The response headers.
     Answer,
-    /// Nothing: what was left was not worth an attempt.
+    /// Nothing: too little time was left to start an attempt.
     Start,
 }
 
@@ -211,7 +211,7 @@ impl fmt::Display for Phase {
 }
 
 impl CallError {
-    /// The caller's next move.
+    /// The error's kind, which says who has to act.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -238,7 +238,7 @@ impl CallError {
         }
     }
 
-    /// What to tell the caller on trying again, as headers: `Retry-After`, the limit, or not at all.
+    /// The retry headers for the caller: `Retry-After`, the rate limit headers, or `outrigger-retry: no`.
     #[must_use]
     pub fn advice(&self) -> Vec<(HeaderName, HeaderValue)> {
         let mut advice = Vec::new();
@@ -263,7 +263,7 @@ impl CallError {
         advice
     }
 
-    /// The error itself, where others only tell of it.
+    /// The underlying error, without `Tried` and `Shared` wrappers.
     #[must_use]
     pub fn root(&self) -> &Self {
         match self {
@@ -273,7 +273,7 @@ impl CallError {
         }
     }
 
-    /// Whether the caller is over a limit of calls in a time.
+    /// Whether the caller exceeded a rate limit.
     #[must_use]
     pub fn is_over_limit(&self) -> bool {
         match self.root() {
@@ -283,8 +283,8 @@ impl CallError {
         }
     }
 
-    /// Whether it is one of the target and the way there, which another answer may stand in for. What the caller did
-    /// wrong, may not do, or does too often is none.
+    /// Whether the target or the network failed, so that a fallback or a stale response may be used. Invalid, forbidden
+    /// and rate-limited calls are not failures.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         match self.root() {
@@ -297,14 +297,14 @@ impl CallError {
         }
     }
 
-    /// Whether the callee has certainly seen nothing of the request, so that sending it elsewhere is safe whatever it
-    /// does.
+    /// Whether the callee has certainly received nothing of the request, so that it is safe to send elsewhere, whatever
+    /// its method.
     #[must_use]
     pub fn nothing_sent(&self) -> bool {
         match self {
             Self::RequestBody(_) | Self::Timeout { waiting_for: Phase::Answer, .. } => false,
             Self::Broken { nothing_sent, .. } | Self::Relayed { nothing_sent, .. } => *nothing_sent,
-            // Another attempt than the last may have got through.
+            // An earlier attempt may have reached the callee.
             Self::Tried { attempts, source } => *attempts < 2 && source.nothing_sent(),
             Self::Shared(error) => error.nothing_sent(),
             _ => true,

@@ -6,9 +6,9 @@
 //!   SRV records ---------'
 //! ```
 //!
-//! So calls go round-robin over the addresses of a name, a balancer chooses and ejects among them, and one that cannot be
-//! reached is passed over. Until a first connection has shown which family of addresses leads anywhere, a host has a
-//! single channel, which goes to whatever answers first and stays with that address.
+//! So calls go round-robin over the addresses of a name, a balancer chooses and ejects among them, and a call fails
+//! over from an unreachable one. Until a first connection has shown which address family works, a host has a single
+//! channel, which connects to the first address that answers and stays with it.
 
 use crate::{
     AddressScope, AppChannel, Base, CallError, ClientTls, ConnectionLimits, Instances,
@@ -42,40 +42,41 @@ pub struct External {
     resolved: Mutex<Resolved>,
 }
 
-/// SRV records, which are looked for from the first call on.
+/// The discovery of SRV records, which starts with the first call.
 struct SrvDiscovery {
     source: Arc<dyn Source>,
     known: OnceLock<Discovery>,
 }
 
-/// Where it is, by its name or address.
+/// An endpoint of the service, and the host that resolves its name or address.
 struct EndpointHost {
     endpoint: Endpoint,
     host: Arc<Host>,
 }
 
 struct Resolved {
-    /// Which set of records the spots are made of.
+    /// The version of the SRV endpoint set that `hosts` was made from.
     found: u64,
     hosts: Vec<EndpointHost>,
-    /// What the spots knew then.
+    /// The combined version of the hosts' addresses that `instances` was made from.
     version: u64,
     instances: Arc<Instances>,
 }
 
-/// Where an external service is.
+/// How an external service is located.
 #[derive(Clone, Copy, Debug)]
 pub enum ServiceLocation<'a> {
-    /// Where the name in its URL leads.
+    /// By the host of its URL.
     Url,
     /// At these endpoints.
     Endpoints(&'a [Endpoint]),
-    /// Where the SRV records of this name say.
+    /// By the SRV records of this name.
     Records(&'a str),
 }
 
 impl External {
-    /// The service `base`. Who is asked for and who has to prove it is the host of `base`, wherever it is.
+    /// The service `base`. Whatever the location, the host of `base` is used for the `Host` header and for TLS
+    /// verification.
     pub(crate) fn new(
         name: &str,
         base: &Base,
@@ -85,12 +86,12 @@ impl External {
         (settings, dns, world): (&OutboundSettings, &DnsClient, &Arc<dyn World>),
     ) -> Arc<Self> {
         let idle_for = limits.idle_for.unwrap_or(settings.idle_for);
-        let usual = PoolSettings::outside(settings.connect_timeout, idle_for);
+        let defaults = PoolSettings::outside(settings.connect_timeout, idle_for);
         let connections = PoolSettings {
-            http1_max: limits.max.or(usual.http1_max),
-            connects_per_second: limits.per_second.or(usual.connects_per_second),
-            age_max: limits.age_max.or(usual.age_max),
-            ..usual
+            http1_max: limits.max.or(defaults.http1_max),
+            connects_per_second: limits.per_second.or(defaults.connects_per_second),
+            age_max: limits.age_max.or(defaults.age_max),
+            ..defaults
         };
         let records = match location {
             ServiceLocation::Records(name) => {
@@ -99,7 +100,7 @@ impl External {
             }
             ServiceLocation::Url | ServiceLocation::Endpoints(_) => None,
         };
-        let nothing = Arc::new(Instances::new(name, "", Vec::new(), None, None));
+        let no_instances = Arc::new(Instances::new(name, "", Vec::new(), None, None));
         let outside = Self {
             name: name.to_owned(),
             base: base.clone(),
@@ -113,37 +114,39 @@ impl External {
                 found: 0,
                 hosts: Vec::new(),
                 version: 0,
-                instances: nothing,
+                instances: no_instances,
             }),
         };
         match location {
-            ServiceLocation::Url => outside.settle(&[Endpoint::host(base.host(), base.port())], 0),
-            ServiceLocation::Endpoints(endpoints) => outside.settle(endpoints, 0),
+            ServiceLocation::Url => {
+                outside.set_endpoints(&[Endpoint::host(base.host(), base.port())], 0)
+            }
+            ServiceLocation::Endpoints(endpoints) => outside.set_endpoints(endpoints, 0),
             ServiceLocation::Records(_) => {}
         }
         Arc::new(outside)
     }
 
-    /// Its instances as of now: the same ones until endpoints or addresses change.
+    /// The current instances; the same `Arc` until endpoints or addresses change.
     pub(crate) fn instances(&self) -> Arc<Instances> {
         let found = self.records.as_ref().map(|records| self.known(records).present());
         let before = self.resolved().found;
         if let Some(found) = found.filter(|found| found.version != before) {
-            self.settle(&found.endpoints, found.version);
+            self.set_endpoints(&found.endpoints, found.version);
         }
         let mut resolved = self.resolved();
         let version = version(&resolved.hosts);
         if resolved.version != version {
-            resolved.instances = self.make(&resolved);
+            resolved.instances = self.build_instances(&resolved);
             resolved.version = version;
         }
         Arc::clone(&resolved.instances)
     }
 
-    /// The same; where nothing is known yet of its records, after the first look.
+    /// The current instances, after waiting for the first SRV lookup if needed.
     ///
     /// # Errors
-    /// [`CallError::Connect`] when they lead nowhere.
+    /// [`CallError::Connect`] when the SRV records yield no endpoint.
     pub(crate) async fn found(&self, timeouts: Timeouts) -> Result<Arc<Instances>, CallError> {
         let instances = self.instances();
         let Some(records) = self.records.as_ref().filter(|_| instances.channels().is_empty())
@@ -164,7 +167,7 @@ impl External {
         Err(CallError::Connect { target: self.name.clone(), source: io::Error::other(reason) })
     }
 
-    /// Says that it was not reached: perhaps it has moved.
+    /// Requests an early SRV lookup, because the service was unreachable and may have moved.
     pub(crate) fn refresh_soon(&self) {
         let known = self.records.as_ref().and_then(|records| records.known.get());
         known.into_iter().for_each(Discovery::refresh);
@@ -177,9 +180,9 @@ impl External {
         })
     }
 
-    /// It is at these endpoints from now on, as the set `found` of the records says. What is known of one that it was at
-    /// before stays known.
-    fn settle(&self, endpoints: &[Endpoint], found: u64) {
+    /// Replaces the endpoints with those of the set with version `found`. An endpoint that remains keeps its host's
+    /// state.
+    fn set_endpoints(&self, endpoints: &[Endpoint], found: u64) {
         let mut resolved = self.resolved();
         let endpoint_host = |endpoint: &Endpoint| {
             let known = resolved
@@ -200,11 +203,11 @@ impl External {
         let hosts = endpoints.iter().take(ENDPOINTS_MAX).filter_map(endpoint_host).collect();
         (resolved.found, resolved.hosts) = (found, hosts);
         resolved.version = version(&resolved.hosts);
-        resolved.instances = self.make(&resolved);
+        resolved.instances = self.build_instances(&resolved);
     }
 
-    /// An address that had a channel keeps it.
-    fn make(&self, resolved: &Resolved) -> Arc<Instances> {
+    /// Builds the instances, one for each address. An address that had a channel keeps it.
+    fn build_instances(&self, resolved: &Resolved) -> Arc<Instances> {
         let members = resolved.hosts.iter().flat_map(|endpoint_host| {
             let known = resolved.instances.channels().iter().filter_map(|channel| {
                 let (host, home) = channel.home()?;
@@ -255,7 +258,7 @@ impl External {
     }
 }
 
-/// A number that changes when the addresses of one of them do.
+/// A number that changes when the addresses of any host do.
 fn version(hosts: &[EndpointHost]) -> u64 {
     hosts.iter().map(|endpoint_host| endpoint_host.host.version()).sum()
 }

@@ -1,4 +1,4 @@
-//! Fallback for calls that have failed after all attempts: the last good answer, another target, or a constant.
+//! Fallback for calls that have failed after all attempts: the last good response, another target, or a constant.
 //!
 //! ```text
 //!   call --- good ----------------------------------------------> its answer (kept, if there is that step)
@@ -6,16 +6,17 @@
 //!        --- failed (none, or 5xx) --> step --> step --> ... --> an answer, marked; else the failure, as it is
 //! ```
 //!
-//! It stands outside everything else: after the cache has had its say, and after all attempts, so that it hides nothing
-//! from retry, breaker or statistics. Every answer that is not the target's own says so in `outrigger-degraded`.
+//! The fallback is the outermost layer: it runs after the cache and after all attempts, so it hides nothing from
+//! retries, breakers or statistics. Every response that is not the target's own is marked with `outrigger-degraded`.
 //!
-//! Where it names a feature flag, the call is not made while that is on, and counts as failed: the kill switch of a dependency.
+//! If the fallback names a feature flag, the call is not made while that flag is on, and counts as failed: the kill
+//! switch of a dependency.
 //!
-//! gRPC goes the same way, with steps of its own ([`GrpcFallback`]), because it differs in three things: nothing in a call says
-//! that it changes nothing, its statuses are others, and an answer of one kind is none of the other.
+//! gRPC works the same way, with its own steps ([`GrpcFallback`]), because it differs in three things: a call does not
+//! say whether it is safe, the status codes differ, and an HTTP response is not a valid gRPC response.
 //!
-//! The invariant: what the callee refused stays refused, and a call that may not be repeated goes nowhere else once it
-//! may have been carried out.
+//! The invariant: a call that the callee refused stays refused, and a non-idempotent call is not sent elsewhere once it
+//! may have been executed.
 
 mod last_good;
 mod replayable;
@@ -43,34 +44,34 @@ use std::{
     time::Duration,
 };
 
-/// The steps of a fallback, and when it is taken.
+/// The steps of a fallback, and when it applies.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FallbackSettings {
-    /// The steps, in the order they are tried in.
+    /// The steps, in the order they are tried.
     pub steps: Vec<Step<String, StaticAnswer>>,
     /// Which statuses of the callee are failures.
     pub statuses: Vec<RangeInclusive<u16>>,
-    /// Whether calls of every method are answered from it, not only those of safe ones.
+    /// Whether the fallback applies to all methods, not only to safe ones.
     pub all_methods: bool,
-    /// What holds for calls of gRPC in place of steps and statuses.
+    /// The steps and statuses for gRPC calls.
     pub grpc: GrpcFallback,
-    /// While this feature flag is on, calls are answered from the steps at once and their target is not asked.
+    /// While this feature flag is on, calls go to the steps at once and the target is not called.
     pub flag: Option<String>,
-    /// What the last good answers may take up, over all targets.
+    /// The size limits of the store of last good responses, over all targets.
     pub bounds: StoreBounds,
-    /// How long one of them may be.
+    /// The maximum body size of a last good response, in bytes.
     pub body_max: usize,
 }
 
-/// What differs for calls of gRPC.
+/// The fallback settings for gRPC calls.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GrpcFallback {
-    /// The steps, in the order they are tried in.
+    /// The steps, in the order they are tried.
     pub steps: Vec<Step<String, StaticAnswer>>,
     /// Which status codes of the callee are failures.
     pub statuses: Vec<RangeInclusive<u16>>,
-    /// The methods that change nothing: `package.Service/Method`, or `package.Service/*` for all of a service. Only these have
-    /// a last good answer, and only these may be repeated though they may have been carried out.
+    /// The methods without side effects: `package.Service/Method`, or `package.Service/*` for all of a service. Only
+    /// these have a last good response, and only these may be repeated after they may have been executed.
     pub safe: Vec<String>,
 }
 
@@ -90,31 +91,31 @@ pub struct CallFallback {
     settings: FallbackSettings,
     http: Fallback<String, StaticAnswer>,
     grpc: Fallback<String, StaticAnswer>,
-    /// Made when first used, so that a reload can put what there was in its place.
+    /// Created on first use, so that a reload can adopt the previous store.
     last_good: OnceLock<Arc<LastGood<String, StaticAnswer>>>,
     flags: OnceLock<FlagIsOn>,
 }
 
-/// Says at once whether the feature flag of a name is on.
+/// Returns whether the named feature flag is on, without blocking.
 type FlagIsOn = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// Another target, and how it is called.
+/// An alternate target, and how to call it.
 #[derive(Debug)]
 pub struct Alternate<'a> {
     /// The target.
     pub target: Target,
     /// Its own policy.
     pub policy: Option<Arc<CallPolicy>>,
-    /// How headers change on the way there.
+    /// The header edits for calls to it.
     pub edits: HeaderEdits<'a>,
 }
 
-/// Where the targets of fallbacks are found by name.
+/// Resolves the alternate targets of fallbacks by name.
 pub trait Alternates: fmt::Debug + Send + Sync {
-    /// The one called `name`, which may have to be looked for until `deadline`.
+    /// Resolves the target `name`; a lookup may take until `deadline`.
     ///
     /// # Errors
-    /// When there is none that could be called.
+    /// When there is no such target that can be called.
     fn find<'f>(
         &'f self,
         name: &'f str,
@@ -122,7 +123,7 @@ pub trait Alternates: fmt::Debug + Send + Sync {
     ) -> BoxFuture<'f, Result<Alternate<'f>, CallError>>;
 }
 
-/// An answer that is always the same.
+/// A fixed response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaticAnswer {
     /// Its status.
@@ -131,26 +132,26 @@ pub struct StaticAnswer {
     pub headers: HeaderMap,
     /// Its body.
     pub body: Bytes,
-    /// What comes behind the body.
+    /// Its trailers.
     pub trailers: HeaderMap,
 }
 
 impl StaticAnswer {
-    /// One with this status and nothing else.
+    /// A response with this status and nothing else.
     #[must_use]
     pub fn new(status: StatusCode) -> Self {
         let (headers, trailers) = (HeaderMap::new(), HeaderMap::new());
         Self { status, headers, body: Bytes::new(), trailers }
     }
 
-    /// One of gRPC that has no message.
+    /// A gRPC response with this status and no message.
     #[must_use]
     pub fn grpc_status(code: grpc::Code, message: &str) -> Self {
         let headers = grpc::refusal(code, message).into_parts().0.headers;
         Self { headers, ..Self::new(StatusCode::OK) }
     }
 
-    /// One of gRPC that went well and has this message, encoded as its service says.
+    /// A successful gRPC response with `message`, which is already encoded for its service.
     #[must_use]
     pub fn grpc_message(message: &[u8]) -> Self {
         let (headers, trailers) = grpc::ok_response();
@@ -158,27 +159,27 @@ impl StaticAnswer {
         Self { headers, body, trailers, ..Self::new(StatusCode::OK) }
     }
 
-    /// A copy of it that says how it came about.
-    fn given(&self, how: &str) -> Response<Body> {
-        let mut given = Response::new(match self.trailers.is_empty() {
+    /// Builds the response, with `how` in `outrigger-degraded`.
+    fn to_response(&self, how: &str) -> Response<Body> {
+        let mut response = Response::new(match self.trailers.is_empty() {
             true => body::full(self.body.clone()),
             false => body::with_trailers(self.body.clone(), self.trailers.clone()),
         });
-        *given.status_mut() = self.status;
-        *given.headers_mut() = self.headers.clone();
-        mark(&mut given, how);
-        given
+        *response.status_mut() = self.status;
+        *response.headers_mut() = self.headers.clone();
+        mark(&mut response, how);
+        response
     }
 }
 
-/// Says of an answer that it is not the target's own, and how it came about.
-fn mark(answer: &mut Response<Body>, how: &str) {
+/// Marks a response as degraded; `how` says where it came from.
+fn mark(response: &mut Response<Body>, how: &str) {
     let how = HeaderValue::try_from(how).unwrap_or(HeaderValue::from_static("fallback"));
-    answer.headers_mut().insert(DEGRADED, how);
+    response.headers_mut().insert(DEGRADED, how);
 }
 
 impl CallFallback {
-    /// For the policy called `name`.
+    /// The fallback of the policy `name`.
     #[must_use]
     pub fn new(name: &str, settings: FallbackSettings) -> Arc<Self> {
         let http = Fallback::new(settings.steps.clone(), 0.0);
@@ -187,25 +188,25 @@ impl CallFallback {
         Arc::new(Self { name: name.to_owned(), settings, http, grpc, last_good, flags })
     }
 
-    /// Says how to find out whether its flag is on. That is asked with every call, so it must not wait for anything. Until then
-    /// the flag counts as off.
+    /// Sets the function that evaluates the feature flag. It runs for every call, so it must not block. Until it is
+    /// set, the flag counts as off.
     pub fn ask_flags_of(&self, is_on: impl Fn(&str) -> bool + Send + Sync + 'static) {
         self.flags.get_or_init(|| Arc::new(is_on));
     }
 
-    /// The flag because of which its target is not asked at the moment.
+    /// The fallback's feature flag, if it is on.
     fn flag_on(&self) -> Option<&str> {
         let flag = self.settings.flag.as_deref()?;
         self.flags.get().is_some_and(|is_on| is_on(flag)).then_some(flag)
     }
 
-    /// Its steps, and when it is taken.
+    /// The settings.
     #[must_use]
     pub fn settings(&self) -> &FallbackSettings {
         &self.settings
     }
 
-    /// Takes over what `old` knows, if it is the same fallback.
+    /// Takes over the last good responses of `old`, if name and settings are the same.
     pub(crate) fn adopt(&self, old: &Self) {
         if self.name == old.name
             && self.settings == old.settings
@@ -215,7 +216,7 @@ impl CallFallback {
         }
     }
 
-    /// Whether it has anything for calls like this.
+    /// Whether the fallback applies to this call.
     pub(crate) fn covers(&self, kind: CallKind, call: &Invocation<'_>) -> bool {
         let FallbackSettings { steps, grpc, all_methods, .. } = &self.settings;
         match kind {
@@ -236,14 +237,14 @@ impl CallFallback {
         if kind == CallKind::Http { &self.http } else { &self.grpc }
     }
 
-    /// Whether an answer is a failure, in whose place another one may be given.
-    fn is_failure(&self, kind: CallKind, answer: &Response<Body>) -> bool {
+    /// Whether a response counts as a failure that the fallback may replace.
+    fn is_failure(&self, kind: CallKind, response: &Response<Body>) -> bool {
         let has = |ranges: &[RangeInclusive<u16>], code| ranges.iter().any(|r| r.contains(&code));
         match kind {
-            CallKind::Http => has(&self.settings.statuses, answer.status().as_u16()),
-            CallKind::Grpc => match grpc_class(answer) {
+            CallKind::Http => has(&self.settings.statuses, response.status().as_u16()),
+            CallKind::Grpc => match grpc_class(response) {
                 Class::Grpc(code) => has(&self.settings.grpc.statuses, code),
-                // What has answered does not speak gRPC: something on the way, most likely.
+                // The response is not gRPC: most likely it came from a proxy.
                 Class::Http(status) => status >= 500,
                 _ => false,
             },
@@ -251,29 +252,29 @@ impl CallFallback {
     }
 }
 
-/// A call that has failed, and what is known of it.
-struct Failed<'a> {
-    ended: Result<Response<Body>, CallError>,
+/// A failed call, with the data that the fallback steps need.
+struct FailedCall<'a> {
+    result: Result<Response<Body>, CallError>,
     deadline: Deadline,
-    asked: Option<LastGoodKey>,
-    /// The call without its body, and that: for another target.
-    again: Option<(Invocation<'a>, ReplayableBody)>,
+    key: Option<LastGoodKey>,
+    /// A copy of the call and its replayable body, for an alternate target.
+    retry: Option<(Invocation<'a>, ReplayableBody)>,
 }
 
-/// Why a call is not made while `flag` is on.
+/// The error for a call that `flag` switches off; `Err` if the access list denies the call.
 fn switched_off(
     policy: &CallPolicy,
     call: &Invocation<'_>,
     flag: &str,
 ) -> Result<CallError, CallError> {
-    // A caller that may not call gets nothing that others were given.
+    // A denied caller must not get the responses stored for others.
     check_access(call)?;
     policy.report_decision(reason::FALLBACK_FLAGGED);
     Ok(CallError::SwitchedOff { target: call.target.id().to_owned(), flag: flag.to_owned() })
 }
 
 impl Invoker {
-    /// Makes a call, and takes the steps of its fallback where it failed.
+    /// Makes a call, and runs the fallback steps if it fails.
     pub(crate) async fn with_fallback(
         &self,
         policy: &CallPolicy,
@@ -282,7 +283,8 @@ impl Invoker {
         mut call: Invocation<'_>,
     ) -> Result<Response<Body>, CallError> {
         let (world, is_http) = (self.world(), kind == CallKind::Http);
-        // Read once, here: what is left of it when another target is asked is less. What gRPC says of it was read before.
+        // Read the deadline once, here, so that an alternate target gets only the time left. For gRPC it is read
+        // already.
         if is_http && let Some(named) = named_deadline(&call.headers, world.mono()) {
             call.timeouts = call.timeouts.answer_by(named);
         }
@@ -294,92 +296,93 @@ impl Invoker {
         let steps = fallback.steps(kind).steps();
         let keeps_last_good =
             is_safe && steps.iter().any(|step| matches!(step, Step::LastGood { .. }));
-        let goes_elsewhere = steps.iter().any(|step| matches!(step, Step::Alternate { .. }));
-        let body = if goes_elsewhere || (keeps_last_good && !is_http) {
+        let has_alternate = steps.iter().any(|step| matches!(step, Step::Alternate { .. }));
+        let body = if has_alternate || (keeps_last_good && !is_http) {
             ReplayableBody::of(&mut call.body)
         } else {
             None
         };
         let message = body.clone().filter(|_| !is_http);
-        let asked = (keeps_last_good && (is_http || message.is_some()))
+        let key = (keeps_last_good && (is_http || message.is_some()))
             .then(|| LastGoodKey::of(&call, message));
-        let again = body
-            .filter(|_| goes_elsewhere && call.alternates.is_some())
-            .map(|body| (copied(&call, body::empty()), body));
+        let retry = body
+            .filter(|_| has_alternate && call.alternates.is_some())
+            .map(|body| (copy_call(&call, body::empty()), body));
         let is_repeatable = is_safe || policy.context(&call, world.mono()).idempotency.repeatable();
         let flag = fallback.flag_on();
-        let ended = match flag {
+        let result = match flag {
             None => self.call_target(kind, call).await,
             Some(flag) => Err(switched_off(policy, &call, flag)?),
         };
-        let failed = match &ended {
-            Ok(answer) => fallback.is_failure(kind, answer),
+        let failed = match &result {
+            Ok(response) => fallback.is_failure(kind, response),
             Err(error) => error.is_failure(),
         };
         if !failed {
-            return Ok(last_good::keep(fallback, asked, ended?, world));
+            return Ok(last_good::keep(fallback, key, result?, world));
         }
-        let may_go = is_repeatable || ended.as_ref().is_err_and(CallError::nothing_sent);
-        let again = again.filter(|_| may_go);
-        let failed = Failed { ended, deadline, asked, again };
-        let mut answer = self.take_steps(policy, fallback, kind, failed).await?;
-        if let Some((flag, how)) = flag.zip(answer.headers().get(DEGRADED)) {
+        let may_resend = is_repeatable || result.as_ref().is_err_and(CallError::nothing_sent);
+        let retry = retry.filter(|_| may_resend);
+        let failed = FailedCall { result, deadline, key, retry };
+        let mut response = self.run_steps(policy, fallback, kind, failed).await?;
+        if let Some((flag, how)) = flag.zip(response.headers().get(DEGRADED)) {
             let how = format!("{}; flag=\"{flag}\"", how.to_str().unwrap_or_default());
-            mark(&mut answer, &how);
+            mark(&mut response, &how);
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// What a call that has failed is answered with.
-    async fn take_steps(
+    /// Runs the steps until one has a response; otherwise returns the original failure.
+    async fn run_steps(
         &self,
         policy: &CallPolicy,
         fallback: &CallFallback,
         kind: CallKind,
-        failed: Failed<'_>,
+        failed: FailedCall<'_>,
     ) -> Result<Response<Body>, CallError> {
-        let Failed { ended, deadline, asked, again } = failed;
+        let FailedCall { result, deadline, key, retry } = failed;
         let world = self.world();
-        let last_answer = match asked {
-            Some(asked) => asked.last_good(fallback, deadline, world).await,
+        let last_response = match key {
+            Some(key) => key.last_good(fallback, deadline, world).await,
             None => None,
         };
         let mut at = FallbackPosition::default();
         loop {
-            let given_at = last_answer.as_ref().map(|(at, _)| *at);
-            match fallback.steps(kind).next(&mut at, world.mono(), deadline, given_at) {
+            let stored_at = last_response.as_ref().map(|(at, _)| *at);
+            match fallback.steps(kind).next(&mut at, world.mono(), deadline, stored_at) {
                 None => {
                     policy.report_decision(reason::FALLBACK_EXHAUSTED);
-                    return ended;
+                    return result;
                 }
                 Some(Degraded::LastGood(age)) => {
-                    let Some((_, answer)) = &last_answer else { continue };
+                    let Some((_, response)) = &last_response else { continue };
                     policy.report_decision(reason::FALLBACK_LAST_GOOD);
-                    return Ok(aged(answer, age));
+                    return Ok(last_good_response(response, age));
                 }
-                Some(Degraded::Answer(answer)) => {
+                Some(Degraded::Answer(response)) => {
                     policy.report_decision(reason::FALLBACK_ANSWER);
-                    return Ok(answer.given("static"));
+                    return Ok(response.to_response("static"));
                 }
                 Some(Degraded::Alternate(name)) => {
-                    let again = again.as_ref();
-                    let again = again.and_then(|(call, body)| Some(copied(call, body.replay()?)));
-                    let Some(call) = again else { continue };
-                    let answer = self.ask_alternate(call, name, deadline, kind).await;
-                    // Its failure is no better an answer than the first one.
-                    let answer = answer.filter(|answer| !fallback.is_failure(kind, answer));
-                    let Some(mut answer) = answer else { continue };
+                    let retry = retry.as_ref();
+                    let retry =
+                        retry.and_then(|(call, body)| Some(copy_call(call, body.replay()?)));
+                    let Some(call) = retry else { continue };
+                    let response = self.call_alternate(call, name, deadline, kind).await;
+                    // If the alternate fails too, go on to the next step.
+                    let response = response.filter(|response| !fallback.is_failure(kind, response));
+                    let Some(mut response) = response else { continue };
                     let name = name.replace(['"', '\\'], "");
-                    mark(&mut answer, &format!("alternate; target=\"{name}\""));
+                    mark(&mut response, &format!("alternate; target=\"{name}\""));
                     policy.report_decision(reason::FALLBACK_ALTERNATE);
-                    return Ok(answer);
+                    return Ok(response);
                 }
             }
         }
     }
 
-    /// Makes a call once more, to the target called `name`.
-    async fn ask_alternate(
+    /// Sends the call to the alternate target `name`.
+    async fn call_alternate(
         &self,
         mut call: Invocation<'_>,
         name: &str,
@@ -401,17 +404,17 @@ impl Invoker {
     }
 }
 
-/// The same call with another body, before its headers are edited.
-fn copied<'a>(call: &Invocation<'a>, body: Body) -> Invocation<'a> {
+/// A copy of the call with another body and no header edits.
+fn copy_call<'a>(call: &Invocation<'a>, body: Body) -> Invocation<'a> {
     let (method, headers) = (call.method.clone(), call.headers.clone());
     Invocation { method, headers, edits: HeaderEdits::default(), body, ..*call }
 }
 
-/// The last good answer, this old.
-fn aged(answer: &StaticAnswer, age: Duration) -> Response<Body> {
-    let mut given = answer.given(&format!("last-good; age={}", age.as_secs()));
-    given.headers_mut().insert(header::AGE, HeaderValue::from(age.as_secs()));
-    given
+/// Builds the last good response, with its age in the headers.
+fn last_good_response(response: &StaticAnswer, age: Duration) -> Response<Body> {
+    let mut response = response.to_response(&format!("last-good; age={}", age.as_secs()));
+    response.headers_mut().insert(header::AGE, HeaderValue::from(age.as_secs()));
+    response
 }
 
 impl fmt::Debug for CallFallback {

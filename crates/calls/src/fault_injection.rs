@@ -1,6 +1,6 @@
 //! Fault injection into attempts: next to the wire, so that all policies above take the faults for network failures.
 //!
-//! Which calls are hit, and until when, is `outrigger_resilience::Faults`' business; here is what a fault looks like.
+//! `outrigger_resilience::Faults` decides which calls are hit, and until when; this file applies the faults.
 
 use crate::{
     Body, CallError, Phase, body, grpc,
@@ -20,19 +20,19 @@ use std::{
     time::Duration,
 };
 
-/// Says of an answer that it is not the callee's.
+/// The header that marks an injected response.
 const FAULT: HeaderName = HeaderName::from_static("outrigger-fault");
 
 /// Which faults, and for how long.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FaultSettings {
-    /// What is done to which calls.
+    /// The rules: which faults hit which calls.
     pub rules: Vec<FaultRule>,
-    /// For how long after they came into force; a day at most.
+    /// How long the faults stay active after they start; a day at most.
     pub lasts: Duration,
 }
 
-/// Faults in force, until their time is over or an operator stops them.
+/// Active faults, until they expire or an operator stops them.
 #[derive(Debug)]
 pub struct FaultInjection {
     settings: FaultSettings,
@@ -40,7 +40,7 @@ pub struct FaultInjection {
 }
 
 impl FaultInjection {
-    /// Faults in force from `now` on.
+    /// Starts the faults at `now`.
     #[must_use]
     pub fn begin(settings: FaultSettings, now: Mono) -> Arc<Self> {
         let faults = Faults::default();
@@ -48,30 +48,30 @@ impl FaultInjection {
         Arc::new(Self { settings, faults })
     }
 
-    /// What they are.
+    /// The settings.
     #[must_use]
     pub fn settings(&self) -> &FaultSettings {
         &self.settings
     }
 
-    /// For how much longer they are in force; `None` when they are not any more.
+    /// The time until the faults expire; `None` if they are no longer active.
     #[must_use]
     pub fn left(&self, now: Mono) -> Option<Duration> {
         self.faults.on_until(now).map(|until| until.since(now))
     }
 
-    /// Ends them.
+    /// Stops the faults.
     pub fn stop(&self) {
         self.faults.stop();
     }
 
-    /// What they did so far.
+    /// The counts of faults injected so far.
     #[must_use]
     pub fn totals(&self) -> FaultTotals {
         self.faults.totals()
     }
 
-    /// What is to be done to an attempt.
+    /// The faults to inject into an attempt.
     pub(crate) fn plan(&self, request: &Outgoing, world: &dyn World) -> FaultPlan {
         let now = world.mono();
         if self.faults.on_until(now).is_none() {
@@ -82,16 +82,16 @@ impl FaultInjection {
     }
 }
 
-/// Marks an answer that is not what the callee said: it is for the one who asked, and is kept nowhere.
+/// Marks a corrupted response, so that it is neither stored nor shared with other callers.
 #[derive(Clone, Copy, Debug)]
 struct FaultInjected;
 
-/// Whether an injected fault, here or on another hop, has made or damaged this answer.
-pub(crate) fn is_fault_injected(answer: &Response<Body>) -> bool {
-    answer.extensions().get::<FaultInjected>().is_some() || answer.headers().contains_key(FAULT)
+/// Whether an injected fault, here or on another hop, has produced or corrupted this response.
+pub(crate) fn is_fault_injected(response: &Response<Body>) -> bool {
+    response.extensions().get::<FaultInjected>().is_some() || response.headers().contains_key(FAULT)
 }
 
-/// What a plan does, in the words of metrics.
+/// The metric reasons for the faults of a plan.
 pub(crate) fn reasons(plan: &FaultPlan) -> impl Iterator<Item = &'static str> {
     [
         (!plan.delay.is_zero()).then_some(reason::FAULT_DELAY),
@@ -104,7 +104,7 @@ pub(crate) fn reasons(plan: &FaultPlan) -> impl Iterator<Item = &'static str> {
     .flatten()
 }
 
-/// What happens before an attempt is made; the attempt's end, where that is all that happens.
+/// Applies the faults that come before an attempt. Returns a result if they replace the attempt.
 pub(crate) async fn before(
     plan: &FaultPlan,
     is_grpc: bool,
@@ -113,14 +113,14 @@ pub(crate) async fn before(
 ) -> Option<Result<Response<Body>, CallError>> {
     let (ends, target) = (terms.timeouts.ends(world), terms.target.id().to_owned());
     if !plan.delay.is_zero() {
-        // No longer than the caller waits: the rest would only hold what the call holds.
-        let most = ends.map_or(Duration::MAX, |ends| ends.remaining(world.mono()));
-        world.sleep(plan.delay.min(most)).await;
+        // Delay no longer than the call's timeout, so as not to hold its resources past that.
+        let delay_max = ends.map_or(Duration::MAX, |ends| ends.remaining(world.mono()));
+        world.sleep(plan.delay.min(delay_max)).await;
     }
     if plan.drops {
         match ends {
             Some(ends) => world.sleep(ends.remaining(world.mono())).await,
-            // The driver of the call has a deadline for it.
+            // The policy stack enforces the deadline.
             None => std::future::pending().await,
         }
         return Some(Err(CallError::Timeout { target, waiting_for: Phase::Answer }));
@@ -138,43 +138,43 @@ pub(crate) async fn before(
     })
 }
 
-/// What happens to the answer.
+/// Applies the faults that affect the response body.
 pub(crate) fn after(
     plan: &FaultPlan,
-    mut answer: Response<Body>,
+    mut response: Response<Body>,
     world: &Arc<dyn World>,
 ) -> Response<Body> {
     if plan.corrupt.is_none() && plan.pace.is_none() {
-        return answer;
+        return response;
     }
     if plan.corrupt.is_some() {
-        answer.extensions_mut().insert(FaultInjected);
+        response.extensions_mut().insert(FaultInjected);
     }
-    answer.map(|rest| {
+    response.map(|rest| {
         let world = Arc::clone(world);
         let (corrupt, pace) = (plan.corrupt, plan.pace);
-        body::streamed(Damaged { rest, corrupt, pace, held: None, world })
+        body::streamed(FaultyBody { rest, corrupt, pace, held: None, world })
     })
 }
 
 fn aborted(status: u16) -> Response<Body> {
-    let mut answer = Response::new(body::full("a fault on purpose"));
-    *answer.status_mut() =
+    let mut response = Response::new(body::full("a fault on purpose"));
+    *response.status_mut() =
         StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let headers = answer.headers_mut();
+    let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     headers.insert(FAULT, HeaderValue::from_static("abort"));
-    answer
+    response
 }
 
 fn refused(code: u16) -> Response<Body> {
     let code = u8::try_from(code).ok().and_then(grpc::Code::from_number);
-    let mut answer = grpc::refusal(code.unwrap_or(grpc::Code::Unknown), "a fault on purpose");
-    answer.headers_mut().insert(FAULT, HeaderValue::from_static("abort"));
-    answer
+    let mut response = grpc::refusal(code.unwrap_or(grpc::Code::Unknown), "a fault on purpose");
+    response.headers_mut().insert(FAULT, HeaderValue::from_static("abort"));
+    response
 }
 
-/// The gRPC status that a client makes of an HTTP one, as the specification of gRPC has it.
+/// Maps an HTTP status to a gRPC status code, as the gRPC specification does.
 fn grpc_of(status: u16) -> u16 {
     match status {
         400 => 13,
@@ -201,18 +201,18 @@ fn http_of(code: u16) -> u16 {
     }
 }
 
-/// An answer that is damaged, or slow, on its way.
-struct Damaged {
+/// A response body that is corrupted or throttled.
+struct FaultyBody {
     rest: Body,
     corrupt: Option<Corruption>,
     pace: Option<Pace>,
-    /// A piece whose time has not come, and the wait for it.
+    /// A delayed frame, and its timer.
     held: Option<(Bytes, BoxFuture<'static, ()>)>,
     world: Arc<dyn World>,
 }
 
-impl Damaged {
-    fn spoil(&mut self, data: Bytes) -> Bytes {
+impl FaultyBody {
+    fn apply_corruption(&mut self, data: Bytes) -> Bytes {
         let Some(corruption) = &mut self.corrupt else { return data };
         let mut bytes = BytesMut::from(&data[..]);
         corruption.apply(&mut bytes);
@@ -220,7 +220,7 @@ impl Damaged {
     }
 }
 
-impl http_body::Body for Damaged {
+impl http_body::Body for FaultyBody {
     type Data = Bytes;
     type Error = crate::BoxError;
 
@@ -241,7 +241,7 @@ impl http_body::Body for Damaged {
                 other => return Poll::Ready(other),
             };
             let data = match frame.into_data() {
-                Ok(data) => this.spoil(data),
+                Ok(data) => this.apply_corruption(data),
                 Err(frame) => return Poll::Ready(Some(Ok(frame))),
             };
             let Some(pace) = &mut this.pace else {
@@ -258,7 +258,7 @@ impl http_body::Body for Damaged {
 
     fn size_hint(&self) -> SizeHint {
         match &self.held {
-            // What is held counts too, and is not worth the sum.
+            // The delayed frame would have to be added; give no hint instead.
             Some(_) => SizeHint::default(),
             None => self.rest.size_hint(),
         }

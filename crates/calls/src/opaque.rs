@@ -1,8 +1,8 @@
 //! A type-erasing wrapper that cuts the compile time of `Send` and `Sync` checks.
 //!
-//! The connections of hyper and h2, and policies, which know channels that have policies, are large types that contain
-//! themselves. Proving that such a type can be sent to another thread takes the compiler seconds, in every `async fn` of every
-//! crate that holds a channel. Behind this it is proved once.
+//! The connections of hyper and h2, and policies, which refer to channels that have policies, are large recursive
+//! types. Proving that such a type is `Send` takes the compiler seconds, in every `async fn` of every crate that holds
+//! a channel. Behind this wrapper it is proved once.
 
 use std::{fmt, ops::Deref, sync::Arc};
 

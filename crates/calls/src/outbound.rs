@@ -17,17 +17,17 @@ use std::{
 
 pub use crate::http_client::{BadTls, ClientTls};
 
-/// How many different external services are remembered with their connections.
+/// The maximum number of origins whose connections are kept.
 const ORIGINS_MAX: usize = 256;
 
 /// How external services are reached.
 #[derive(Clone, Debug)]
 pub struct OutboundSettings {
-    /// How long making a connection may take.
+    /// The connect timeout.
     pub connect_timeout: Duration,
     /// How long a connection may be unused before it is closed.
     pub idle_for: Duration,
-    /// Which addresses a name may lead to.
+    /// The addresses that may be connected to.
     pub scope: AddressScope,
 }
 
@@ -41,24 +41,24 @@ impl Default for OutboundSettings {
     }
 }
 
-/// What holds for the connections to each address of one service; what is left out is as everywhere.
+/// The limits on the connections to each address of one service; `None` means the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// How many at once.
+    /// The maximum number of connections.
     pub max: Option<u32>,
-    /// How many are made in a second, after as many at once.
+    /// The rate limit on new connections, with a burst of the same size.
     pub per_second: Option<u32>,
-    /// For how long one is used, give or take a fifth.
+    /// The maximum age of a connection, with 20% jitter.
     pub age_max: Option<Duration>,
-    /// For how long one may be unused before it is closed.
+    /// How long a connection may be idle before it is closed.
     pub idle_for: Option<Duration>,
 }
 
-/// Which addresses calls to external services may go to. Looked at after names are resolved, on the address that is then
-/// connected to, so a name cannot be pointed elsewhere in between.
+/// The addresses that calls to external services may go to. It is checked after name resolution, on the address that is
+/// then connected to, so DNS rebinding cannot bypass it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AddressScope {
-    /// All of them.
+    /// Any address.
     #[default]
     Anywhere,
     /// Only addresses of the public internet: not this machine, not the local network, not a cloud's metadata service.
@@ -77,12 +77,13 @@ pub struct OutboundClient {
 struct Origin {
     /// Scheme, host and port.
     root: String,
-    /// Which identity and trust; two endpoints at one address may differ in it, and must not share connections.
+    /// The identity of the TLS configuration. Two endpoints at one address may differ in it, and must not share
+    /// connections.
     tls: usize,
 }
 
 struct KnownOrigin {
-    /// Holds the identity as well, so that its number is not given to another one.
+    /// Also keeps the TLS configuration alive, so that its address in `Origin::tls` is not reused.
     outside: Arc<External>,
     used: u64,
 }
@@ -95,11 +96,11 @@ impl OutboundClient {
         Arc::new(Self { settings, world, dns, origins: Mutex::default() })
     }
 
-    /// Sends a request to `base`; of its URI, path and query are appended to the base's path. The answer is handed back
-    /// as it is: redirects are not followed.
+    /// Sends a request to `base`; path and query of its URI are appended to the base's path. Redirects are not
+    /// followed.
     ///
     /// # Errors
-    /// [`CallError`] when there is no answer.
+    /// [`CallError`] when there is no response.
     pub async fn send(
         &self,
         base: &Base,
@@ -113,7 +114,7 @@ impl OutboundClient {
         any_instance(&self.shared(base, tls).instances(), &mut outgoing, timeouts, None).await
     }
 
-    /// The service `base` with connections of its own. The name is what errors and policies call it.
+    /// Creates the service `base` with its own connections. `name` identifies it in errors and policies.
     #[must_use]
     pub fn outside(
         &self,
@@ -123,11 +124,11 @@ impl OutboundClient {
         location: ServiceLocation<'_>,
         limits: ConnectionLimits,
     ) -> Arc<External> {
-        let means = (&self.settings, &self.dns, &self.world);
-        External::new(name, base, tls, location, limits, means)
+        let context = (&self.settings, &self.dns, &self.world);
+        External::new(name, base, tls, location, limits, context)
     }
 
-    /// The instances of an endpoint as of now.
+    /// The current instances of an endpoint.
     pub(crate) fn instances(&self, endpoint: &HttpEndpoint) -> Arc<Instances> {
         match &endpoint.own {
             Some(own) => own.instances(),
@@ -135,7 +136,7 @@ impl OutboundClient {
         }
     }
 
-    /// The service `base` with the connections that all have who call it by its URL.
+    /// The service `base`, with the connections that all calls by URL to its origin share.
     pub(crate) fn shared(&self, base: &Base, tls: Option<&Arc<ClientTls>>) -> Arc<External> {
         let identity = tls.map_or(0, |tls| Arc::as_ptr(tls).addr());
         let origin = Origin { root: base.root().to_owned(), tls: identity };
@@ -146,7 +147,7 @@ impl OutboundClient {
             return Arc::clone(&known.outside);
         }
         if origins.len() >= ORIGINS_MAX {
-            // Calls under way keep their connections; only what was kept for later is lost.
+            // Calls in flight keep their connections; only idle ones are lost.
             let oldest = origins.iter().min_by_key(|(_, known)| known.used);
             let oldest = oldest.map(|(origin, _)| origin.clone());
             oldest.and_then(|origin| origins.remove(&origin));

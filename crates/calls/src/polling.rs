@@ -11,11 +11,11 @@ use std::{
     task::{Context, Poll, Wake, Waker, ready},
 };
 
-/// The task is not being polled: a wake-up goes to it.
+/// The task is not being polled: a wake-up is forwarded to it.
 const ASLEEP: u8 = 0;
-/// It is being polled.
+/// The task is being polled.
 const POLLED: u8 = 1;
-/// It is being polled and was woken meanwhile.
+/// The task is being polled and was woken meanwhile.
 const WOKEN: u8 = 2;
 
 /// How often to poll again before other tasks run.
@@ -23,10 +23,10 @@ const ROUNDS_MAX: u8 = 8;
 
 /// Keeps wake-ups within a task from going through the scheduler.
 ///
-/// The parts of an HTTP connection (the protocol's state machine, the bodies read from it) take one another for tasks and
-/// wake one another. Here one task polls them all: a wake-up that comes while it does is noted and answered by polling again
-/// on the spot. Passed on, it would queue the task once more and stir another thread to help, which costs more than all the
-/// rest of a proxied request.
+/// The parts of an HTTP connection (the protocol's state machine, the bodies read from it) wake one another as if they
+/// were separate tasks. Here one task polls them all: a wake-up during a poll is recorded and handled by polling again
+/// at once. Forwarding it would queue the task again and wake another worker thread, which costs more than all the rest
+/// of a proxied request.
 #[derive(Debug)]
 pub struct DeferredWaker {
     shared: Arc<Shared>,
@@ -47,7 +47,7 @@ impl Default for DeferredWaker {
 }
 
 impl DeferredWaker {
-    /// Polls `parts` for the task of `cx` until they are ready or have nothing more to tell one another.
+    /// Polls `parts` for the task of `cx` until they are ready or stop waking one another.
     pub fn poll<T>(
         &self,
         cx: &mut Context<'_>,
@@ -70,7 +70,7 @@ impl DeferredWaker {
         Poll::Pending
     }
 
-    /// From here on, wake-ups go nowhere until the next poll.
+    /// Discards wake-ups until the next poll.
     pub fn detach(&self) {
         drop(self.shared.task.take());
     }
@@ -89,13 +89,13 @@ impl Wake for Shared {
     }
 }
 
-/// A timer for an instant that moves into the future again and again, as that of an idle timeout does. It is set anew only
-/// when it fires too early, so something that is busy costs one timer per timeout and not one per byte.
+/// A timer for a deadline that keeps moving forward, like that of an idle timeout. It is reset only when it fires too
+/// early, so a busy connection costs one timer per timeout and not one per byte.
 #[derive(Default)]
 pub struct LazyTimer(Option<BoxFuture<'static, ()>>);
 
 impl LazyTimer {
-    /// Ready once it is `due`, which is not before what it was at the last poll.
+    /// Ready at `due`, which must not be earlier than at the last poll.
     pub fn poll(&mut self, due: Mono, world: &dyn World, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             let left = due.since(world.mono());
@@ -107,7 +107,7 @@ impl LazyTimer {
         }
     }
 
-    /// Whether it was waited for since it last fired.
+    /// Whether the timer has been started and has not fired yet.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.0.is_some()
@@ -144,8 +144,8 @@ mod tests {
         }
     }
 
-    /// Polls parts that wake one another in the first `busy` rounds, by `wake`. How often they were polled, and how often the
-    /// task was woken.
+    /// Polls parts that wake one another with `wake` in the first `busy` rounds. Returns how often they were polled,
+    /// and how often the task was woken.
     fn polled(busy: usize, wake: impl Fn(&Waker)) -> (usize, usize) {
         let (count, mut polls) = (Arc::<Count>::default(), 0);
         let waker = Waker::from(Arc::clone(&count));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn wake_ups_within_a_poll_are_answered_on_the_spot() {
+    fn wake_ups_within_a_poll_cause_an_immediate_poll() {
         let elsewhere = |waker: &Waker| {
             std::thread::scope(|scope| scope.spawn(|| waker.wake_by_ref()).join().unwrap());
         };
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_timer_follows_what_it_is_for() {
+    async fn the_timer_follows_a_moved_deadline() {
         let world = SimWorld::new(1);
         let second = Duration::from_secs(1);
         let (began, mut timer) = (world.mono(), LazyTimer::default());

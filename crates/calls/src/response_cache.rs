@@ -8,13 +8,13 @@
 //!                                                                                        it, the others call themselves
 //! ```
 //!
-//! What may be kept, and for how long, is `outrigger_resilience::cache`'s business. Here is the traffic: which bodies are read
-//! into memory (only those that are to be kept, and only so long), what a caller is told (`Age`, `Cache-Status` of RFC 9211),
-//! and how long it waits: every caller until its own deadline, the call itself until that of the caller that began it. Where
-//! others who wait have more time, one of them begins it anew.
+//! `outrigger_resilience::cache` decides what may be stored, and for how long. This file handles the traffic: which
+//! bodies are read into memory (only those to be stored, up to a limit), the headers that a caller gets (`Age`,
+//! `Cache-Status` of RFC 9211), and the deadlines: every caller waits until its own, and the shared call runs until
+//! that of the caller that started it. If it times out, a waiter with more time starts it again.
 //!
-//! The access list was asked before anything here happens, for every caller. An address whose answers turned out to be for
-//! one caller each is remembered for [`UNSHARED_FOR`]: its callers would only queue for nothing.
+//! The access list has been checked for every caller before the cache is used. A URL whose responses turned out not to
+//! be shareable skips single flight for [`UNSHARED_FOR`]: its callers would only queue for nothing.
 
 use crate::{
     Body, BoxError, CallError, CallPolicy, Invoker, Phase, Target, Timeouts, body,
@@ -44,43 +44,42 @@ use std::{
     time::Duration,
 };
 
-/// How long a call may take that no caller waits for.
+/// The timeout of a call that no caller waits for.
 const LOAD_WITHIN: Duration = Duration::from_secs(30);
-/// How long the body of an answer that is to be kept may take, which all who asked wait for. One that takes longer is passed
-/// on as it comes.
-const GATHER_WITHIN: Duration = Duration::from_secs(5);
-/// How long it is remembered that answers of an address are not for sharing, and of how many addresses.
+/// How long buffering a cacheable body may take, while all waiters wait. A slower body is streamed instead.
+const BUFFER_WITHIN: Duration = Duration::from_secs(5);
+/// How long a URL is remembered as not shareable, and the maximum number of such URLs.
 const UNSHARED_FOR: Duration = Duration::from_secs(5);
 const UNSHARED_MAX: usize = 4_096;
-/// How often a caller joins a call that runs out of time, before it makes one for itself alone.
+/// How often a caller joins a shared call that times out, before it makes its own.
 const ROUNDS_MAX: u32 = 4;
-/// Slots that writes are counted in. Those of two addresses that share one make both be asked for again.
-const WRITES: usize = 1 << 16;
-/// How many may wait for one call.
+/// The number of write counters. When two URLs share one, a write to either invalidates both.
+const WRITE_COUNTERS: usize = 1 << 16;
+/// The maximum number of waiters for one call.
 const WAITERS_MAX: usize = 20_000;
 
-/// What a cache on the way did (RFC 9211); each adds itself.
+/// The `Cache-Status` header (RFC 9211), to which each cache on the way appends.
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
-/// Says that an answer is not what the target says now.
+/// The header that marks a response as not the target's current one.
 pub(crate) const DEGRADED: HeaderName = HeaderName::from_static("outrigger-degraded");
 
-/// How answers are kept.
+/// The settings of a response cache.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HttpCacheSettings {
-    /// By which rules.
+    /// The caching rules and limits.
     pub cache: CacheSettings,
     /// Request headers that are part of the key.
     pub key_headers: Vec<HeaderName>,
-    /// Whether an answer without a lifetime goes to all who waited for it.
+    /// Whether a response without a freshness lifetime is shared among all waiters.
     pub coalesce_any: bool,
 }
 
-/// The cache of one policy, for all targets that name it: its bounds are theirs together.
+/// The cache of one policy. All targets that name the policy share its size limits.
 #[derive(Debug)]
 pub struct HttpCache {
     name: String,
     settings: HttpCacheSettings,
-    /// Made when it is first used, so that a reload can put what there was in its place.
+    /// Created on first use, so that a reload can adopt the previous state.
     state: OnceLock<Arc<CacheState>>,
 }
 
@@ -89,34 +88,34 @@ struct CacheState {
     cache: ResponseCache<Bytes>,
     settings: HttpCacheSettings,
     flights: SingleFlight<String, Fetched>,
-    /// Addresses whose answers are not for sharing, until then.
+    /// URLs whose responses are not shareable, and until when.
     unshared: Store<u64, Mono>,
-    /// How many writes there were, by address: a write of one caller changes what all others are answered, too. Only where
-    /// headers tell callers apart.
+    /// Write counters by URL, which are part of the key, so that one caller's write invalidates the entries of all
+    /// callers. Empty unless there are key headers.
     writes: Box<[AtomicU64]>,
     hasher: RandomState,
 }
 
 impl HttpCache {
-    /// An empty one for the policy called `name`.
+    /// An empty cache for the policy `name`.
     #[must_use]
     pub fn new(name: &str, settings: HttpCacheSettings) -> Arc<Self> {
         Arc::new(Self { name: name.to_owned(), settings, state: OnceLock::new() })
     }
 
-    /// How it keeps answers.
+    /// The settings.
     #[must_use]
     pub fn settings(&self) -> &HttpCacheSettings {
         &self.settings
     }
 
-    /// How many addresses it has answers of.
+    /// The number of URLs with a cached response.
     #[must_use]
     pub fn len(&self) -> usize {
         self.state.get().map_or(0, |state| state.cache.len())
     }
 
-    /// Whether it has none.
+    /// Whether the cache is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -129,7 +128,7 @@ impl HttpCache {
         }
     }
 
-    /// Takes over what `old` keeps, if it keeps in the same way under the same name.
+    /// Takes over the entries of `old`, if name and settings are the same.
     pub(crate) fn adopt(&self, old: &Self) {
         if self.name == old.name
             && self.settings == old.settings
@@ -146,7 +145,7 @@ impl HttpCache {
             let bounds = StoreBounds { entries_max: UNSHARED_MAX, bytes_max: usize::MAX / 2 };
             let has_key_headers = !self.settings.key_headers.is_empty();
             Arc::new(CacheState {
-                writes: (0..if has_key_headers { WRITES } else { 0 })
+                writes: (0..if has_key_headers { WRITE_COUNTERS } else { 0 })
                     .map(|_| AtomicU64::new(0))
                     .collect(),
                 cache: ResponseCache::new(self.settings.cache.clone()),
@@ -160,7 +159,7 @@ impl HttpCache {
 }
 
 impl CacheState {
-    /// What is part of the key, besides what the rules say.
+    /// The scope of the cache key: target, write counter and key headers.
     fn scope(&self, target: &Target, request: &Outgoing) -> String {
         let (mut scope, headers) = (target.scope(), &request.head.headers);
         if let Some(writes) = self.writes(target, request) {
@@ -169,7 +168,7 @@ impl CacheState {
         }
         for name in &self.settings.key_headers {
             for value in headers.get_all(name) {
-                // Values have no line breaks, so that nothing can pass for something else.
+                // Values have no line breaks, so the key is unambiguous.
                 scope.push('\n');
                 scope.push_str(name.as_str());
                 scope.push(':');
@@ -179,21 +178,21 @@ impl CacheState {
         scope
     }
 
-    /// The writes to the address of `request`, where they are counted.
+    /// The write counter for the URL of `request`, if writes are counted.
     fn writes(&self, target: &Target, request: &Outgoing) -> Option<&AtomicU64> {
         if self.writes.is_empty() {
             return None;
         }
         let hash = self.hasher.hash_one((target.scope(), request.head.uri.to_string()));
-        self.writes.get(usize::try_from(hash).unwrap_or_default() % WRITES)
+        self.writes.get(usize::try_from(hash).unwrap_or_default() % WRITE_COUNTERS)
     }
 
-    fn hash(&self, asked: &CacheRequest) -> u64 {
-        self.hasher.hash_one((&asked.scope, &asked.uri))
+    fn hash(&self, cache_request: &CacheRequest) -> u64 {
+        self.hasher.hash_one((&cache_request.scope, &cache_request.uri))
     }
 }
 
-/// What was asked for, of a `GET` without a body.
+/// The parts of a request that the cache uses.
 #[derive(Clone, Debug)]
 struct CacheRequest {
     scope: String,
@@ -208,59 +207,61 @@ impl CacheRequest {
     }
 }
 
-/// What a flight brings to those who wait for it.
+/// The result of a shared call, for all its waiters.
 #[derive(Clone)]
 enum Fetched {
-    /// An answer that is kept now, or was found to hold still.
-    Kept {
+    /// A response that was stored, or revalidated.
+    Cached {
         stored: Arc<Stored<Bytes>>,
         confirmed: bool,
     },
-    /// An old one, because the target failed, with this status if with any.
-    Rescued {
+    /// A stale response, because the target failed; `status` is that of the failure, if there was a response.
+    Stale {
         stored: Arc<Stored<Bytes>>,
         status: Option<StatusCode>,
     },
-    /// An answer that is not kept, and for all who waited and asked as its caller did.
+    /// A response that is not stored, but shared with the waiters whose request selects the same variant.
     Shared {
         whole: Arc<Response<Bytes>>,
-        asked: Arc<HeaderMap>,
+        request_headers: Arc<HeaderMap>,
     },
-    /// For its caller only.
+    /// The response is for the caller that started the call only.
     NotShared,
     Failed(Arc<CallError>),
-    /// Its caller had no more time. Others may have.
-    Late(Arc<CallError>),
+    /// The call hit the deadline of the caller that started it. Waiters may have more time.
+    TimedOut(Arc<CallError>),
 }
 
 impl Fetched {
-    /// It as far as it is the answer to a request with these headers: what an answer varies with is not known when its call
-    /// is joined.
-    fn fitting(self, headers: &HeaderMap) -> Self {
+    /// This result if it matches a request with these headers, else `NotShared`: a response's `Vary` is not known yet
+    /// when a waiter joins the call.
+    fn matching(self, headers: &HeaderMap) -> Self {
         let fits = match &self {
-            Self::Kept { stored, .. } | Self::Rescued { stored, .. } => stored.fits(headers),
-            Self::Shared { whole, asked } => is_one_variant(whole.headers(), asked, headers),
-            Self::NotShared | Self::Failed(_) | Self::Late(_) => true,
+            Self::Cached { stored, .. } | Self::Stale { stored, .. } => stored.fits(headers),
+            Self::Shared { whole, request_headers } => {
+                is_one_variant(whole.headers(), request_headers, headers)
+            }
+            Self::NotShared | Self::Failed(_) | Self::TimedOut(_) => true,
         };
         if fits { self } else { Self::NotShared }
     }
 
-    /// What it is in the words of metrics.
+    /// The metric reason for this result.
     fn reason(&self) -> &'static str {
         match self {
-            Self::Kept { confirmed: true, .. } => reason::CACHE_CONFIRMED,
-            Self::Kept { .. } | Self::Failed(_) | Self::Late(_) => reason::CACHE_MISS,
-            Self::Rescued { .. } => reason::CACHE_ON_ERROR,
+            Self::Cached { confirmed: true, .. } => reason::CACHE_CONFIRMED,
+            Self::Cached { .. } | Self::Failed(_) | Self::TimedOut(_) => reason::CACHE_MISS,
+            Self::Stale { .. } => reason::CACHE_ON_ERROR,
             Self::Shared { .. } | Self::NotShared => reason::CACHE_UNCACHEABLE,
         }
     }
 }
 
-/// The answer of which its caller has the only copy.
-type Own = Arc<Mutex<Option<Response<Body>>>>;
+/// The slot for a response that only the caller that started the call may have.
+type PrivateResponse = Arc<Mutex<Option<Response<Body>>>>;
 
 impl Invoker {
-    /// Sends a request whose target's answers may be kept.
+    /// Sends a request through the response cache.
     pub(crate) async fn through_cache(
         &self,
         cache: &HttpCache,
@@ -270,37 +271,37 @@ impl Invoker {
     ) -> Result<Response<Body>, CallError> {
         let (world, state) = (self.world(), cache.state());
         let method = request.head.method.clone();
-        let asked = CacheRequest {
+        let cache_request = CacheRequest {
             scope: state.scope(terms.target, &request),
             uri: request.head.uri.to_string(),
             headers: request.head.headers.clone(),
         };
         let now = world.mono();
-        // What a body asks for is in the body.
+        // A request with a body is not cached, since the body is not part of the key.
         let is_plain = method == Method::GET && matches!(request.upload, Upload::Empty);
-        match is_plain.then(|| state.cache.look(&asked.head(), now, world.random())) {
+        match is_plain.then(|| state.cache.look(&cache_request.head(), now, world.random())) {
             None | Some(Lookup::Bypass) => {
                 policy.report_decision(reason::CACHE_BYPASS);
                 let writes = state.writes(terms.target, &request);
-                let mut answer = self.send(request, terms).await?;
+                let mut response = self.send(request, terms).await?;
                 if !is_plain {
-                    let head = RequestHead { method: &method, ..asked.head() };
-                    state.cache.after(&head, answer.status(), world.mono());
+                    let head = RequestHead { method: &method, ..cache_request.head() };
+                    state.cache.after(&head, response.status(), world.mono());
                     let failed =
-                        answer.status().is_client_error() || answer.status().is_server_error();
+                        response.status().is_client_error() || response.status().is_server_error();
                     if let Some(writes) = writes.filter(|_| !failed && !method.is_safe()) {
                         writes.fetch_add(1, Ordering::AcqRel);
                     }
                 }
                 let why = if method == Method::GET { "fwd=bypass" } else { "fwd=method" };
-                say(&mut answer, why);
-                Ok(answer)
+                add_cache_status(&mut response, why);
+                Ok(response)
             }
             Some(Lookup::NotCached) => {
-                let mut answer = Response::new(body::empty());
-                *answer.status_mut() = StatusCode::GATEWAY_TIMEOUT;
-                say(&mut answer, "detail=only-if-cached");
-                Ok(answer)
+                let mut response = Response::new(body::empty());
+                *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
+                add_cache_status(&mut response, "detail=only-if-cached");
+                Ok(response)
             }
             Some(Lookup::Hit(hit)) => {
                 let is_stale = !hit.late.is_zero();
@@ -309,104 +310,106 @@ impl Invoker {
                 } else {
                     reason::CACHE_HIT
                 });
-                let answer = from_cache(&hit, now, "hit", "");
+                let response = from_cache(&hit, now, "hit", "");
                 if hit.is_due {
-                    self.refresh(state, policy, request, asked, &terms);
+                    self.refresh(state, policy, request, cache_request, &terms);
                 }
-                Ok(answer)
+                Ok(response)
             }
             Some(Lookup::Miss | Lookup::Ask(_)) => {
-                self.fetch(state, policy, request, asked, terms).await
+                self.fetch(state, policy, request, cache_request, terms).await
             }
         }
     }
 
-    /// Waits for the one call, or makes it.
+    /// Joins the shared call for this request, or starts it.
     async fn fetch(
         &self,
         state: &Arc<CacheState>,
         policy: &CallPolicy,
         request: Outgoing,
-        asked: CacheRequest,
+        cache_request: CacheRequest,
         terms: Terms<'_>,
     ) -> Result<Response<Body>, CallError> {
         let world = self.world();
-        let own: Own = Arc::default();
+        let own: PrivateResponse = Arc::default();
         let ends = terms.timeouts.ends(world).unwrap_or(Deadline::after(world, LOAD_WITHIN));
         let (mut rounds, mut is_first) = (0, true);
         let fetched = loop {
             let (copy, to) = (request.replay(), Some(Arc::clone(&own)));
-            let begin = || self.load(state, copy, asked.clone(), &terms, ends, to);
+            let begin = || self.load(state, copy, cache_request.clone(), &terms, ends, to);
             let now = world.mono();
-            let unshared = state.unshared.get(&state.hash(&asked)).is_some_and(|until| now < until);
+            let unshared =
+                state.unshared.get(&state.hash(&cache_request)).is_some_and(|until| now < until);
             let fetched = if unshared {
                 Box::pin(begin()).await
             } else if let Ok(joined) =
-                state.flights.join(state.cache.flight_key(&asked.head()), now, begin)
+                state.flights.join(state.cache.flight_key(&cache_request.head()), now, begin)
             {
                 is_first = joined.is_first();
-                let landed = within(world, ends, joined).await.map_err(|_| CallError::Timeout {
+                let result = within(world, ends, joined).await.map_err(|_| CallError::Timeout {
                     target: terms.target.id().to_owned(),
                     waiting_for: Phase::Answer,
                 })?;
-                landed.unwrap_or(Fetched::NotShared)
+                result.unwrap_or(Fetched::NotShared)
             } else {
                 policy.report_decision(reason::COALESCE_CROWDED);
                 Fetched::NotShared
             };
             rounds += 1;
             match fetched {
-                // The caller that began it had less time than this one has, which asks in its place.
-                Fetched::Late(_) if !is_first && rounds < ROUNDS_MAX => {}
-                Fetched::Late(_) if !is_first => break Fetched::NotShared,
+                // The caller that started the call had less time than this one, so start it again.
+                Fetched::TimedOut(_) if !is_first && rounds < ROUNDS_MAX => {}
+                Fetched::TimedOut(_) if !is_first => break Fetched::NotShared,
                 fetched => break fetched,
             }
         };
-        let fetched = if is_first { fetched } else { fetched.fitting(&asked.headers) };
+        let fetched = if is_first { fetched } else { fetched.matching(&cache_request.headers) };
         policy.report_decision(if is_first { fetched.reason() } else { reason::COALESCED });
         let (now, collapsed) = (world.mono(), if is_first { "" } else { "; collapsed" });
         match fetched {
-            Fetched::Kept { stored, confirmed } => {
+            Fetched::Cached { stored, confirmed } => {
                 let how = if confirmed { "fwd=stale; fwd-status=304" } else { "fwd=miss; stored" };
-                Ok(from_cache(&stored.answer(&asked.head(), now), now, how, collapsed))
+                Ok(from_cache(&stored.answer(&cache_request.head(), now), now, how, collapsed))
             }
-            Fetched::Rescued { stored, status } => {
+            Fetched::Stale { stored, status } => {
                 let status = status.map(|status| format!("; fwd-status={}", status.as_u16()));
                 let how = format!("fwd=stale{}", status.unwrap_or_default());
-                let mut answer = from_cache(&stored.answer(&asked.head(), now), now, &how, "");
-                answer.headers_mut().insert(DEGRADED, HeaderValue::from_static("stale"));
-                Ok(answer)
+                let mut response =
+                    from_cache(&stored.answer(&cache_request.head(), now), now, &how, "");
+                response.headers_mut().insert(DEGRADED, HeaderValue::from_static("stale"));
+                Ok(response)
             }
             Fetched::Shared { whole, .. } => {
-                let mut answer = Response::clone(&whole).map(body::full);
-                say(&mut answer, &format!("fwd=miss; stored=?0{collapsed}"));
-                Ok(answer)
+                let mut response = Response::clone(&whole).map(body::full);
+                add_cache_status(&mut response, &format!("fwd=miss; stored=?0{collapsed}"));
+                Ok(response)
             }
-            Fetched::Failed(error) | Fetched::Late(error) => Err(CallError::Shared(error)),
+            Fetched::Failed(error) | Fetched::TimedOut(error) => Err(CallError::Shared(error)),
             Fetched::NotShared => {
                 let own = own.lock().unwrap_or_else(PoisonError::into_inner).take();
-                let mut answer = match own {
-                    Some(answer) => answer,
+                let mut response = match own {
+                    Some(response) => response,
                     None => self.send(request, terms).await?,
                 };
-                say(&mut answer, "fwd=miss; stored=?0");
-                Ok(answer)
+                add_cache_status(&mut response, "fwd=miss; stored=?0");
+                Ok(response)
             }
         }
     }
 
-    /// Asks for what is about to expire, or has, unless that is done already.
+    /// Refreshes an expiring or stale entry in the background, unless a call for it is in flight.
     fn refresh(
         &self,
         state: &Arc<CacheState>,
         policy: &CallPolicy,
         request: Outgoing,
-        asked: CacheRequest,
+        cache_request: CacheRequest,
         terms: &Terms<'_>,
     ) {
-        let key = state.cache.flight_key(&asked.head());
+        let key = state.cache.flight_key(&cache_request.head());
         let due = Deadline::after(self.world(), LOAD_WITHIN);
-        let begin = || self.load(state, Some(request), asked, terms, due, None);
+        let begin = || self.load(state, Some(request), cache_request, terms, due, None);
         let Ok(joined) = state.flights.join(key, self.world().mono(), begin) else { return };
         if joined.is_first() {
             policy.report_decision(reason::CACHE_REFRESH);
@@ -415,15 +418,15 @@ impl Invoker {
         }
     }
 
-    /// The one call that several may wait for, over by `due`. Any of them may come to drive it, so it owns all it needs.
+    /// The shared call, with the deadline `due`. Any waiter may come to poll it, so it owns all its data.
     fn load(
         &self,
         state: &Arc<CacheState>,
         request: Option<Outgoing>,
-        asked: CacheRequest,
+        cache_request: CacheRequest,
         terms: &Terms<'_>,
         due: Deadline,
-        own: Option<Own>,
+        own: Option<PrivateResponse>,
     ) -> impl Future<Output = Fetched> + Send + use<> {
         let (invoker, state, policy) = (self.own(), Arc::clone(state), terms.policy.cloned());
         let (target, AccessQuery { caller, path, operation }) =
@@ -448,30 +451,30 @@ impl Invoker {
                 context,
                 header_deadline: None,
             };
-            state.load(&invoker, request, &asked, terms, own).await
+            state.load(&invoker, request, &cache_request, terms, own).await
         }
     }
 }
 
 impl CacheState {
-    /// Calls, and keeps the answer if it may be kept; what is for one caller only goes to `own`.
+    /// Makes the call, and stores the response if allowed; a response that is not shareable goes to `own`.
     ///
-    /// `request` is `None` when it cannot be sent, which one without a body always can.
+    /// `request` is `None` if it could not be copied, which never happens to one without a body.
     async fn load(
         &self,
         invoker: &Invoker,
         request: Option<Outgoing>,
-        asked: &CacheRequest,
+        cache_request: &CacheRequest,
         terms: Terms<'_>,
-        own: Option<Own>,
+        own: Option<PrivateResponse>,
     ) -> Fetched {
         let world = invoker.world();
         let asked_at = world.mono();
-        // Another flight may have ended between the first look and the joining. The draw is the one that finds a refresh
-        // due wherever one can be: this may be such a refresh.
-        let held = match self.cache.look(&asked.head(), asked_at, 0) {
+        // Another flight may have ended between the first lookup and the join. The random value 0 makes an early
+        // refresh due whenever it can be, since this call may be such a refresh.
+        let cached = match self.cache.look(&cache_request.head(), asked_at, 0) {
             Lookup::Hit(hit) if own.is_some() || !hit.is_due => {
-                return Fetched::Kept { stored: hit.stored, confirmed: false };
+                return Fetched::Cached { stored: hit.stored, confirmed: false };
             }
             Lookup::Hit(hit) => Some(hit.stored),
             Lookup::Ask(stored) => Some(stored),
@@ -479,68 +482,69 @@ impl CacheState {
         };
         let Some(mut request) = request else { return Fetched::NotShared };
         let headers = request.headers_mut();
-        // What the caller has is compared with the answer, which is for all who wait.
+        // The response is for all waiters, so the caller's validators are not sent; they are compared with it later.
         headers.remove(header::IF_NONE_MATCH);
         headers.remove(header::IF_MODIFIED_SINCE);
-        for (name, value) in held.iter().flat_map(|stored| stored.conditions()) {
+        for (name, value) in cached.iter().flat_map(|stored| stored.conditions()) {
             headers.insert(name, value);
         }
-        let ended = invoker.send(request, terms).await;
-        let failed = match &ended {
-            Ok(answer) => answer.status().is_server_error(),
+        let result = invoker.send(request, terms).await;
+        let failed = match &result {
+            Ok(response) => response.status().is_server_error(),
             Err(error) => error.is_failure(),
         };
-        if failed && let Some(hit) = self.cache.rescue(&asked.head(), world.mono()) {
-            let status = ended.ok().map(|answer| answer.status());
-            return Fetched::Rescued { stored: hit.stored, status };
+        if failed && let Some(hit) = self.cache.rescue(&cache_request.head(), world.mono()) {
+            let status = result.ok().map(|response| response.status());
+            return Fetched::Stale { stored: hit.stored, status };
         }
-        let answer = match ended {
-            Ok(answer) => answer,
-            // A timer may be early by the difference of two clocks.
+        let response = match result {
+            Ok(response) => response,
+            // A timer may fire early by the difference between two clocks.
             Err(error)
                 if terms.context.deadline.remaining(world.mono()) < Duration::from_millis(2) =>
             {
-                return Fetched::Late(Arc::new(error));
+                return Fetched::TimedOut(Arc::new(error));
             }
             Err(error) => return Fetched::Failed(Arc::new(error)),
         };
         let (now, wall, random) = (world.mono(), world.wall(), world.random());
         let times = Times { asked_at, now, wall, random };
-        let kept = self.keep(held.as_deref(), answer, asked, times, &terms, world).await;
-        kept.unwrap_or_else(|answer| {
+        let kept =
+            self.keep(cached.as_deref(), response, cache_request, times, &terms, world).await;
+        kept.unwrap_or_else(|response| {
             if let Some(own) = own {
-                *own.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer);
+                *own.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
             }
             Fetched::NotShared
         })
     }
 
-    /// Keeps an answer if it may be kept.
+    /// Stores or shares a response, if allowed.
     ///
     /// # Errors
-    /// The answer, when it is for its caller only.
+    /// The response itself, when it is not shareable.
     async fn keep(
         &self,
-        held: Option<&Stored<Bytes>>,
-        answer: Response<Body>,
-        asked: &CacheRequest,
+        cached: Option<&Stored<Bytes>>,
+        response: Response<Body>,
+        cache_request: &CacheRequest,
         times: Times,
         terms: &Terms<'_>,
         world: &dyn World,
     ) -> Result<Fetched, Response<Body>> {
-        let (head, now) = (asked.head(), times.now);
+        let (head, now) = (cache_request.head(), times.now);
         let shared = |whole: Response<Bytes>| Fetched::Shared {
             whole: Arc::new(whole),
-            asked: Arc::new(asked.headers.clone()),
+            request_headers: Arc::new(cache_request.headers.clone()),
         };
-        // What an injected fault made of it is for no other caller, and must not outlive the fault.
-        if is_fault_injected(&answer) {
-            return Err(answer);
+        // A fault-injected response must not reach other callers, or outlive the fault.
+        if is_fault_injected(&response) {
+            return Err(response);
         }
-        if let Some(stored) = held.filter(|_| answer.status() == StatusCode::NOT_MODIFIED) {
-            return Ok(match self.cache.confirm(&head, stored, answer.headers(), times) {
-                Ok(stored) => Fetched::Kept { stored, confirmed: true },
-                // It holds this once.
+        if let Some(stored) = cached.filter(|_| response.status() == StatusCode::NOT_MODIFIED) {
+            return Ok(match self.cache.confirm(&head, stored, response.headers(), times) {
+                Ok(stored) => Fetched::Cached { stored, confirmed: true },
+                // The entry is valid for this call, but may no longer be stored.
                 Err(_) => {
                     let mut whole = Response::new(stored.body.clone());
                     *whole.status_mut() = stored.status;
@@ -549,26 +553,26 @@ impl CacheState {
                 }
             });
         }
-        let of = ResponseHead { status: answer.status(), headers: answer.headers() };
+        let of = ResponseHead { status: response.status(), headers: response.headers() };
         let verdict = self.cache.may_keep(&head, &of, &times);
-        let is_for_all = match verdict {
+        let is_shareable = match verdict {
             Ok(()) => true,
-            // A failure is one for all who asked: they would only fail it once more each.
-            Err(Uncacheable::Status) => answer.status().is_server_error(),
+            // A server error is shared: each waiter's own call would only fail again.
+            Err(Uncacheable::Status) => response.status().is_server_error(),
             Err(Uncacheable::NoLifetime) => self.settings.coalesce_any,
             Err(_) => false,
         };
-        let address = self.hash(asked);
+        let address = self.hash(cache_request);
         let unshare = || self.unshared.put(address, now.plus(UNSHARED_FOR), 0);
-        if !is_for_all || is_event_stream(answer.headers()) {
+        if !is_shareable || is_event_stream(response.headers()) {
             unshare();
-            return Err(answer);
+            return Err(response);
         }
-        let (parts, body) = answer.into_parts();
-        // Those who wait for it are to have some time left for an answer that goes on.
+        let (parts, body) = response.into_parts();
+        // Leave the waiters time for their own calls, in case the body does not end.
         let left = terms.context.deadline.remaining(now) / 2;
-        let until = Deadline::after(world, GATHER_WITHIN.min(left));
-        let body = match gather(body, self.settings.cache.body_max, until, world).await {
+        let until = Deadline::after(world, BUFFER_WITHIN.min(left));
+        let body = match buffer_body(body, self.settings.cache.body_max, until, world).await {
             Ok(Ok(body)) => body,
             Ok(Err(long)) => {
                 unshare();
@@ -585,23 +589,23 @@ impl CacheState {
             let of = ResponseHead { status: parts.status, headers: &parts.headers };
             let kept = self.cache.keep(&head, &of, body.clone(), body.len(), times);
             if let Ok(stored) = kept {
-                return Ok(Fetched::Kept { stored, confirmed: false });
+                return Ok(Fetched::Cached { stored, confirmed: false });
             }
         }
         Ok(shared(Response::from_parts(parts, body)))
     }
 }
 
-/// Whether it is one without an end, to be read as it comes.
-fn is_event_stream(answer: &HeaderMap) -> bool {
-    let kind = answer.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+/// Whether the response is a stream of server-sent events, which does not end.
+fn is_event_stream(response: &HeaderMap) -> bool {
+    let kind = response.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     kind.and_then(|kind| kind.get(..17))
         .is_some_and(|start| start.eq_ignore_ascii_case(b"text/event-stream"))
 }
 
-/// Whether an answer is the same for two requests, as far as it says what it varies with.
-fn is_one_variant(answer: &HeaderMap, one: &HeaderMap, other: &HeaderMap) -> bool {
-    answer.get_all(header::VARY).iter().all(|value| {
+/// Whether two requests select the same variant, according to the response's `Vary`.
+fn is_one_variant(response: &HeaderMap, one: &HeaderMap, other: &HeaderMap) -> bool {
+    response.get_all(header::VARY).iter().all(|value| {
         let names = value.to_str().unwrap_or("*").split(',').map(str::trim);
         names.filter(|name| !name.is_empty()).all(|name| match HeaderName::try_from(name) {
             Ok(name) if name != "*" => one.get_all(&name).iter().eq(other.get_all(&name)),
@@ -610,40 +614,41 @@ fn is_one_variant(answer: &HeaderMap, one: &HeaderMap, other: &HeaderMap) -> boo
     })
 }
 
-/// Whether the headers of an answer say that it is not to be kept.
+/// Whether the headers have `Cache-Control: no-store`.
 pub(crate) fn is_no_store(headers: &HeaderMap) -> bool {
     Directives::of(headers).no_store
 }
 
-/// Says what the cache did.
-fn say(answer: &mut Response<Body>, what: &str) {
+/// Appends this cache's entry to `Cache-Status`.
+fn add_cache_status(response: &mut Response<Body>, what: &str) {
     if let Ok(value) = HeaderValue::try_from(format!("outrigger; {what}")) {
-        answer.headers_mut().append(CACHE_STATUS, value);
+        response.headers_mut().append(CACHE_STATUS, value);
     }
 }
 
-/// What is kept as an answer that says how it came about.
+/// Builds the response for a cache hit, with `Age` and `Cache-Status`.
 fn from_cache(hit: &Hit<Bytes>, now: Mono, how: &str, collapsed: &str) -> Response<Body> {
     let stored = &hit.stored;
     let content = if hit.not_modified { body::empty() } else { body::full(stored.body.clone()) };
-    let mut answer = Response::new(content);
-    *answer.status_mut() = if hit.not_modified { StatusCode::NOT_MODIFIED } else { stored.status };
-    *answer.headers_mut() = stored.headers.clone();
+    let mut response = Response::new(content);
+    *response.status_mut() =
+        if hit.not_modified { StatusCode::NOT_MODIFIED } else { stored.status };
+    *response.headers_mut() = stored.headers.clone();
     if hit.not_modified {
-        answer.headers_mut().remove(header::CONTENT_LENGTH);
+        response.headers_mut().remove(header::CONTENT_LENGTH);
     }
-    answer.headers_mut().insert(header::AGE, HeaderValue::from(hit.age.as_secs()));
+    response.headers_mut().insert(header::AGE, HeaderValue::from(hit.age.as_secs()));
     let ttl = match hit.late.as_secs() {
         _ if hit.late.is_zero() => stored.fresh_left(now).as_secs().to_string(),
         late => format!("-{late}"),
     };
-    say(&mut answer, &format!("{how}; ttl={ttl}{collapsed}"));
-    answer
+    add_cache_status(&mut response, &format!("{how}; ttl={ttl}{collapsed}"));
+    response
 }
 
-/// Reads a body of at most `limit` bytes into memory, until `until`. One that is longer, that has not ended by then, or that
-/// ends in trailers, which belong to its first reader, comes back as it was.
-async fn gather(
+/// Reads a body of at most `limit` bytes into memory. A body that is longer, has not ended by `until`, or has trailers
+/// (which are not shared) is returned as a stream, from its beginning.
+async fn buffer_body(
     mut body: Body,
     limit: usize,
     until: Deadline,
@@ -677,7 +682,7 @@ async fn gather(
 fn joined(frames: Vec<Frame<Bytes>>, bytes: usize) -> Bytes {
     let mut pieces = frames.into_iter().filter_map(|frame| frame.into_data().ok());
     let first = pieces.next().unwrap_or_default();
-    // Most bodies come in one piece, which is then kept as it is.
+    // Most bodies come in one frame, which is kept without a copy.
     if first.len() == bytes {
         return first;
     }

@@ -7,8 +7,8 @@ use http::{Request, Response, Uri, uri::PathAndQuery};
 use outrigger_kernel::{Deadline, World, within};
 use std::{fmt, time::Duration};
 
-/// Largest answer that is read.
-const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// The maximum size of a response body.
+const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The URL of a service. Unlike a [`Base`] it may end in a query.
 #[derive(Clone, PartialEq, Eq)]
@@ -18,18 +18,19 @@ pub struct ServiceUrl {
 }
 
 impl ServiceUrl {
-    /// Reads `http(s)://host[:port][/path][?query]`.
+    /// Parses `http(s)://host[:port][/path][?query]`.
     ///
     /// # Errors
-    /// When it is none.
+    /// When `text` is not such a URL.
     pub fn parse(text: &str) -> Result<Self, BoxError> {
-        let not = |reason: &dyn fmt::Display| format!("{text} is no URL of a service: {reason}");
-        let uri: Uri = text.parse().map_err(|error| not(&error))?;
+        let invalid =
+            |reason: &dyn fmt::Display| format!("{text} is no URL of a service: {reason}");
+        let uri: Uri = text.parse().map_err(|error| invalid(&error))?;
         let url = Self {
             text: text.to_owned(),
             path: uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")),
         };
-        url.base().map_err(|error| not(&error))?;
+        url.base().map_err(|error| invalid(&error))?;
         Ok(url)
     }
 
@@ -39,10 +40,10 @@ impl ServiceUrl {
         Base::parse(self.text.strip_suffix(rest).unwrap_or(&self.text))
     }
 
-    /// Sends `request`, whose URI does not count, and reads the answer, all of it within `timeout`.
+    /// Sends `request` to this URL, ignoring the request's own URI, and reads the whole response within `timeout`.
     ///
     /// # Errors
-    /// When there is no answer, or none that can be read. Any status is an answer.
+    /// When there is no response, or its body cannot be read. An error status is returned as a response.
     pub async fn ask(
         &self,
         client: &OutboundClient,
@@ -52,15 +53,15 @@ impl ServiceUrl {
     ) -> Result<Response<Bytes>, BoxError> {
         let (base, deadline) = (self.base()?, Deadline::after(world, timeout));
         *request.uri_mut() = Uri::from(self.path.clone());
-        let asked = async {
-            let answer = client.send(&base, None, request, Timeouts::until(deadline)).await?;
-            let (head, body) = answer.into_parts();
-            let content = body::collect(body, ANSWER_BYTES_MAX).await?;
+        let exchange = async {
+            let response = client.send(&base, None, request, Timeouts::until(deadline)).await?;
+            let (head, body) = response.into_parts();
+            let content = body::collect(body, RESPONSE_BYTES_MAX).await?;
             Ok::<_, BoxError>(Response::from_parts(head, content))
         };
-        let answer = within(world, deadline, Box::pin(asked)).await;
-        let answer = answer.unwrap_or_else(|_| Err("it did not answer in time".into()));
-        answer.map_err(|error| format!("{}: {error}", self.text).into())
+        let response = within(world, deadline, Box::pin(exchange)).await;
+        let response = response.unwrap_or_else(|_| Err("it did not answer in time".into()));
+        response.map_err(|error| format!("{}: {error}", self.text).into())
     }
 }
 
@@ -81,7 +82,7 @@ mod tests {
     use super::ServiceUrl;
 
     #[test]
-    fn base_and_rest() {
+    fn a_url_splits_into_base_and_path() {
         for (text, base, path) in [
             ("https://a.example", "https://a.example", "/"),
             ("http://a:8080/keys?p=1", "http://a:8080", "/keys?p=1"),

@@ -3,26 +3,25 @@
 use super::{DnsClient, DnsSource, Endpoint, EndpointAddress, FixedList, MergedSources, Source};
 use std::{collections::HashMap, fmt, sync::Arc};
 
-/// Knows where the endpoints of an app are found.
+/// Provides the discovery source for each app.
 pub trait AppSources: fmt::Debug + Send + Sync {
     /// The source for the app `app_id` of `namespace`; `None` when there certainly is none.
     fn source(&self, app_id: &str, namespace: &str) -> Option<Arc<dyn Source>>;
 }
 
-/// Apps whose endpoints are written down.
+/// Apps with a static list of endpoints.
 #[derive(Debug)]
 pub struct ListedApps(HashMap<String, Arc<dyn Source>>);
 
 impl ListedApps {
-    /// These apps, whatever the namespace. An endpoint that has a host instead of an address stands for all addresses that
-    /// DNS has of it.
+    /// These apps, in any namespace. An endpoint with a host name stands for all of that host's addresses in DNS.
     #[must_use]
     pub fn new(apps: impl IntoIterator<Item = (String, Vec<Endpoint>)>, dns: &DnsClient) -> Self {
         Self(apps.into_iter().map(|(app, endpoints)| (app, listed(endpoints, dns))).collect())
     }
 }
 
-/// What a list stands for: addresses as they are, hosts by DNS.
+/// The source for a list of endpoints: addresses are used as they are, host names are resolved by DNS.
 #[must_use]
 pub fn listed(endpoints: Vec<Endpoint>, dns: &DnsClient) -> Arc<dyn Source> {
     let (hosts, fixed): (Vec<_>, Vec<_>) = endpoints
@@ -32,7 +31,8 @@ pub fn listed(endpoints: Vec<Endpoint>, dns: &DnsClient) -> Arc<dyn Source> {
     let hosts = hosts.into_iter().take(HOSTS_MAX).filter_map(|endpoint| match &endpoint.at {
         EndpointAddress::Host(host, port) => {
             let source = DnsSource::hosts(dns.clone(), host, *port);
-            Some(Arc::new(source.like(endpoint.weight, endpoint.zone.clone())) as Arc<dyn Source>)
+            Some(Arc::new(source.with_weight_and_zone(endpoint.weight, endpoint.zone.clone()))
+                as Arc<dyn Source>)
         }
         _ => None,
     });
@@ -44,7 +44,7 @@ pub fn listed(endpoints: Vec<Endpoint>, dns: &DnsClient) -> Arc<dyn Source> {
     Arc::new(MergedSources::new(sources))
 }
 
-/// How many hosts one list can have; each is asked for by itself.
+/// The maximum number of host names in one list; each needs its own lookup.
 const HOSTS_MAX: usize = 64;
 
 impl AppSources for ListedApps {
@@ -53,7 +53,7 @@ impl AppSources for ListedApps {
     }
 }
 
-/// Apps whose endpoints DNS knows, by a name made of their id.
+/// Apps that are found in DNS, under a name made from their id.
 #[derive(Debug)]
 pub struct DnsApps {
     dns: DnsClient,
@@ -62,18 +62,18 @@ pub struct DnsApps {
 }
 
 impl DnsApps {
-    /// What stands for the app's id in a template.
+    /// The placeholder for the app's id in a template.
     pub const ID: &str = "{id}";
-    /// What stands for its namespace.
+    /// The placeholder for the app's namespace.
     pub const NAMESPACE: &str = "{namespace}";
 
-    /// Apps whose endpoints are at `port` of the host that `template` gives a name.
+    /// Apps whose endpoints are the addresses of the host that `template` names, at `port`.
     #[must_use]
     pub fn hosts(dns: DnsClient, template: &str, port: u16) -> Self {
         Self { dns, template: template.to_owned(), port: Some(port) }
     }
 
-    /// Apps whose endpoints are those of the service (SRV records) that `template` gives a name.
+    /// Apps whose endpoints are the SRV records of the service that `template` names.
     #[must_use]
     pub fn services(dns: DnsClient, template: &str) -> Self {
         Self { dns, template: template.to_owned(), port: None }
@@ -82,7 +82,7 @@ impl DnsApps {
 
 impl AppSources for DnsApps {
     fn source(&self, app_id: &str, namespace: &str) -> Option<Arc<dyn Source>> {
-        // A dot in an id would be a name of another domain.
+        // A dot in an id would name another domain.
         if app_id.contains('.') || namespace.contains('.') {
             return None;
         }

@@ -1,10 +1,10 @@
 //! DNS service discovery: addresses of a host (A, AAAA), or the hosts and ports of a service (SRV), valid for their TTLs.
 //!
-//! hickory-resolver asks the servers. What is ours around it: servers are asked in their order, since the first may know names
-//! that the others do not, and the next one when one fails or is silent; the names that a short one may stand for are tried one by one, so
-//! that a broken domain of the search list does not hide the others; the system's files are read again when they change; and
-//! what DNS does not know is asked of the system's own resolver, which may know it by multicast. Nothing is cached here but
-//! by [`super::Discovery`].
+//! hickory-resolver sends the queries. This file adds: servers are queried in order, since the first may know names
+//! that the others do not, moving on when one fails or is silent; the candidates of a short name are tried one by one,
+//! so that a broken domain in the search list does not hide the others; the system's files are read again when they
+//! change; and names unknown to DNS go to the system resolver, which may find them by multicast. Only
+//! [`super::Discovery`] caches results.
 
 use super::{ENDPOINTS_MAX, Endpoint, FindError, Found, Source};
 use crate::invoke::NEVER;
@@ -27,34 +27,34 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-/// How many servers are asked at most, as everywhere.
+/// The maximum number of servers queried, as in other resolvers.
 const SERVERS_MAX: usize = 3;
-/// How long a server may be silent before the next one is asked beside it.
+/// How long a server may be silent before the next one is queried in parallel.
 const NEXT_SERVER_AFTER: Duration = Duration::from_secs(1);
-/// How long an entry of the hosts file holds.
+/// The validity of an entry of the hosts file.
 const HOSTS_FOR: Duration = Duration::from_secs(60);
-/// How old what was read of the system's files may be.
+/// How long the system's files are cached.
 const SYSTEM_FOR: Duration = Duration::from_secs(5);
-/// How many names the system's own resolver is asked for at once: each takes a thread for as long as it likes.
+/// Limits concurrent lookups of the system resolver: each blocks a thread, without a timeout.
 static SYSTEM_LOOKUPS: Semaphore = Semaphore::const_new(4);
-/// How long an answer of it holds, which does not say.
+/// The validity of a result of the system resolver, which gives no TTL.
 const SYSTEM_ANSWER_FOR: Duration = Duration::from_secs(30);
-/// How many hosts of a service are asked for at a time.
+/// How many hosts of a service are resolved concurrently.
 const HOSTS_AT_ONCE: usize = 8;
 
-/// Which servers to ask, and how: the text of the files that say so.
+/// The DNS configuration, as the text of its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DnsSettings {
-    /// What `/etc/resolv.conf` says: servers, search list, options.
+    /// The content of `/etc/resolv.conf`: servers, search list, options.
     pub resolv_conf: String,
-    /// What `/etc/hosts` says.
+    /// The content of `/etc/hosts`.
     pub hosts: String,
-    /// Servers that are asked instead, if there are any.
+    /// Servers that replace those of `resolv_conf`, unless empty.
     pub servers: Vec<SocketAddr>,
 }
 
 impl DnsSettings {
-    /// What this machine has. Files that cannot be read count as empty.
+    /// This machine's configuration. Files that cannot be read count as empty.
     #[must_use]
     pub fn system() -> Self {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
@@ -63,12 +63,12 @@ impl DnsSettings {
     }
 }
 
-/// Records, and how long they hold.
+/// DNS records, and their validity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Records<T> {
-    /// The records; none is an answer too.
+    /// The records; empty if the name has none.
     pub records: Vec<T>,
-    /// How long that holds.
+    /// How long the result is valid.
     pub valid_for: Duration,
 }
 
@@ -79,12 +79,12 @@ impl<T> Records<T> {
     }
 }
 
-/// One host of a service, as an SRV record has it.
+/// One host of a service, from an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The lowest is used while it can be.
+    /// The hosts with the lowest value are used while they are reachable.
     pub priority: u16,
-    /// The share among those of the same priority.
+    /// The host's share among those of the same priority.
     pub weight: u16,
     /// The port.
     pub port: u16,
@@ -92,13 +92,13 @@ pub struct Service {
     pub host: String,
 }
 
-/// Settings, and what asks by them.
+/// The parsed settings, and the resolvers built from them.
 struct Resolver {
     settings: DnsSettings,
     hosts: Hosts,
     search: Vec<Name>,
     ndots: usize,
-    /// One for each server, in their order.
+    /// One resolver for each server, in order.
     servers: Vec<TokioResolver>,
 }
 
@@ -124,7 +124,7 @@ impl Resolver {
         options.timeout = Duration::from_secs(read.timeout.clamp(1, 30).into());
         options.attempts = usize::try_from(read.attempts.clamp(1, 5)).unwrap_or(1) - 1;
         options.cache_size = 0;
-        // Some servers refuse what they do not know. Without it, answers that are long come by TCP.
+        // Some servers reject EDNS. Without it, long responses come over TCP.
         options.edns0 = false;
         options.use_hosts_file = ResolveHosts::Never;
         let resolver = |address: &SocketAddr| {
@@ -134,7 +134,7 @@ impl Resolver {
             builder.with_options(options.clone()).build().ok()
         };
         let mut hosts = Hosts::default();
-        // Text in memory can be read; lines that make no sense are passed over.
+        // Reading from memory cannot fail; invalid lines are skipped.
         let _read = hosts.read_hosts_conf(settings.hosts.as_bytes());
         let search =
             read.get_last_search_or_domain().filter_map(|name| Name::from_ascii(name).ok());
@@ -156,7 +156,7 @@ impl Resolver {
             self.search.iter().filter_map(|domain| name.clone().append_domain(domain).ok());
         let mut names: Vec<Name> = longer.collect();
         let dots = usize::from(name.num_labels()).saturating_sub(1);
-        // What is no name with a domain behind it may be one without.
+        // The name is also tried without a search domain: first if it has at least `ndots` dots, else last.
         let position = if dots >= self.ndots { 0 } else { names.len() };
         let mut whole = name;
         whole.set_fqdn(true);
@@ -175,7 +175,7 @@ impl Resolver {
             .collect()
     }
 
-    /// The records of `kinds` of the first name that has any.
+    /// The records of `kinds` of the first candidate name that has any.
     async fn find(
         &self,
         name: Name,
@@ -186,11 +186,11 @@ impl Resolver {
             let reason = "no DNS server is known: /etc/resolv.conf names none";
             return Err(FindError(reason.to_owned()));
         }
-        let (mut denied_for, mut refused) = (Duration::MAX, None);
+        let (mut negative_ttl, mut refused) = (Duration::MAX, None);
         for name in self.candidates(name) {
-            match ask(&self.servers, &name, kinds, world).await {
+            match query_name(&self.servers, &name, kinds, world).await {
                 Ok(found) if !found.records.is_empty() => return Ok(found),
-                Ok(none) => denied_for = denied_for.min(none.valid_for),
+                Ok(none) => negative_ttl = negative_ttl.min(none.valid_for),
                 Err(error) => {
                     let only_this_name = matches!(error, NetError::Dns(_));
                     refused = Some(FindError(format!("DNS does not say what {name} is: {error}")));
@@ -202,24 +202,24 @@ impl Resolver {
         }
         match refused {
             Some(error) => Err(error),
-            None => Ok(Records { records: Vec::new(), valid_for: denied_for }),
+            None => Ok(Records { records: Vec::new(), valid_for: negative_ttl }),
         }
     }
 }
 
-/// The records of `kinds` of one full name. One kind is enough to go on with; another may be known next time.
-async fn ask(
+/// The records of `kinds` of one full name. Succeeds if one kind has records, even if the query for another fails.
+async fn query_name(
     servers: &[TokioResolver],
     name: &Name,
     kinds: &[RecordType],
     world: &dyn World,
 ) -> Result<Records<RData>, NetError> {
-    let asked = kinds.iter().map(|kind| ask_in_turn(servers, name, *kind, world));
+    let queries = kinds.iter().map(|kind| query_servers(servers, name, *kind, world));
     let (mut some, mut none, mut failure) = (Vec::new(), Duration::MAX, None);
     let mut valid_for = Duration::MAX;
-    for answer in futures_util::future::join_all(asked).await {
+    for answer in futures_util::future::join_all(queries).await {
         match answer {
-            // That one family is not there must not make the other one be asked for all the time.
+            // The negative TTL of a missing family must not shorten the validity of the other.
             Ok(found) if found.records.is_empty() => none = none.min(found.valid_for),
             Ok(found) => {
                 valid_for = valid_for.min(found.valid_for);
@@ -235,21 +235,21 @@ async fn ask(
     }
 }
 
-/// What the first server says that can say anything.
-async fn ask_in_turn(
+/// Queries the servers in order, staggered, and returns the first result.
+async fn query_servers(
     servers: &[TokioResolver],
     name: &Name,
     kind: RecordType,
     world: &dyn World,
 ) -> Result<Records<RData>, NetError> {
-    let (mut servers, mut asked) = (servers.iter(), FuturesUnordered::new());
+    let (mut servers, mut queries) = (servers.iter(), FuturesUnordered::new());
     let mut failure = NetError::Timeout;
     loop {
-        asked.extend(servers.next().map(|server| ask_for(server, name, kind)));
+        queries.extend(servers.next().map(|server| query_server(server, name, kind)));
         let is_last = servers.len() == 0;
         let next_server_at =
             if is_last { NEVER } else { Deadline::after(world, NEXT_SERVER_AFTER) };
-        match within(world, next_server_at, asked.next()).await {
+        match within(world, next_server_at, queries.next()).await {
             Ok(Some(Ok(found))) => return Ok(found),
             Ok(Some(Err(error))) => failure = error,
             Ok(None) => return Err(failure),
@@ -258,7 +258,7 @@ async fn ask_in_turn(
     }
 }
 
-async fn ask_for(
+async fn query_server(
     server: &TokioResolver,
     name: &Name,
     kind: RecordType,
@@ -267,7 +267,7 @@ async fn ask_for(
     match server.lookup(name.clone(), kind).await {
         Ok(found) => {
             let answers = found.answers().iter();
-            // Aliases on the way count as well.
+            // The TTLs of CNAME records count too.
             let valid_for = seconds(answers.clone().map(|record| record.ttl).min());
             let records = answers.filter(|record| record.record_type() == kind);
             Ok(Records { records: records.map(|record| record.data.clone()).collect(), valid_for })
@@ -279,13 +279,13 @@ async fn ask_for(
     }
 }
 
-/// Asks DNS. Keeps nothing but the settings.
+/// A DNS client. It caches only its settings.
 #[derive(Clone)]
 pub struct DnsClient {
     world: Arc<dyn World>,
     /// The resolver, and when its settings were read.
     resolver: Arc<Mutex<(Arc<Resolver>, Mono)>>,
-    /// Whether it goes by this machine's settings, whatever they are at the time.
+    /// Whether the client follows this machine's settings as they change.
     is_system: bool,
 }
 
@@ -297,8 +297,8 @@ impl DnsClient {
         Self { world, resolver, is_system: false }
     }
 
-    /// A client with the settings of this machine, whatever they are at the time. Hosts that DNS does not know are asked
-    /// of the system, which may know others: by multicast, say.
+    /// A client that follows this machine's settings as they change. Hosts unknown to DNS go to the system resolver,
+    /// which may find them by multicast, for example.
     #[must_use]
     pub fn system(world: Arc<dyn World>) -> Self {
         Self { is_system: true, ..Self::new(world, DnsSettings::system()) }
@@ -320,7 +320,7 @@ impl DnsClient {
     /// The addresses of a host, of both families.
     ///
     /// # Errors
-    /// [`FindError`] when it is not known whether there are any.
+    /// [`FindError`] when the lookup fails. A host without addresses is not an error.
     pub async fn addresses(&self, host: &str) -> Result<Records<IpAddr>, FindError> {
         if let Ok(ip) = host.parse() {
             return Ok(Records { records: vec![ip], valid_for: HOSTS_FOR });
@@ -332,14 +332,14 @@ impl DnsClient {
         }
         let found = resolver.find(name, &[RecordType::A, RecordType::AAAA], &*self.world).await;
         let found = found.map(|found| found.map(|data| data.ip_addr()));
-        // What has a domain is DNS's to know, where there is one to ask.
-        let may_know =
+        // Names with a domain other than `.local` are left to DNS, if there is a server.
+        let try_system =
             resolver.servers.is_empty() || !host.contains('.') || host.ends_with(".local");
         if self.is_system
-            && may_know
+            && try_system
             && found.as_ref().map_or(true, |found| found.records.is_empty())
         {
-            let records = self.ask_system(host).await;
+            let records = self.query_system(host).await;
             if !records.is_empty() {
                 return Ok(Records { records, valid_for: SYSTEM_ANSWER_FOR });
             }
@@ -347,29 +347,29 @@ impl DnsClient {
         found
     }
 
-    async fn ask_system(&self, host: &str) -> Vec<IpAddr> {
+    async fn query_system(&self, host: &str) -> Vec<IpAddr> {
         let Ok(permit) = SYSTEM_LOOKUPS.try_acquire() else { return Vec::new() };
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let host = host.to_owned();
-        let ask = async move {
-            // The caller may have gone; the thread has not, and keeps its permit.
+        let lookup = async move {
+            // The caller may be cancelled, but the thread runs on and must keep its permit.
             let known = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
             drop(permit);
             drop(sender.send(known.map(|address| address.ip()).collect()));
         };
-        drop(self.world.spawn("system resolver", Box::pin(ask)));
+        drop(self.world.spawn("system resolver", Box::pin(lookup)));
         receiver.await.unwrap_or_default()
     }
 
     /// The hosts of a service, by its full name: `_grpc._tcp.shop.example.org`.
     ///
     /// # Errors
-    /// [`FindError`] when it is not known whether there are any.
+    /// [`FindError`] when the lookup fails. A service without records is not an error.
     pub async fn services(&self, name: &str) -> Result<Records<Service>, FindError> {
         let resolver = self.resolver();
         let found = resolver.find(parse(name)?, &[RecordType::SRV], &*self.world).await?;
         Ok(found.map(|data| match data {
-            // A lone dot says that the service is decidedly not offered.
+            // A target of "." means that the service is not offered.
             RData::SRV(record) if !record.target.is_root() => Some(Service {
                 priority: record.priority,
                 weight: record.weight,
@@ -392,7 +392,7 @@ impl fmt::Debug for DnsClient {
     }
 }
 
-/// Endpoints by DNS.
+/// A discovery source that finds endpoints in DNS.
 ///
 /// | asked for | gives |
 /// |---|---|
@@ -402,11 +402,11 @@ impl fmt::Debug for DnsClient {
 pub struct DnsSource {
     client: DnsClient,
     name: String,
-    /// Of hosts; services bring theirs.
+    /// The port for a host lookup; `None` for SRV, whose records have ports.
     port: Option<u16>,
     /// Weight and zone of a host's addresses.
-    like: (u32, Option<Arc<str>>),
-    /// Whether the hosts of services are given by their names.
+    weight_and_zone: (u32, Option<Arc<str>>),
+    /// Whether SRV endpoints are returned as host names instead of addresses.
     by_host: bool,
 }
 
@@ -414,34 +414,46 @@ impl DnsSource {
     /// The addresses of `host`, at `port`.
     #[must_use]
     pub fn hosts(client: DnsClient, host: &str, port: u16) -> Self {
-        Self { client, name: host.to_owned(), port: Some(port), like: (1, None), by_host: false }
+        Self {
+            client,
+            name: host.to_owned(),
+            port: Some(port),
+            weight_and_zone: (1, None),
+            by_host: false,
+        }
     }
 
     /// The endpoints of the service `name`, in full: `_http._tcp.shop.example.org`.
     #[must_use]
     pub fn services(client: DnsClient, name: &str) -> Self {
-        Self { client, name: name.to_owned(), port: None, like: (1, None), by_host: false }
+        Self {
+            client,
+            name: name.to_owned(),
+            port: None,
+            weight_and_zone: (1, None),
+            by_host: false,
+        }
     }
 
-    /// The same, with this weight and zone for each address of the host.
+    /// Sets the weight and zone of each address of the host.
     #[must_use]
-    pub fn like(mut self, weight: u32, zone: Option<Arc<str>>) -> Self {
-        self.like = (weight, zone);
+    pub fn with_weight_and_zone(mut self, weight: u32, zone: Option<Arc<str>>) -> Self {
+        self.weight_and_zone = (weight, zone);
         self
     }
 
-    /// The same, with one endpoint per host of a service, for callers that look its addresses up themselves.
+    /// Returns one endpoint per host of a service, for callers that resolve its addresses themselves.
     #[must_use]
     pub fn by_host(mut self) -> Self {
         self.by_host = true;
         self
     }
 
-    async fn look(&self) -> Result<Found, FindError> {
-        let Some(port) = self.port else { return self.look_for_services().await };
+    async fn find_endpoints(&self) -> Result<Found, FindError> {
+        let Some(port) = self.port else { return self.find_services().await };
         let found = self.client.addresses(&self.name).await?;
         let addresses = found.records.into_iter().take(ENDPOINTS_MAX);
-        let (weight, zone) = &self.like;
+        let (weight, zone) = &self.weight_and_zone;
         let endpoint = |ip| Endpoint {
             weight: *weight,
             zone: zone.clone(),
@@ -451,16 +463,16 @@ impl DnsSource {
         Ok(Found { endpoints, valid_for: Some(found.valid_for) })
     }
 
-    async fn look_for_services(&self) -> Result<Found, FindError> {
+    async fn find_services(&self) -> Result<Found, FindError> {
         let found = self.client.services(&self.name).await?;
         let mut services = found.records;
         services.sort_by_key(|service| service.priority);
         services.truncate(ENDPOINTS_MAX);
         let (mut endpoints, mut valid_for, mut failure) = (Vec::new(), found.valid_for, None);
         for some in services.chunks(HOSTS_AT_ONCE) {
-            let looks = some.iter().map(|service| self.endpoints(service));
-            for look in futures_util::future::join_all(looks).await {
-                match look {
+            let lookups = some.iter().map(|service| self.endpoints(service));
+            for lookup in futures_util::future::join_all(lookups).await {
+                match lookup {
                     Ok((some, some_for)) => {
                         valid_for = valid_for.min(some_for);
                         endpoints.extend(some);
@@ -471,7 +483,7 @@ impl DnsSource {
         }
         endpoints.truncate(ENDPOINTS_MAX);
         match failure {
-            // Hosts that are not known do not take those with them that are.
+            // A host that fails to resolve does not hide the others.
             Some(failure) if endpoints.is_empty() => Err(failure),
             _ => Ok(Found { endpoints, valid_for: Some(valid_for) }),
         }
@@ -495,6 +507,6 @@ impl DnsSource {
 
 impl Source for DnsSource {
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
-        Box::pin(self.look())
+        Box::pin(self.find_endpoints())
     }
 }

@@ -7,12 +7,12 @@ use std::{
     time::Duration,
 };
 
-/// How long the set of a source that fails is taken for what it was, before the source is asked again.
+/// The validity of a failed source's last set, after which the source is queried again.
 const FAILED_FOR: Duration = Duration::from_secs(5);
 
-/// The endpoints of several sources together. Of two with the same name that of the earlier source holds.
+/// The endpoints of several sources together. Of two with the same name, that of the earlier source wins.
 ///
-/// A source that fails is represented by what it found last; only when none has ever found anything, that is an error.
+/// A source that fails contributes its last result. A failure is an error only if no source has ever succeeded.
 #[derive(Debug)]
 pub struct MergedSources {
     sources: Vec<Arc<dyn Source>>,
@@ -20,7 +20,7 @@ pub struct MergedSources {
 }
 
 impl MergedSources {
-    /// These sources.
+    /// Merges these sources.
     #[must_use]
     pub fn new(sources: Vec<Arc<dyn Source>>) -> Self {
         let last = Mutex::new(vec![None; sources.len()]);
@@ -31,14 +31,14 @@ impl MergedSources {
 impl Source for MergedSources {
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
         Box::pin(async move {
-            let looks = self.sources.iter().map(|source| source.find());
-            let looks = futures_util::future::join_all(looks).await;
+            let results = self.sources.iter().map(|source| source.find());
+            let results = futures_util::future::join_all(results).await;
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
             let (mut endpoints, mut valid_for, mut failure) = (Vec::<Endpoint>::new(), None, None);
             let mut names = std::collections::HashSet::new();
             let mut is_known = false;
-            for (look, last) in looks.into_iter().zip(last.iter_mut()) {
-                let holds = match look {
+            for (result, last) in results.into_iter().zip(last.iter_mut()) {
+                let validity = match result {
                     Ok(found) => {
                         *last = Some(found.endpoints);
                         found.valid_for
@@ -48,7 +48,7 @@ impl Source for MergedSources {
                         Some(FAILED_FOR)
                     }
                 };
-                valid_for = match (valid_for, holds) {
+                valid_for = match (valid_for, validity) {
                     (Some(one), Some(other)) => Some(Duration::min(one, other)),
                     (one, other) => one.or(other),
                 };

@@ -9,16 +9,16 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `source.rs` | [`Source`], [`Endpoint`], and the one that needs nothing else: [`FixedList`] |
+//! | `source.rs` | [`Source`], [`Endpoint`], and the static source [`FixedList`] |
 //! | `refresh.rs` | [`Discovery`]: keeps the set of one source up to date |
-//! | `merged.rs` | [`MergedSources`] sources as one |
+//! | `merged.rs` | [`MergedSources`]: several sources as one |
 //! | `apps.rs` | [`AppSources`]: which source has an app, by a list or by a name made of its id |
 //! | `dns.rs` | [`DnsSource`] and the resolver under it |
 //!
-//! The invariant: a source that is down changes nothing. The last set it gave is used, and marked as stale, until it gives
-//! another one; only the very first calls wait for a source.
+//! The invariant: a source that is down changes nothing. Its last set is used, and marked as stale, until it returns
+//! another; only the very first calls wait for a source.
 //!
-//! It is not: a registry. Nothing is announced here, and whether an endpoint is healthy is for its callers to find out.
+//! This is not a registry: nothing is announced here, and callers check the health of endpoints themselves.
 
 mod apps;
 mod dns;

@@ -8,16 +8,16 @@
 //!                     +- STALE: the last set goes on; another lookup after 1 s, 2 s, 4 s, ... 30 s
 //! ```
 //!
-//! One lookup at a time, in a task of its own; readers take the present set and never wait. A set that was not read
-//! since it was found is not refreshed: the next reader gets it as it is and triggers the lookup. So what is not called
-//! costs nothing, and the first call after a long idle time may meet an old set, which the balancing survives.
+//! One lookup runs at a time, in its own task; readers take the current set and never wait. A set that was not read
+//! since it was found is not refreshed: the next reader gets it as it is and triggers the lookup. So an unused name
+//! costs nothing, and the first call after a long idle time may get an old set, which load balancing tolerates.
 //!
-//! **Empty sets.** That there is nothing is believed when it was said twice in a row, with a second in between; a single
-//! such answer is more often a source that has just started. And it is believed for 5 s at most: what was not there may have
-//! come.
+//! **Empty sets.** An empty result replaces a non-empty set only when it comes twice in a row, a second apart; a single
+//! one more often means that the source has just started. An empty set is valid for 5 s at most, since endpoints may
+//! appear.
 //!
-//! **Bounds.** A lookup ends after `look_within` (5 s). What a source says of validity is held within `valid_min` (1 s) and
-//! `valid_max` (5 min), less up to a tenth by chance, so that many nodes do not ask in step.
+//! **Bounds.** A lookup times out after `look_within` (5 s). A source's validity is clamped to between `valid_min` (1
+//! s) and `valid_max` (5 min), less up to 10% of jitter, so that many nodes do not query at once.
 
 use super::{Endpoint, FindError, Found, Source};
 use arc_swap::ArcSwap;
@@ -32,27 +32,27 @@ use std::{
 };
 use tokio::sync::{Notify, watch};
 
-/// For how long an old set is not good enough where a present one is wanted.
+/// How long `current` waits for the refresh of an expired set.
 const REFRESH_WITHIN: Duration = Duration::from_secs(1);
 
-/// For how long it is believed at most that there is nothing.
+/// The maximum validity of an empty set.
 const EMPTY_FOR: Duration = Duration::from_secs(5);
 
-/// The shortest wait between two looks, whatever the settings say.
+/// The minimum wait between two lookups, whatever the settings say.
 const WAIT_MIN: Duration = Duration::from_millis(10);
 
-/// How a source is asked.
+/// How a source is queried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiscoverySettings {
-    /// How long one lookup may take.
+    /// The timeout of one lookup.
     pub look_within: Duration,
-    /// How long a set holds at least.
+    /// The minimum validity of a set.
     pub valid_min: Duration,
-    /// How long a set holds at most.
+    /// The maximum validity of a set.
     pub valid_max: Duration,
-    /// After how long a source that does not know is asked again, at first.
+    /// The initial backoff after a failed lookup.
     pub retry_min: Duration,
-    /// The same, after many times.
+    /// The maximum backoff.
     pub retry_max: Duration,
 }
 
@@ -68,20 +68,20 @@ impl Default for DiscoverySettings {
     }
 }
 
-/// The set of a source at some time.
+/// A snapshot of a source's endpoints.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EndpointSet {
     /// The endpoints.
     pub endpoints: Arc<[Endpoint]>,
-    /// When it was found; `None` before the first one.
+    /// When the set was found; `None` before the first successful lookup.
     pub found_at: Option<Mono>,
-    /// Why the source does not know better, if that is so.
+    /// The error of the last lookup, if it failed.
     pub stale: Option<FindError>,
-    /// Counts the sets that differed from the one before.
+    /// Increases whenever the endpoints change.
     pub version: u64,
 }
 
-/// The present set of one source, and the task that keeps it. Dropping it ends the task.
+/// The current set of one source, and the task that refreshes it. Dropping it ends the task.
 pub struct Discovery {
     inner: Arc<Inner>,
     task: Option<TaskHandle>,
@@ -92,17 +92,17 @@ struct Inner {
     source: Arc<dyn Source>,
     settings: DiscoverySettings,
     set: ArcSwap<EndpointSet>,
-    /// How many looks have come to an end, whatever they found.
-    looked: watch::Sender<u64>,
-    /// When the present set ceases to hold.
-    over_at: AtomicU64,
-    asked: AtomicBool,
+    /// The number of finished lookups, successful or not.
+    lookups: watch::Sender<u64>,
+    /// When the current set expires.
+    expires_at: AtomicU64,
+    is_used: AtomicBool,
     refresh: AtomicBool,
-    wanted: Notify,
+    wake: Notify,
 }
 
 impl Discovery {
-    /// Starts the lookups. `changed` is told every set that differs from the one before, in order.
+    /// Starts the lookups. `changed` is called with every set that differs from the previous one, in order.
     pub fn start(
         world: Arc<dyn World>,
         source: Arc<dyn Source>,
@@ -117,79 +117,79 @@ impl Discovery {
             source,
             settings,
             set: ArcSwap::default(),
-            looked: watch::Sender::new(0),
-            over_at: AtomicU64::new(u64::MAX),
-            asked: AtomicBool::new(true),
+            lookups: watch::Sender::new(0),
+            expires_at: AtomicU64::new(u64::MAX),
+            is_used: AtomicBool::new(true),
             refresh: AtomicBool::new(false),
-            wanted: Notify::new(),
+            wake: Notify::new(),
         });
         let own = Arc::clone(&inner);
-        let task = world.spawn("discovery", Box::pin(async move { own.keep(changed).await }));
+        let task = world.spawn("discovery", Box::pin(async move { own.run(changed).await }));
         Self { inner, task: Some(task) }
     }
 
-    /// The present set, at once.
+    /// The current set, without waiting.
     #[must_use]
     pub fn present(&self) -> Arc<EndpointSet> {
         self.used();
         self.inner.set.load_full()
     }
 
-    /// Whether the present set has any endpoints; asking does not keep it up.
+    /// Whether the current set has any endpoints. This does not count as a use.
     #[must_use]
     pub fn has_endpoints(&self) -> bool {
         self.inner.has_endpoints()
     }
 
-    /// Says that the set is in use, where it is held elsewhere: what is not used is not refreshed.
+    /// Marks the set as used, for callers that hold a copy: an unused set is not refreshed.
     pub fn used(&self) {
-        // Looked at before it is written: on a busy target this is the same answer to everyone.
-        if !self.inner.asked.load(SeqCst) && !self.inner.asked.swap(true, SeqCst) {
-            self.inner.wanted.notify_one();
+        // Read before writing, so that callers of a busy target do not contend for the flag.
+        if !self.inner.is_used.load(SeqCst) && !self.inner.is_used.swap(true, SeqCst) {
+            self.inner.wake.notify_one();
         }
     }
 
-    /// The present set; before the first lookup has ended, what there is when it has, or by `deadline`.
+    /// The current set, after waiting until `deadline` for the first lookup to finish.
     pub async fn settled(&self, deadline: Deadline) -> Arc<EndpointSet> {
-        let mut looked = self.inner.looked.subscribe();
-        let ended = looked.wait_for(|looked| *looked > 0);
+        let mut lookups = self.inner.lookups.subscribe();
+        let ended = lookups.wait_for(|lookups| *lookups > 0);
         let _in_time = within(&*self.inner.world, deadline, ended).await.is_ok();
         self.present()
     }
 
-    /// The present set if it still holds. One that does not is looked for anew, which is waited for until `deadline` and
-    /// for no longer than [`REFRESH_WITHIN`]: then the old one has to do.
+    /// The current set if it is still valid. Otherwise triggers a lookup and waits for it until `deadline`, and no
+    /// longer than [`REFRESH_WITHIN`]; after that the old set is returned.
     pub async fn current(&self, deadline: Deadline) -> Arc<EndpointSet> {
-        let mut looked = self.inner.looked.subscribe();
-        let before = *looked.borrow_and_update();
+        let mut lookups = self.inner.lookups.subscribe();
+        let before = *lookups.borrow_and_update();
         let world = &*self.inner.world;
         if before == 0 {
             return self.settled(deadline).await;
         }
-        let holds = self.inner.over_at.load(SeqCst) > world.mono().0;
+        let is_valid = self.inner.expires_at.load(SeqCst) > world.mono().0;
         // A source that is down is not waited for.
-        if holds || self.inner.set.load().stale.is_some() {
+        if is_valid || self.inner.set.load().stale.is_some() {
             return self.present();
         }
         self.used();
         let soon = deadline.earliest(Deadline::after(world, REFRESH_WITHIN));
-        let ended = looked.wait_for(|looked| *looked > before);
+        let ended = lookups.wait_for(|lookups| *lookups > before);
         let _in_time = within(world, soon, ended).await.is_ok();
         self.present()
     }
 
-    /// Looks again soon, though the present set still holds: after a refused connection, say.
+    /// Requests an early lookup although the set is still valid: after a refused connection, for example.
     pub fn refresh(&self) {
         self.inner.refresh.store(true, SeqCst);
-        self.inner.wanted.notify_one();
+        self.inner.wake.notify_one();
     }
 }
 
 impl Inner {
-    async fn keep(&self, changed: impl Fn(&EndpointSet)) {
+    async fn run(&self, changed: impl Fn(&EndpointSet)) {
         let (mut failures, mut empties) = (0_u32, 0_u32);
         loop {
-            self.asked.store(false, SeqCst);
+            self.is_used.store(false, SeqCst);
             let now = self.world.mono();
             let deadline = Deadline(now.plus(self.settings.look_within));
             let found = within(&*self.world, deadline, self.source.find()).await;
@@ -199,36 +199,37 @@ impl Inner {
             match found {
                 Ok(found) if found.endpoints.is_empty() && empties == 0 && self.has_endpoints() => {
                     empties = 1;
-                    self.went_stale(FindError("the source has no endpoints any more".to_owned()));
+                    self.mark_stale(FindError("the source has no endpoints any more".to_owned()));
                     self.world.sleep(self.settings.retry_min).await;
                 }
                 Ok(found) => {
                     failures = 0;
                     empties = u32::from(found.endpoints.is_empty());
                     let valid_for = self.valid_for(&found);
-                    let over_at = valid_for.map_or(u64::MAX, |time| self.world.mono().plus(time).0);
-                    self.over_at.store(over_at, SeqCst);
-                    self.took(found, &changed);
-                    self.rest(valid_for).await;
+                    let expires_at =
+                        valid_for.map_or(u64::MAX, |time| self.world.mono().plus(time).0);
+                    self.expires_at.store(expires_at, SeqCst);
+                    self.publish(found, &changed);
+                    self.wait_for_expiry(valid_for).await;
                 }
                 Err(error) => {
                     empties = 0;
                     tracing::debug!(source = ?self.source, %error, "endpoints are not known");
-                    self.went_stale(error);
+                    self.mark_stale(error);
                     let doubled = self.settings.retry_min.saturating_mul(1 << failures.min(16));
                     failures = failures.saturating_add(1);
-                    self.recover(doubled.min(self.settings.retry_max.max(WAIT_MIN))).await;
+                    self.back_off(doubled.min(self.settings.retry_max.max(WAIT_MIN))).await;
                 }
             }
         }
     }
 
-    /// After a failure: for `pause`, or until a refresh is asked for, but never less than the shortest pause.
-    async fn recover(&self, pause: Duration) {
-        let over = Deadline(self.world.mono().plus(self.spread(pause)));
+    /// Waits after a failure: for `pause` or until a refresh is requested, but at least for the minimum backoff.
+    async fn back_off(&self, pause: Duration) {
+        let expiry = Deadline(self.world.mono().plus(self.jitter(pause)));
         self.world.sleep(self.settings.retry_min.min(pause)).await;
         while !self.refresh.swap(false, SeqCst) {
-            if within(&*self.world, over, self.wanted.notified()).await.is_err() {
+            if within(&*self.world, expiry, self.wake.notified()).await.is_err() {
                 return;
             }
         }
@@ -238,50 +239,50 @@ impl Inner {
         !self.set.load().endpoints.is_empty()
     }
 
-    /// `None` for ever.
+    /// The validity of a result; `None` means forever.
     fn valid_for(&self, found: &Found) -> Option<Duration> {
-        let said = found.valid_for?;
-        // What is not there yet may be about to come, however long a zone says that it is not.
+        let reported = found.valid_for?;
+        // Endpoints may appear soon, however long the zone's negative TTL is.
         let most = if found.endpoints.is_empty() { EMPTY_FOR } else { Duration::MAX };
         let most = most.min(self.settings.valid_max);
         let least = self.settings.valid_min.min(most);
-        Some(self.spread(said.clamp(least, most)).max(least))
+        Some(self.jitter(reported.clamp(least, most)).max(least))
     }
 
-    /// Up to a tenth less.
-    fn spread(&self, duration: Duration) -> Duration {
+    /// Shortens `duration` by a random amount of up to 10%.
+    fn jitter(&self, duration: Duration) -> Duration {
         let share = (self.world.random() >> 32) as f64 / f64::from(u32::MAX);
-        // The end of all time may be rounded to what is past it.
-        let spread = duration.as_secs_f64() * (1.0 - 0.1 * share);
-        Duration::try_from_secs_f64(spread).unwrap_or(duration)
+        // A duration near the maximum may overflow when rounded.
+        let jitter = duration.as_secs_f64() * (1.0 - 0.1 * share);
+        Duration::try_from_secs_f64(jitter).unwrap_or(duration)
     }
 
-    /// Until the set is over and was read since, or a refresh is asked for.
-    async fn rest(&self, valid_for: Option<Duration>) {
+    /// Waits until the set has expired and was used, or a refresh is requested.
+    async fn wait_for_expiry(&self, valid_for: Option<Duration>) {
         let began = self.world.mono();
-        let over = valid_for.map(|valid_for| Deadline(began.plus(valid_for)));
-        // A refresh waits as well: sources are not asked more often than that.
+        let expiry = valid_for.map(|valid_for| Deadline(began.plus(valid_for)));
+        // A requested refresh waits too: sources are not queried more often than this.
         self.world.sleep(self.settings.valid_min).await;
         while !self.refresh.swap(false, SeqCst) {
-            match over {
-                Some(over) if over.expired(self.world.mono()) => {
-                    if self.asked.load(SeqCst) {
+            match expiry {
+                Some(expiry) if expiry.expired(self.world.mono()) => {
+                    if self.is_used.load(SeqCst) {
                         return;
                     }
-                    self.wanted.notified().await;
+                    self.wake.notified().await;
                 }
-                Some(over) => {
-                    let _notified = within(&*self.world, over, self.wanted.notified()).await;
+                Some(expiry) => {
+                    let _notified = within(&*self.world, expiry, self.wake.notified()).await;
                 }
-                None => self.wanted.notified().await,
+                None => self.wake.notified().await,
             }
         }
     }
 
-    fn took(&self, found: Found, changed: &impl Fn(&EndpointSet)) {
+    fn publish(&self, found: Found, changed: &impl Fn(&EndpointSet)) {
         let before = self.set.load_full();
         let mut endpoints = found.endpoints;
-        // In order, so that a source that shuffles its answers does not look like one that changes.
+        // Sorted, so that a source that shuffles its results does not appear to change.
         endpoints.sort_by(|a, b| a.name.cmp(&b.name));
         endpoints.dedup_by(|a, b| a.name == b.name);
         endpoints.truncate(super::ENDPOINTS_MAX);
@@ -294,13 +295,13 @@ impl Inner {
         if is_new {
             changed(&set);
         }
-        self.looked.send_modify(|looked| *looked += 1);
+        self.lookups.send_modify(|lookups| *lookups += 1);
     }
 
-    fn went_stale(&self, error: FindError) {
+    fn mark_stale(&self, error: FindError) {
         let before = self.set.load_full();
         self.set.store(Arc::new(EndpointSet { stale: Some(error), ..(*before).clone() }));
-        self.looked.send_modify(|looked| *looked += 1);
+        self.lookups.send_modify(|lookups| *lookups += 1);
     }
 }
 

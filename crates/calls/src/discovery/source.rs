@@ -4,21 +4,21 @@ use crate::AppChannel;
 use outrigger_kernel::BoxFuture;
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
-/// How many endpoints one source gives at most; more are left out.
+/// The maximum number of endpoints of one source; further ones are dropped.
 pub const ENDPOINTS_MAX: usize = 1_000;
 
-/// Finds the endpoints that answer for one name.
+/// Finds the endpoints of one name.
 pub trait Source: fmt::Debug + Send + Sync {
-    /// The endpoints as of now. An empty set says that there are none, an error that it is not known.
+    /// The current endpoints. An empty set means that there are none, an error that the lookup failed.
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>>;
 }
 
-/// What a source found.
+/// The result of a lookup.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Found {
     /// The endpoints.
     pub endpoints: Vec<Endpoint>,
-    /// For how long that holds; `None` for ever.
+    /// How long the result is valid; `None` means forever.
     pub valid_for: Option<Duration>,
 }
 
@@ -27,14 +27,14 @@ pub struct Found {
 #[error("{0}")]
 pub struct FindError(pub String);
 
-/// One endpoint that answers for a name.
+/// One endpoint of a name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Endpoint {
-    /// By which it is known again in the next set.
+    /// Identifies the endpoint across lookups.
     pub name: Arc<str>,
-    /// Its share of the traffic in relation to the others.
+    /// Its share of the traffic relative to the others.
     pub weight: u32,
-    /// Those of the lowest are used while one of them can be reached.
+    /// The endpoints with the lowest value are used while one of them is reachable.
     pub priority: u16,
     /// Its zone, if that is known.
     pub zone: Option<Arc<str>>,
@@ -47,9 +47,9 @@ pub struct Endpoint {
 pub enum EndpointAddress {
     /// At this address.
     Address(SocketAddr),
-    /// At whatever address the host has when it is dialed.
+    /// At the address that the host resolves to when connecting.
     Host(String, u16),
-    /// Through a channel that is there already.
+    /// Through an existing channel.
     Channel(Arc<AppChannel>),
 }
 
@@ -61,7 +61,7 @@ impl Endpoint {
         Self { name, weight: 1, priority: 0, zone: None, at: EndpointAddress::Address(address) }
     }
 
-    /// An endpoint at whatever address a host has.
+    /// An endpoint at a host name.
     #[must_use]
     pub fn host(host: &str, port: u16) -> Self {
         let name = format!("{host}:{port}").into();
@@ -88,7 +88,7 @@ impl PartialEq for EndpointAddress {
     }
 }
 
-/// Endpoints written down in the settings.
+/// A static list of endpoints.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FixedList(Vec<Endpoint>);
 
@@ -111,10 +111,10 @@ impl FixedList {
         &self.0
     }
 
-    /// One endpoint per line or comma: `host:port`, then `weight=N` and `zone=NAME` if wanted.
+    /// Parses one endpoint per line or comma: `host:port`, then optionally `weight=N` and `zone=NAME`.
     ///
     /// # Errors
-    /// [`BadEndpoint`] for the first that is none.
+    /// [`BadEndpoint`] for the first invalid entry.
     pub fn parse(text: &str) -> Result<Self, BadEndpoint> {
         let lines = text.split([',', '\n']).map(str::trim).filter(|line| !line.is_empty());
         lines.map(endpoint).collect::<Result<Vec<_>, _>>().map(Self::new)

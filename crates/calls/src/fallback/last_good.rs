@@ -1,9 +1,9 @@
-//! The fallback's store of last good answers: their keys, and how they are copied while they stream.
+//! The fallback's store of last good responses: their keys, and how they are copied while they stream.
 //!
-//! They are kept under all that was asked, headers included but for those that say nothing of what is wanted ([`ASIDE`]): a
-//! caller that asked as another user gets nothing that was said to the first. The copy delays no caller.
+//! The key is the whole request, headers included, except those that do not affect the response ([`IGNORED_HEADERS`]): a request
+//! made as one user never gets a response stored for another. Copying does not delay the caller.
 //!
-//! Of gRPC only calls with one message each way have one, and the request's message is part of what was asked.
+//! For gRPC only unary calls are stored, and the request message is part of the key.
 
 use super::{CallFallback, ReplayableBody, StaticAnswer};
 use crate::{
@@ -18,8 +18,8 @@ use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::LastGood;
 use std::{sync::Arc, time::Duration};
 
-/// Request headers that say nothing of what is wanted: which proxies it passed, its number, its deadline.
-const ASIDE: [&str; 19] = [
+/// Request headers that are not part of the key, such as those for tracing, proxies and deadlines.
+const IGNORED_HEADERS: [&str; 19] = [
     "traceparent",
     "tracestate",
     "grpc-trace-bin",
@@ -41,24 +41,24 @@ const ASIDE: [&str; 19] = [
     "x-envoy-expected-rq-timeout-ms",
 ];
 
-/// How long the end of a request is waited for that was not read before its call failed. One with a single message ends with
-/// it; one that goes on is a stream, for which nothing is kept.
+/// How long to wait for the end of a request body that was not read before its call failed. A unary request ends with
+/// its message; one that continues is a stream, for which nothing is stored.
 const END_WITHIN: Duration = Duration::from_millis(100);
 
-/// What was asked, under which the answer is kept.
+/// The key of a last good response.
 pub(super) struct LastGoodKey {
     head: String,
-    /// The request's message, where that is part of it.
+    /// The request message, if it is part of the key.
     message: Option<ReplayableBody>,
 }
 
 impl LastGoodKey {
-    /// What `call` asks; `message` is its body, where that counts.
+    /// The key of `call`; `message` is its body, if that is part of the key.
     pub(super) fn of(call: &Invocation<'_>, message: Option<ReplayableBody>) -> Self {
         Self { head: key(call), message }
     }
 
-    /// The last good answer to it, and when it was given.
+    /// The last good response for this key, and when it was stored.
     pub(super) async fn last_good(
         &self,
         fallback: &CallFallback,
@@ -73,7 +73,7 @@ impl LastGoodKey {
         fallback.last_good().get(&self.key(message)?)
     }
 
-    /// `None` for what nothing is kept of.
+    /// The key as text; `None` if a gRPC request is not exactly one message.
     fn key(&self, message: Option<Bytes>) -> Option<String> {
         if self.message.is_none() {
             return Some(self.head.clone());
@@ -85,19 +85,19 @@ impl LastGoodKey {
     }
 }
 
-/// Under what the last good answer to a call is kept.
+/// The part of the key that comes from target, path, query and headers.
 fn key(call: &Invocation<'_>) -> String {
     let mut key = format!("{}\n{}", call.target.scope(), call.path.as_str());
     if let Some(query) = call.query {
         key.push('?');
         key.push_str(query);
     }
-    let aside = |name: &str| ASIDE.contains(&name) || name.starts_with("outrigger-");
+    let is_ignored = |name: &str| IGNORED_HEADERS.contains(&name) || name.starts_with("outrigger-");
     let mut headers: Vec<_> =
-        call.headers.iter().filter(|(name, _)| !aside(name.as_str())).collect();
-    // In one order, whatever order they were sent in; those of one name stay as they are.
+        call.headers.iter().filter(|(name, _)| !is_ignored(name.as_str())).collect();
+    // Sort by name, so that the order of headers does not matter; values of one name keep their order.
     headers.sort_by_key(|(name, _)| name.as_str());
-    // Of the proxies on the way, only for which host: one may serve several.
+    // Of `Forwarded` only the hosts count: one target may serve several.
     let forwarded = call.headers.get_all(header::FORWARDED).iter();
     let elements = forwarded.filter_map(|value| value.to_str().ok());
     let pairs = elements.flat_map(|value| value.split([',', ';'])).map(str::trim);
@@ -108,7 +108,7 @@ fn key(call: &Invocation<'_>) -> String {
         key.push_str(host);
     }
     for (name, value) in headers {
-        // Names and values have no line breaks, so that nothing can pass for something else.
+        // Names and values have no line breaks, so the key is unambiguous.
         key.push('\n');
         key.push_str(name.as_str());
         key.push(':');
@@ -117,67 +117,69 @@ fn key(call: &Invocation<'_>) -> String {
     key
 }
 
-/// Copies a good answer as it flows by, if it may be kept.
+/// Copies a good response into the store while it streams, if it may be stored.
 pub(super) fn keep(
     fallback: &CallFallback,
-    asked: Option<LastGoodKey>,
-    answer: Response<Body>,
+    request_key: Option<LastGoodKey>,
+    response: Response<Body>,
     world: &dyn World,
 ) -> Response<Body> {
-    let (status, limit) = (answer.status(), fallback.settings.body_max);
+    let (status, limit) = (response.status(), fallback.settings.body_max);
     let is_whole = status.is_success() && status != StatusCode::PARTIAL_CONTENT;
-    let fits = answer.body().size_hint().lower() <= limit as u64;
-    // One that was not the target's own a moment ago does not become younger by being given again.
-    let is_own =
-        !answer.headers().contains_key(DEGRADED) && !fault_injection::is_fault_injected(&answer);
-    let varies = answer.headers().get_all(header::VARY).iter().any(|value| value == "*");
-    let may_keep = is_whole && fits && is_own && !varies && !is_no_store(answer.headers());
-    let Some(asked) = asked.filter(|_| may_keep) else { return answer };
-    let mut headers = answer.headers().clone();
+    let fits = response.body().size_hint().lower() <= limit as u64;
+    // A degraded or fault-injected response must not be stored as a fresh good one.
+    let is_own = !response.headers().contains_key(DEGRADED)
+        && !fault_injection::is_fault_injected(&response);
+    let varies = response.headers().get_all(header::VARY).iter().any(|value| value == "*");
+    let may_keep = is_whole && fits && is_own && !varies && !is_no_store(response.headers());
+    let Some(request_key) = request_key.filter(|_| may_keep) else { return response };
+    let mut headers = response.headers().clone();
     headers.remove("cache-status");
     headers.remove(header::SET_COOKIE);
     let copy = StaticAnswer { headers, ..StaticAnswer::new(status) };
-    let (kept, at) = (Some(Arc::clone(fallback.last_good())), world.mono());
-    let mut copied = Copied { asked, copy, seen: BytesMut::new(), limit, kept, at };
-    answer.map(|body| observed(body, move |frame, is_last| copied.saw(frame, is_last)))
+    let (store, at) = (Some(Arc::clone(fallback.last_good())), world.mono());
+    let mut recorder = Recorder { request_key, copy, seen: BytesMut::new(), limit, store, at };
+    response.map(|body| observed(body, move |frame, is_last| recorder.observe(frame, is_last)))
 }
 
-/// An answer that is copied as it flows by, and kept when it has come to its end.
-struct Copied {
-    asked: LastGoodKey,
+/// Copies a response while it streams, and stores it when it ends.
+struct Recorder {
+    request_key: LastGoodKey,
     copy: StaticAnswer,
     seen: BytesMut,
     limit: usize,
-    /// `None` once the copy is kept, or is not to be.
-    kept: Option<Arc<LastGood<String, StaticAnswer>>>,
+    /// The store; `None` once the copy is stored or abandoned.
+    store: Option<Arc<LastGood<String, StaticAnswer>>>,
     at: Mono,
 }
 
-impl Copied {
-    /// Whether the status is yet to come, in trailers.
+impl Recorder {
+    /// Whether the response is gRPC, whose status comes in the trailers.
     fn is_grpc(&self) -> bool {
-        self.asked.message.is_some()
+        self.request_key.message.is_some()
     }
 
-    fn ended(&mut self) {
-        let message = self.asked.message.as_ref().and_then(ReplayableBody::whole);
-        let Some((kept, key)) = self.kept.take().zip(self.asked.key(message)) else { return };
+    fn finish(&mut self) {
+        let message = self.request_key.message.as_ref().and_then(ReplayableBody::whole);
+        let Some((store, key)) = self.store.take().zip(self.request_key.key(message)) else {
+            return;
+        };
         let body = std::mem::take(&mut self.seen).freeze();
         let heads = self.copy.headers.iter().chain(&self.copy.trailers);
         let headers: usize = heads.map(|(name, value)| name.as_str().len() + value.len()).sum();
         let bytes = key.len() + headers + body.len();
-        kept.keep(key, StaticAnswer { body, ..self.copy.clone() }, bytes, self.at);
+        store.keep(key, StaticAnswer { body, ..self.copy.clone() }, bytes, self.at);
     }
 
-    fn saw(&mut self, frame: &PolledFrame, is_last: bool) {
+    fn observe(&mut self, frame: &PolledFrame, is_last: bool) {
         match frame {
-            _ if self.kept.is_none() => {}
-            None if !self.is_grpc() => self.ended(),
+            _ if self.store.is_none() => {}
+            None if !self.is_grpc() => self.finish(),
             Some(Ok(frame)) => match (frame.data_ref(), frame.trailers_ref()) {
                 (Some(data), _) if data.len() <= self.limit - self.seen.len() => {
                     self.seen.extend_from_slice(data);
                     if is_last && !self.is_grpc() {
-                        self.ended();
+                        self.finish();
                     }
                 }
                 (_, Some(trailers))
@@ -186,12 +188,12 @@ impl Copied {
                         && grpc::is_one_message(&self.seen) =>
                 {
                     self.copy.trailers.clone_from(trailers);
-                    self.ended();
+                    self.finish();
                 }
-                // Too long; and other trailers belong to this answer.
-                _ => (self.kept, self.seen) = (None, BytesMut::new()),
+                // The body is too long, or has trailers that apply to this response only.
+                _ => (self.store, self.seen) = (None, BytesMut::new()),
             },
-            Some(Err(_)) | None => self.kept = None,
+            Some(Err(_)) | None => self.store = None,
         }
     }
 }

@@ -5,9 +5,9 @@
 //!                       `--replay()--> what was seen so far, then the rest --> another target
 //! ```
 //!
-//! The end of a body is not waited for, because a call of gRPC does not say whether it has one message or many: what flows by
-//! is copied, and what has not come yet goes to the last reader. A body that turns out to be longer than what a retry would
-//! hold, or that breaks off, can be read once only.
+//! The body is not buffered up front, because a gRPC call does not say whether it has one message or many: data is
+//! copied as it is read, and data still to come goes to the latest reader. A body that turns out to be longer than a
+//! retry would buffer, or that fails, can be read only once.
 
 use crate::{Body, BoxError, REPLAY_BYTES_MAX, body};
 use bytes::{Bytes, BytesMut};
@@ -20,7 +20,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// A request body that is copied as it is read. Clones are the same one.
+/// A request body that is copied as it is read. Clones share the copy.
 #[derive(Clone)]
 pub(super) struct ReplayableBody(Arc<Mutex<Recording>>);
 
@@ -28,14 +28,14 @@ struct Recording {
     seen: BytesMut,
     rest: Body,
     has_ended: bool,
-    /// Something is missing in `seen`, and will be.
+    /// Whether `seen` lacks data, so that the body cannot be replayed.
     is_incomplete: bool,
-    /// Which replay reads it. Those before get nothing more.
+    /// The number of the current reader. Earlier readers get an error.
     reader: u32,
 }
 
 impl ReplayableBody {
-    /// Copies `body` as it is read from now on; `None` where it is known to be too long.
+    /// Copies `body` as it is read from now on; `None` if it is known to be too long.
     pub(super) fn of(body: &mut Body) -> Option<Self> {
         if body.size_hint().lower() > REPLAY_BYTES_MAX as u64 {
             return None;
@@ -48,7 +48,7 @@ impl ReplayableBody {
         Some(replayable)
     }
 
-    /// The body from its beginning; `None` when that is gone.
+    /// The body from its beginning; `None` if it cannot be replayed.
     pub(super) fn replay(&self) -> Option<Body> {
         let mut source = self.source();
         if source.is_incomplete {
@@ -64,13 +64,13 @@ impl ReplayableBody {
         Some(body::streamed(Replay { body: self.clone(), reader, seen }))
     }
 
-    /// All of it, once it has come to its end.
+    /// The whole body, if it has ended.
     pub(super) fn whole(&self) -> Option<Bytes> {
         let source = self.source();
         (source.has_ended && !source.is_incomplete).then(|| Bytes::copy_from_slice(&source.seen))
     }
 
-    /// The same, if it comes to its end by `deadline`. Replays before get nothing more.
+    /// The whole body, if it ends by `deadline`. Earlier replays can no longer be read.
     pub(super) async fn whole_by(&self, world: &dyn World, deadline: Deadline) -> Option<Bytes> {
         if let Some(whole) = self.whole() {
             return Some(whole);
@@ -96,18 +96,18 @@ impl Recording {
             {
                 self.seen.extend_from_slice(data);
             }
-            // Too long, broken off, or trailers, which no request has that is sent again.
+            // The body is too long, has failed, or has trailers, which are never replayed.
             _ => (self.is_incomplete, self.seen) = (true, BytesMut::new()),
         }
         self.has_ended = self.rest.is_end_stream();
     }
 }
 
-/// One reading of it.
+/// One reader of a replayable body.
 struct Replay {
     body: ReplayableBody,
     reader: u32,
-    /// What had been read before.
+    /// The data that earlier readers have read.
     seen: Option<Bytes>,
 }
 
@@ -168,7 +168,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_read_is_read_again_and_the_rest_follows() {
+    async fn a_replay_returns_the_recorded_data_and_then_the_rest() {
         let world = SimWorld::new(1);
         let (mut feed, rest) = Channel::<Bytes, crate::BoxError>::new(4);
         let mut first = body::streamed(rest);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_one_is_read_once() {
+    async fn a_long_body_cannot_be_replayed() {
         assert!(ReplayableBody::of(&mut body::full(vec![0; REPLAY_BYTES_MAX + 1])).is_none());
         let piece = Bytes::from(vec![0; REPLAY_BYTES_MAX]);
         let pieces = [piece.clone(), piece]

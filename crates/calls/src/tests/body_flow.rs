@@ -1,5 +1,5 @@
-//! Bodies that are larger than memory should be: what is sent and not yet received stays small, and the slower side sets
-//! the pace. Counted in bytes, not in resident memory, which says more about the allocator.
+//! Bodies too large to buffer: the data in flight stays small, and the slower side sets the pace. Measured in bytes,
+//! not in resident memory, which says more about the allocator.
 
 use super::servers::{LONG, SHORT, Server, soon, streaming};
 use crate::{
@@ -25,12 +25,12 @@ use std::{
 use tokio::sync::Semaphore;
 
 const WHOLE: u64 = 100 * 1024 * 1024;
-/// What sockets, windows and one piece per hop may hold. The kernel lets a loopback connection hold up to ten megabytes
-/// when its reader is slow, and there are two; the proxy's own share is far smaller.
-const UNDER_WAY_MAX: u64 = 24 * 1024 * 1024;
+/// The most that sockets, windows and one frame per hop may hold. The kernel lets a loopback connection hold up to ten
+/// megabytes when its reader is slow, and there are two; the proxy's own share is far smaller.
+const IN_FLIGHT_MAX: u64 = 24 * 1024 * 1024;
 const PIECE: usize = 64 * 1024;
 
-/// Counts what left its source and what reached its end.
+/// Counts the bytes sent and the bytes received.
 #[derive(Default)]
 struct Flow {
     sent: AtomicU64,
@@ -56,7 +56,7 @@ impl Flow {
     fn check(&self) {
         assert_eq!(self.received.load(Ordering::SeqCst), WHOLE);
         let most = self.most_under_way.load(Ordering::SeqCst);
-        assert!(most <= UNDER_WAY_MAX, "{most} bytes were under way at once");
+        assert!(most <= IN_FLIGHT_MAX, "{most} bytes were under way at once");
     }
 }
 
@@ -91,7 +91,7 @@ impl http_body::Body for Source {
     }
 }
 
-/// Waits until the source stands still.
+/// Waits until the source stalls.
 async fn stalled(world: &SimWorld, flow: &Flow) -> u64 {
     let mut before = 0;
     loop {
@@ -145,14 +145,14 @@ async fn hundred_megabytes_each_way(protocol: AppProtocol) {
     let (answer, ()) = tokio::join!(call, async {
         // The app does not read: the source comes to a stop long before its end.
         let stopped_at = stalled(&world, &up).await;
-        assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes without a reader");
+        assert!(stopped_at <= IN_FLIGHT_MAX, "{stopped_at} bytes without a reader");
         begin.add_permits(1);
     });
     up.check();
     let mut content = answer.unwrap().into_body();
-    // Now we are the ones who do not read.
+    // Now the caller does not read.
     let stopped_at = stalled(&world, &down).await;
-    assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes without a reader");
+    assert!(stopped_at <= IN_FLIGHT_MAX, "{stopped_at} bytes without a reader");
     soon(&world, async {
         while let Some(frame) = content.frame().await {
             down.received(frame.unwrap().data_ref().map_or(0, Bytes::len));
@@ -163,16 +163,16 @@ async fn hundred_megabytes_each_way(protocol: AppProtocol) {
 }
 
 #[tokio::test]
-async fn over_http1() {
+async fn large_bodies_stream_over_http1() {
     hundred_megabytes_each_way(Http).await;
 }
 
 #[tokio::test]
-async fn over_http2() {
+async fn large_bodies_stream_over_http2() {
     hundred_megabytes_each_way(H2c).await;
 }
 
-/// The app echoes, the caller reads only after it has sent everything that fits: neither direction may starve the other.
+/// The app echoes, and the caller reads only after it has sent all that fits: neither direction may starve the other.
 async fn echo(protocol: AppProtocol) {
     let world = SimWorld::new(1);
     let handler =
@@ -187,7 +187,7 @@ async fn echo(protocol: AppProtocol) {
     let answer = channel.send(streaming("/", Source::body(&flow)), deadline).await.unwrap();
     let mut content = answer.into_body();
     let stopped_at = stalled(&world, &flow).await;
-    assert!(stopped_at <= 2 * UNDER_WAY_MAX, "{stopped_at} bytes without a reader");
+    assert!(stopped_at <= 2 * IN_FLIGHT_MAX, "{stopped_at} bytes without a reader");
     soon(&world, async {
         while let Some(frame) = content.frame().await {
             flow.received(frame.unwrap().data_ref().map_or(0, Bytes::len));
@@ -207,8 +207,8 @@ async fn echoed_over_http2() {
     echo(H2c).await;
 }
 
-/// The app answers at once with more than fits anywhere, and reads the request beside that. The caller reads nothing
-/// until its request is through.
+/// The app responds at once with more than the buffers hold, while it reads the request. The caller reads nothing until
+/// its request is sent.
 async fn upload_beside_unread_answer(protocol: AppProtocol) {
     let world = SimWorld::new(1);
     let (up, down) = (Arc::<Flow>::default(), Arc::<Flow>::default());
@@ -234,7 +234,7 @@ async fn upload_beside_unread_answer(protocol: AppProtocol) {
     })
     .await;
     let stopped_at = stalled(&world, &down).await;
-    assert!(stopped_at <= UNDER_WAY_MAX, "{stopped_at} bytes without a reader");
+    assert!(stopped_at <= IN_FLIGHT_MAX, "{stopped_at} bytes without a reader");
     drop(answer);
 }
 

@@ -1,4 +1,4 @@
-//! Limits and permits for each caller, route or key: one who asks for too much leaves the others theirs.
+//! Rate limits and bulkheads for each caller, route or key: a caller that exceeds its limit does not affect the others.
 
 use super::{
     policies::Stage,
@@ -59,7 +59,7 @@ async fn call(
 }
 
 #[tokio::test]
-async fn each_key_has_a_limit_of_its_own_and_is_told_what_is_left_of_it() {
+async fn each_key_has_its_own_limit_and_gets_its_remaining_quota() {
     let header = LimitKey { header: Some(TENANT), ..LimitKey::default() };
     let route = LimitKey { route: true, ..LimitKey::default() };
     let both = LimitKey { route: true, ..header.clone() };
@@ -80,14 +80,14 @@ async fn each_key_has_a_limit_of_its_own_and_is_told_what_is_left_of_it() {
         assert!(over.is_over_limit() && over.nothing_sent(), "{by:?}: {over}");
         assert!(call(&stage, other, Some(&policy)).await.is_ok(), "{by:?}");
 
-        // A file that is read anew lifts no limit that stands in it as before.
+        // A reload does not reset an unchanged limit.
         let after = limited(two_an_hour(by)).keeping(&policy);
         assert!(call(&stage, one, Some(&after)).await.is_err());
     }
 }
 
 #[tokio::test]
-async fn an_app_counts_its_callers_apart_whatever_policy_they_have() {
+async fn inbound_limits_count_callers_separately_whatever_their_policy() {
     let stage = Stage::new(&[(200, None)]).await;
     let Target::App(instances) = &stage.target else { panic!("no app") };
     let caller = LimitKey { caller: true, ..LimitKey::default() };
@@ -102,7 +102,7 @@ async fn an_app_counts_its_callers_apart_whatever_policy_they_have() {
 }
 
 #[tokio::test]
-async fn a_caller_that_fills_its_shards_leaves_the_others_theirs() {
+async fn a_caller_that_fills_its_shards_does_not_block_others() {
     let stage = Stage::silent().await;
     let cell = BulkheadSettings {
         seats: Concurrency::Fixed(1),

@@ -1,4 +1,4 @@
-//! TLS, towards apps that made their own certificate and towards external services whose certificate counts.
+//! TLS to apps with self-signed certificates, and to external services whose certificates are verified.
 
 use super::servers::{Server, Spawner, get, post, send, soon, text, within_long};
 use crate::{
@@ -20,7 +20,7 @@ use rustls::{
 use std::{convert::Infallible, sync::Arc};
 use tokio_rustls::TlsAcceptor;
 
-/// A certificate authority, a server it vouches for, and a client it vouches for.
+/// A certificate authority, with a server and a client certificate that it has signed.
 struct Pki {
     root: String,
     server: (String, String),
@@ -60,7 +60,7 @@ impl Pki {
         TlsAcceptor::from(Arc::new(config))
     }
 
-    /// A server that says which protocol it was spoken to in, and under which name.
+    /// A server that responds with the protocol and the name that the client used.
     async fn server(&self, world: &Arc<SimWorld>, ask_client: bool, protocols: &[&str]) -> Server {
         let (acceptor, spawner) = (self.acceptor(ask_client, protocols), Spawner(world.clone()));
         Server::raw(world, move |socket, _| {
@@ -104,7 +104,7 @@ fn base(server: &Server, host: &str, path: &str) -> Base {
 }
 
 #[tokio::test]
-async fn an_app_may_have_made_its_own_certificate() {
+async fn an_app_may_have_a_self_signed_certificate() {
     let (world, pki) = (SimWorld::new(1), Pki::new());
     for (protocol, spoken) in [(Https, "HTTP/1.1"), (Grpcs, "HTTP/2.0")] {
         let server = pki.server(&world, false, &["h2", "http/1.1"]).await;
@@ -120,7 +120,7 @@ async fn an_app_may_have_made_its_own_certificate() {
 }
 
 #[tokio::test]
-async fn outside_the_certificate_and_the_name_count() {
+async fn certificate_and_name_of_an_external_service_are_verified() {
     let (world, pki) = (SimWorld::new(1), Pki::new());
     let server = pki.server(&world, false, &["h2", "http/1.1"]).await;
     let client = OutboundClient::new(OutboundSettings::default(), world.clone());
@@ -144,7 +144,7 @@ async fn outside_the_certificate_and_the_name_count() {
 }
 
 #[tokio::test]
-async fn the_protocol_is_the_best_both_know() {
+async fn the_best_common_protocol_is_negotiated() {
     let (world, pki) = (SimWorld::new(1), Pki::new());
     let client = OutboundClient::new(OutboundSettings::default(), world.clone());
     let trusting = pki.trusting();
@@ -177,13 +177,13 @@ async fn a_client_certificate_is_shown_and_not_shared_between_identities() {
     let timeouts = within_long(&world);
     let answer = client.send(&there, Some(&known), get("/"), timeouts).await.unwrap();
     assert!(text(answer.into_body()).await.starts_with("HTTP/1.1"));
-    // The same address under another identity does not get the connection of the first.
+    // Another identity does not reuse the first one's connection to the same address.
     let anonymous = pki.trusting();
     assert!(client.send(&there, Some(&anonymous), get("/"), timeouts).await.is_err());
 }
 
 #[tokio::test]
-async fn redirects_are_the_callers_business() {
+async fn redirects_are_not_followed() {
     let world = SimWorld::new(1);
     let server = Server::http1(&world, |_request| async {
         let answer = Response::builder().status(307).header("location", "http://127.0.0.1:1/");

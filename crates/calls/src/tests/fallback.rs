@@ -1,4 +1,4 @@
-//! What failed calls are answered with, and injected faults.
+//! Fallbacks for failed calls, and injected faults.
 
 use super::{
     response_cache::{Headers, Stage},
@@ -61,7 +61,7 @@ fn fallback(steps: Steps, all_methods: bool) -> Arc<CallFallback> {
     CallFallback::new("soft", settings)
 }
 
-async fn said(stage: &Stage, policy: &CallPolicy, headers: Headers) -> (u16, String, String) {
+async fn outcome_of(stage: &Stage, policy: &CallPolicy, headers: Headers) -> (u16, String, String) {
     let answer = stage.call(policy, Method::GET, headers).await.unwrap();
     let status = answer.status().as_u16();
     let how = answer.headers().get("outrigger-degraded");
@@ -71,17 +71,20 @@ async fn said(stage: &Stage, policy: &CallPolicy, headers: Headers) -> (u16, Str
 }
 
 #[tokio::test]
-async fn failures_are_answered_and_refusals_are_not() {
+async fn failures_get_a_fallback_and_refusals_do_not() {
     let stage = Stage::new(503, &[], "down").await;
     let policy = with(vec![sorry()], false);
-    let (status, text, how) = said(&stage, &policy, &[]).await;
+    let (status, text, how) = outcome_of(&stage, &policy, &[]).await;
     assert_eq!((status, text.as_str(), how.as_str()), (200, "sorry", "static"));
-    // A write that failed has failed.
+    // A failed write gets no fallback.
     let written = stage.call(&policy, Method::POST, &[]).await.unwrap();
     assert_eq!(written.status(), 503);
     for status in [400, 401, 403, 404, 429] {
-        stage.says(status, &[], "no");
-        assert_eq!(said(&stage, &policy, &[]).await, (status, "no".to_owned(), String::new()));
+        stage.respond_with(status, &[], "no");
+        assert_eq!(
+            outcome_of(&stage, &policy, &[]).await,
+            (status, "no".to_owned(), String::new())
+        );
     }
 }
 
@@ -90,15 +93,15 @@ async fn the_last_good_answer_is_for_the_same_request() {
     let stage = Stage::new(200, &[("set-cookie", "a=b")], "good").await;
     let policy = with(vec![Step::LastGood { age_max: Duration::from_secs(60) }, sorry()], false);
     let own: Headers = &[("authorization", "me"), ("traceparent", "1")];
-    assert_eq!(said(&stage, &policy, own).await.1, "good");
-    stage.says(500, &[], "down");
+    assert_eq!(outcome_of(&stage, &policy, own).await.1, "good");
+    stage.respond_with(500, &[], "down");
     let again: Headers = &[("authorization", "me"), ("traceparent", "2")];
     let answer = stage.call(&policy, Method::GET, again).await.unwrap();
     assert_eq!(answer.headers()["outrigger-degraded"], "last-good; age=0");
     assert!(answer.headers().contains_key("age") && !answer.headers().contains_key("set-cookie"));
-    let (_, text, how) = said(&stage, &policy, &[("authorization", "you")]).await;
+    let (_, text, how) = outcome_of(&stage, &policy, &[("authorization", "you")]).await;
     assert_eq!((text.as_str(), how.as_str()), ("sorry", "static"));
-    // A reload forgets none of it.
+    // A reload keeps the stored responses.
     let again_settings = policy.options().fallback.as_ref().unwrap().settings().clone();
     let after = CallPolicy::new(Policy::default(), 10)
         .with(CallOptions {
@@ -106,14 +109,14 @@ async fn the_last_good_answer_is_for_the_same_request() {
             ..CallOptions::default()
         })
         .keeping(&policy);
-    assert_eq!(said(&stage, &after, own).await.1, "good");
-    // What is not to be kept is not, nor what is too long.
+    assert_eq!(outcome_of(&stage, &after, own).await.1, "good");
+    // Responses that forbid storing, or are too long, are not stored.
     for says in [&[("cache-control", "no-store")] as Headers, &[("vary", "*")]] {
         let stage = Stage::new(200, says, "secret").await;
         let policy = with(vec![Step::LastGood { age_max: Duration::from_secs(60) }], false);
-        said(&stage, &policy, &[]).await;
-        stage.says(500, &[], "down");
-        assert_eq!(said(&stage, &policy, &[]).await.0, 500, "{says:?}");
+        outcome_of(&stage, &policy, &[]).await;
+        stage.respond_with(500, &[], "down");
+        assert_eq!(outcome_of(&stage, &policy, &[]).await.0, 500, "{says:?}");
     }
 }
 
@@ -136,7 +139,7 @@ impl Alternates for Other {
 }
 
 #[tokio::test]
-async fn another_target_is_asked_where_that_does_no_harm() {
+async fn an_alternate_target_is_called_only_when_that_is_safe() {
     let stage = Stage::new(503, &[], "down").await;
     let echo = |request: Request<Incoming>| async move {
         let (head, body) = request.into_parts();
@@ -186,7 +189,7 @@ async fn another_target_is_asked_where_that_does_no_harm() {
 }
 
 #[tokio::test]
-async fn while_its_flag_is_on_the_target_is_not_asked() {
+async fn the_target_is_not_called_while_the_flag_is_on() {
     let stage = Stage::new(200, &[], "own").await;
     let on = Arc::new(AtomicBool::new(false));
     let flagged = |steps| {
@@ -202,19 +205,19 @@ async fn while_its_flag_is_on_the_target_is_not_asked() {
     };
     let last_good = Step::LastGood { age_max: Duration::from_secs(60) };
     let policy = flagged(vec![last_good.clone(), sorry()]);
-    assert_eq!(said(&stage, &policy, &[]).await, (200, "own".to_owned(), String::new()));
+    assert_eq!(outcome_of(&stage, &policy, &[]).await, (200, "own".to_owned(), String::new()));
     on.store(true, Ordering::SeqCst);
-    let (_, text, how) = said(&stage, &policy, &[]).await;
+    let (_, text, how) = outcome_of(&stage, &policy, &[]).await;
     assert_eq!((text.as_str(), how.as_str()), ("own", "last-good; age=0; flag=\"shop-down\""));
-    let (_, text, how) = said(&stage, &policy, &[("x-other", "1")]).await;
+    let (_, text, how) = outcome_of(&stage, &policy, &[("x-other", "1")]).await;
     assert_eq!((text.as_str(), how.as_str()), ("sorry", "static; flag=\"shop-down\""));
-    assert_eq!(stage.asked(), 1);
-    // With nothing to answer, the refusal says why. A write is none of its business.
+    assert_eq!(stage.requests(), 1);
+    // If no step has a response, the error says why. The fallback does not apply to writes.
     let refused = stage.call(&flagged(vec![last_good]), Method::GET, &[]).await.unwrap_err();
     assert!(refused.to_string().contains("feature flag shop-down is on"), "{refused}");
     assert_eq!(stage.call(&policy, Method::POST, &[]).await.unwrap().status(), 200);
     on.store(false, Ordering::SeqCst);
-    assert_eq!(said(&stage, &policy, &[]).await.2, "");
+    assert_eq!(outcome_of(&stage, &policy, &[]).await.2, "");
 }
 
 fn injected(faults: &[(Fault, f64)], headers: Vec<HeaderIs>) -> FaultSettings {
@@ -227,7 +230,7 @@ fn injected(faults: &[(Fault, f64)], headers: Vec<HeaderIs>) -> FaultSettings {
 }
 
 #[tokio::test]
-async fn faults_look_like_the_network_and_end_in_time() {
+async fn faults_look_like_network_failures_and_expire() {
     let stage = Stage::new(200, &[], "well").await;
     let now = stage.world.mono();
     let chaos_only = [HeaderIs { name: "x-chaos".to_owned(), value: None }];
@@ -245,9 +248,9 @@ async fn faults_look_like_the_network_and_end_in_time() {
     let answer = stage.call(&policy, Method::GET, &[("x-chaos", "yes")]).await.unwrap();
     assert_eq!(answer.headers()["outrigger-fault"], "abort");
     let totals = policy.options().faults.as_ref().unwrap().totals();
-    assert_eq!((totals.aborted, stage.asked()), (3, 0), "a retry takes it for a failure");
+    assert_eq!((totals.aborted, stage.requests()), (3, 0), "a retry takes it for a failure");
     assert_eq!(stage.call(&policy, Method::GET, &[]).await.unwrap().status(), 200);
-    // Reading the same file again does not begin it anew; an edited one does; and it ends.
+    // Reloading the same settings does not restart the faults; edited settings do; and they expire.
     let same = FaultInjection::begin(
         policy.options().faults.as_ref().unwrap().settings().clone(),
         Mono(u64::MAX / 2),
@@ -273,7 +276,7 @@ async fn faults_look_like_the_network_and_end_in_time() {
 }
 
 #[tokio::test]
-async fn a_dropped_call_waits_for_its_timeout_and_an_answer_is_damaged() {
+async fn a_dropped_call_times_out_and_a_response_is_corrupted() {
     let stage = Stage::new(200, &[], "twenty bytes of text").await;
     let now = stage.world.mono();
     let timed = Policy { timeout: Some(Duration::from_millis(20)), ..Policy::default() };
@@ -284,7 +287,7 @@ async fn a_dropped_call_waits_for_its_timeout_and_an_answer_is_damaged() {
     });
     let error = stage.call(&policy, Method::GET, &[]).await.unwrap_err();
     assert!(matches!(error, CallError::Timeout { .. }), "{error}");
-    assert_eq!(stage.asked(), 0);
+    assert_eq!(stage.requests(), 0);
 
     let least = Duration::from_millis(5);
     let faults = [
@@ -310,7 +313,7 @@ async fn a_dropped_call_waits_for_its_timeout_and_an_answer_is_damaged() {
 }
 
 #[tokio::test]
-async fn what_a_fault_made_of_an_answer_does_not_outlive_it() {
+async fn a_faulted_response_does_not_outlive_the_fault() {
     let cache = || {
         let minute = Duration::from_secs(60);
         let cache = CacheSettings { fresh_for: minute, ..CacheSettings::default() };
@@ -330,13 +333,17 @@ async fn what_a_fault_made_of_an_answer_does_not_outlive_it() {
                 FaultInjection::begin(injected(&[(fault, 1.0)], Vec::new()), stage.world.mono());
             let policy = CallPolicy::new(Policy::default(), 10)
                 .with(CallOptions { faults: Some(faults), ..options });
-            assert_ne!(said(&stage, &policy, &[]).await.1, "twenty bytes of text");
+            assert_ne!(outcome_of(&stage, &policy, &[]).await.1, "twenty bytes of text");
             policy.options().faults.as_ref().unwrap().stop();
             if policy.options().fallback.as_ref().is_some() {
-                stage.says(500, &[], "down");
-                assert_eq!(said(&stage, &policy, &[]).await.1, "down", "{fault:?}");
+                stage.respond_with(500, &[], "down");
+                assert_eq!(outcome_of(&stage, &policy, &[]).await.1, "down", "{fault:?}");
             } else {
-                assert_eq!(said(&stage, &policy, &[]).await.1, "twenty bytes of text", "{fault:?}");
+                assert_eq!(
+                    outcome_of(&stage, &policy, &[]).await.1,
+                    "twenty bytes of text",
+                    "{fault:?}"
+                );
             }
         }
     }
@@ -353,14 +360,14 @@ async fn the_last_good_answer_of_one_host_is_not_that_of_another() {
         let policy = with(vec![Step::LastGood { age_max: Duration::from_secs(60) }], false);
         let (one, other): (Headers, Headers) =
             (Box::leak(Box::new([(name, one)])), Box::leak(Box::new([(name, other)])));
-        said(&stage, &policy, one).await;
-        stage.says(500, &[], "down");
-        assert_eq!(said(&stage, &policy, one).await.1, "of a", "{name}");
-        assert_eq!(said(&stage, &policy, other).await.1, "down", "{name}");
+        outcome_of(&stage, &policy, one).await;
+        stage.respond_with(500, &[], "down");
+        assert_eq!(outcome_of(&stage, &policy, one).await.1, "of a", "{name}");
+        assert_eq!(outcome_of(&stage, &policy, other).await.1, "down", "{name}");
     }
 }
 
-/// A body that says how long it is, and does not come.
+/// A body that announces its length and never arrives.
 struct Promised;
 
 impl http_body::Body for Promised {
@@ -380,7 +387,7 @@ impl http_body::Body for Promised {
 }
 
 #[tokio::test]
-async fn another_target_has_what_is_left_of_the_time() {
+async fn an_alternate_target_gets_the_remaining_time() {
     let stage = Stage::new(200, &[], "late").await;
     stage.close();
     let told = |request: Request<Incoming>| async move {

@@ -1,4 +1,4 @@
-//! What failed calls of gRPC are answered with.
+//! Fallbacks for failed gRPC calls.
 
 use super::servers::{LONG, Server, fed, invocation, pieces, soon};
 use crate::{
@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-/// Answers each message with itself and its own name, while it is up.
+/// Echoes each message with its own name, while it is up.
 async fn echo(world: &Arc<SimWorld>, name: &'static str, up: &Arc<AtomicBool>) -> Server {
     let up = Arc::clone(up);
     Server::http2(world, move |request: Request<Incoming>| {
@@ -46,7 +46,7 @@ async fn echo(world: &Arc<SimWorld>, name: &'static str, up: &Arc<AtomicBool>) -
     .await
 }
 
-struct Scene {
+struct Fixture {
     world: Arc<SimWorld>,
     invoker: Arc<Invoker>,
     target: Target,
@@ -69,7 +69,7 @@ impl Alternates for Spare {
     }
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let (world, up) = (SimWorld::new(1), Arc::new(AtomicBool::new(true)));
         let own = echo(&world, "own", &up).await;
@@ -85,8 +85,8 @@ impl Scene {
         Self { world, invoker, target, spare, up, _kept: (entries, [own, other]) }
     }
 
-    /// Status, message, and how it is marked.
-    async fn said(&self, policy: &CallPolicy, method: &str, message: Body) -> [String; 3] {
+    /// Makes a call; returns its status, its message and its degraded marker.
+    async fn outcome_of(&self, policy: &CallPolicy, method: &str, message: Body) -> [String; 3] {
         let path = CanonicalPath::parse_grpc(method).unwrap();
         let mut headers = HeaderMap::new();
         headers.insert("grpc-timeout", "9S".parse().unwrap());
@@ -143,62 +143,62 @@ fn message(text: &'static str) -> Body {
 }
 
 #[tokio::test]
-async fn the_last_good_answer_is_for_the_same_message_of_a_method_that_changes_nothing() {
-    let scene = Scene::new().await;
+async fn the_last_good_answer_is_for_the_same_message_of_a_safe_method() {
+    let fixture = Fixture::new().await;
     let policy = under(vec![Step::LastGood { age_max: Duration::from_secs(60) }], true);
     for method in ["/shop.Catalogue/List", "/shop.Cart/Show", "/shop.Cart/Pay"] {
         let own = ["0", "own a", ""].map(str::to_owned);
-        assert_eq!(scene.said(&policy, method, message(" a")).await, own);
+        assert_eq!(fixture.outcome_of(&policy, method, message(" a")).await, own);
     }
-    scene.up.store(false, SeqCst);
+    fixture.up.store(false, SeqCst);
     for method in ["/shop.Catalogue/List", "/shop.Cart/Show"] {
-        let kept = scene.said(&policy, method, message(" a")).await;
+        let kept = fixture.outcome_of(&policy, method, message(" a")).await;
         assert_eq!(kept, ["0", "own a", "last-good; age=0"].map(str::to_owned));
     }
     let down = ["14", "", ""].map(str::to_owned);
-    assert_eq!(scene.said(&policy, "/shop.Catalogue/List", message(" b")).await, down);
-    assert_eq!(scene.said(&policy, "/shop.Cart/Pay", message(" a")).await, down);
+    assert_eq!(fixture.outcome_of(&policy, "/shop.Catalogue/List", message(" b")).await, down);
+    assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Pay", message(" a")).await, down);
 }
 
 #[tokio::test]
-async fn another_app_is_asked_where_that_does_no_harm() {
-    let scene = Scene::new().await;
+async fn an_alternate_app_is_called_only_when_that_is_safe() {
+    let fixture = Fixture::new().await;
     let spare = Step::Alternate { target: "spare".to_owned(), time_min: Duration::ZERO };
     let sorry = Step::Answer(StaticAnswer::grpc_message(b"sorry"));
     let policy = under(vec![spare.clone(), sorry], true);
-    scene.up.store(false, SeqCst);
+    fixture.up.store(false, SeqCst);
     let elsewhere = ["0", "spare a", "alternate; target=\"spare\""].map(str::to_owned);
     let fixed = ["0", "sorry", "static"].map(str::to_owned);
-    assert_eq!(scene.said(&policy, "/shop.Cart/Show", message(" a")).await, elsewhere);
-    // It may have been paid.
-    assert_eq!(scene.said(&policy, "/shop.Cart/Pay", message(" a")).await, fixed);
+    assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Show", message(" a")).await, elsewhere);
+    // The payment may have been executed.
+    assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Pay", message(" a")).await, fixed);
     // The call was refused before it was sent.
-    let Target::App(instances) = &scene.target else { panic!("an app") };
+    let Target::App(instances) = &fixture.target else { panic!("an app") };
     instances.channels()[0].set_healthy(false);
-    assert_eq!(scene.said(&policy, "/shop.Cart/Pay", message(" a")).await, elsewhere);
+    assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Pay", message(" a")).await, elsewhere);
     // Without `all_methods` it does not apply.
     let policy = under(vec![spare], false);
-    assert_eq!(scene.said(&policy, "/shop.Cart/Pay", message(" a")).await[0], "14");
-    assert_eq!(scene.said(&policy, "/shop.Cart/Show", message(" a")).await, elsewhere);
+    assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Pay", message(" a")).await[0], "14");
+    assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Show", message(" a")).await, elsewhere);
 }
 
 #[tokio::test]
 async fn a_constant_is_a_message_or_a_status() {
-    let scene = Scene::new().await;
-    scene.up.store(false, SeqCst);
+    let fixture = Fixture::new().await;
+    fixture.up.store(false, SeqCst);
     let answers = [
         (StaticAnswer::grpc_message(b""), ["0", "", "static"]),
         (StaticAnswer::grpc_status(Code::NotFound, "not now"), ["5", "", "static"]),
     ];
     for (answer, expected) in answers {
         let policy = under(vec![Step::Answer(answer)], false);
-        let said = scene.said(&policy, "/shop.Catalogue/List", message("x")).await;
-        assert_eq!(said, expected.map(str::to_owned));
+        let outcome = fixture.outcome_of(&policy, "/shop.Catalogue/List", message("x")).await;
+        assert_eq!(outcome, expected.map(str::to_owned));
     }
 }
 
 #[tokio::test]
-async fn a_conversation_is_not_held_up() {
+async fn a_bidirectional_stream_is_not_delayed() {
     let world = SimWorld::new(1);
     let server = Server::http2(&world, |request: Request<Incoming>| async move {
         Response::new(body::streamed(request.into_body()))
@@ -206,7 +206,7 @@ async fn a_conversation_is_not_held_up() {
     .await;
     let directory = Directory::new();
     let _kept = directory.register("app", "default", server.channel(&world, Grpc));
-    let scene = Scene::new().await;
+    let fixture = Fixture::new().await;
     let target = directory.resolve("app", "default").unwrap();
     let steps = vec![
         Step::LastGood { age_max: Duration::from_secs(60) },
@@ -215,9 +215,9 @@ async fn a_conversation_is_not_held_up() {
     let policy = under(steps, true);
     let (mut feed, content) = fed();
     let path = CanonicalPath::parse_grpc("/shop.Catalogue/Talk").unwrap();
-    let answer = scene.invoker.proxy(Invocation {
+    let answer = fixture.invoker.proxy(Invocation {
         policy: Some(&policy),
-        alternates: Some(&scene.spare),
+        alternates: Some(&fixture.spare),
         ..invocation(&target, &path, content, Timeouts::stream(LONG))
     });
     let mut answer = soon(&world, answer).await.unwrap().into_body();

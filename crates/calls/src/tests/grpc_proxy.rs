@@ -1,4 +1,4 @@
-//! gRPC passed on: metadata, messages, trailers, time budgets, and a status when the app gives none.
+//! gRPC proxying: metadata, messages, trailers, deadlines, and a status when the app gives none.
 
 use super::servers::{LONG, SHORT, Server, fed, hangs, pieces, soon};
 use crate::{
@@ -103,7 +103,7 @@ async fn metadata_messages_and_trailers_pass_undecoded() {
     let bench = Bench::new(world, &server);
     let headers =
         [("content-type", "application/grpc"), ("te", "trailers"), ("x-there-bin", "AAEC/w==")];
-    // Not a message of any kind, and passed on all the same.
+    // The body is not a valid message, and is forwarded anyway.
     let answer = bench.call(&headers, body::full(vec![0xff, 0, 0, 1])).await;
     assert_eq!(answer.headers()["content-type"], "application/grpc+proto");
     let whole = answer.into_body().collect().await.unwrap();
@@ -114,7 +114,7 @@ async fn metadata_messages_and_trailers_pass_undecoded() {
 }
 
 #[tokio::test]
-async fn the_time_budget_is_passed_on_and_kept() {
+async fn the_deadline_is_forwarded_and_enforced() {
     let world = SimWorld::new(1);
     let server = Server::http2(&world, |request| async move {
         let told = request.headers()["grpc-timeout"].clone();
@@ -129,7 +129,7 @@ async fn the_time_budget_is_passed_on_and_kept() {
     let bench = Bench::new(world, &server);
     let answer = bench.call(&[("grpc-timeout", "150m")], body::empty()).await;
     assert!(verdict(answer.headers()).is_none());
-    // The stream stands still; with the budget spent it ends with a status instead of an error.
+    // The stream stalls; at the deadline it ends with a status instead of an error.
     let whole = soon(&bench.world, answer.into_body().collect()).await.unwrap();
     let trailers = whole.trailers().unwrap();
     assert_eq!(verdict(trailers), Some("4"));
@@ -137,7 +137,7 @@ async fn the_time_budget_is_passed_on_and_kept() {
 }
 
 #[tokio::test]
-async fn without_a_budget_a_stream_may_be_silent_but_not_for_ever() {
+async fn without_a_deadline_a_stream_has_an_idle_timeout() {
     let world = SimWorld::new(1);
     let server = Server::http2(&world, |_request| async move {
         let (mut feed, content) = fed();
@@ -161,7 +161,7 @@ async fn a_call_that_is_never_answered_ends() {
     let server = Server::http2(&world, |_| async { std::future::pending().await }).await;
     let mut bench = Bench::new(world, &server);
     bench.quiet = SHORT;
-    // Of one message, and of a stream of them that stands still.
+    // A unary call, and a stalled stream.
     let (_feed, standing) = fed();
     for request in [body::full("message"), standing] {
         let began = bench.world.mono();
@@ -169,7 +169,7 @@ async fn a_call_that_is_never_answered_ends() {
         assert_eq!(verdict(answer.headers()), Some("4"));
         assert!(bench.world.mono().since(began) >= SHORT);
     }
-    // The caller's own time counts, also when it is longer.
+    // The caller's own timeout applies, even if it is longer.
     let began = bench.world.mono();
     let answer = bench.call(&[("grpc-timeout", "450m")], body::full("message")).await;
     assert_eq!(verdict(answer.headers()), Some("4"));
@@ -177,7 +177,7 @@ async fn a_call_that_is_never_answered_ends() {
 }
 
 #[tokio::test]
-async fn retries_without_number_end_with_the_budget() {
+async fn unlimited_retries_end_at_the_deadline() {
     let world = SimWorld::new(1);
     let server = Server::http2(&world, |_request| async {
         grpc::refusal(Code::Unavailable, "not now, and not later")
@@ -251,7 +251,7 @@ async fn a_connection_that_breaks_in_a_stream_becomes_a_status() {
 }
 
 #[tokio::test]
-async fn a_status_the_policy_names_is_tried_again() {
+async fn a_status_that_the_policy_names_is_retried() {
     let world = SimWorld::new(1);
     let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();

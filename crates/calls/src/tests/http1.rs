@@ -1,4 +1,4 @@
-//! HTTP/1.1 with an app: the ordinary, the reuse of connections, and everything a server can do wrong.
+//! HTTP/1.1 with an app: normal exchanges, connection reuse, and misbehaving servers.
 
 use super::servers::{
     Server, fed, get, hung_up, pieces, post, read_head, read_until, send, soon, streaming, text,
@@ -15,7 +15,7 @@ use tokio::{io::AsyncWriteExt, sync::mpsc};
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 
 #[tokio::test]
-async fn a_request_arrives_as_it_was_sent_and_the_answer_comes_back_as_it_was_given() {
+async fn request_and_response_pass_unchanged() {
     let world = SimWorld::new(1);
     let server = Server::http1(&world, |request| async move {
         let (head, body) = request.into_parts();
@@ -51,7 +51,7 @@ async fn a_request_arrives_as_it_was_sent_and_the_answer_comes_back_as_it_was_gi
 }
 
 #[tokio::test]
-async fn connections_are_used_again() {
+async fn connections_are_reused() {
     let world = SimWorld::new(1);
     let server = Server::http1(&world, |request| async move {
         let sent = request.into_body().collect().await.unwrap().to_bytes();
@@ -75,7 +75,7 @@ async fn connections_are_used_again() {
 #[tokio::test]
 async fn a_connection_the_server_closed_is_not_used_even_for_a_post() {
     let world = SimWorld::new(1);
-    // Answers once per connection and hangs up without having said so.
+    // Responds once per connection and closes it without `Connection: close`.
     let (closed, mut closings) = mpsc::channel(1);
     let server = Server::raw(&world, move |mut socket, _| {
         let closed = closed.clone();
@@ -97,7 +97,7 @@ async fn a_connection_the_server_closed_is_not_used_even_for_a_post() {
 }
 
 #[tokio::test]
-async fn what_a_server_says_unasked_is_not_taken_for_an_answer() {
+async fn unsolicited_data_is_not_taken_for_a_response() {
     let world = SimWorld::new(1);
     let (said, mut sayings) = mpsc::channel(1);
     let server = Server::raw(&world, move |mut socket, number| {
@@ -124,7 +124,7 @@ async fn what_a_server_says_unasked_is_not_taken_for_an_answer() {
 }
 
 #[tokio::test]
-async fn a_used_connection_that_dies_under_a_request_is_replaced_if_the_method_may_be_repeated() {
+async fn an_idempotent_request_is_retried_when_a_reused_connection_dies() {
     for (method, expected) in [(Method::GET, true), (Method::PUT, true), (Method::POST, false)] {
         let world = SimWorld::new(1);
         // The first connection answers once, then takes a second request and dies.
@@ -154,7 +154,7 @@ async fn a_used_connection_that_dies_under_a_request_is_replaced_if_the_method_m
 }
 
 #[tokio::test]
-async fn a_new_connection_that_dies_under_a_request_is_an_error_and_nothing_is_repeated() {
+async fn a_request_is_not_retried_when_a_new_connection_dies() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |mut socket, _| async move {
         read_head(&mut socket).await;
@@ -167,7 +167,7 @@ async fn a_new_connection_that_dies_under_a_request_is_an_error_and_nothing_is_r
 }
 
 #[tokio::test]
-async fn nothing_listens() {
+async fn a_closed_port_is_an_error() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |_, _| async {}).await;
     let channel = server.channel(&world, Http);
@@ -185,7 +185,7 @@ async fn nothing_listens() {
 }
 
 #[tokio::test]
-async fn answers_of_every_shape() {
+async fn responses_of_every_framing_are_read() {
     let world = SimWorld::new(1);
     for (method, answer, status, expected) in [
         (Method::GET, "HTTP/1.1 204 No Content\r\n\r\n", 204, ""),
@@ -210,7 +210,7 @@ async fn answers_of_every_shape() {
         let server = Server::raw(&world, move |mut socket, _| async move {
             read_head(&mut socket).await;
             write(&mut socket, answer).await;
-            // Half closed: nothing more comes, but the peer may still say something.
+            // Half-close: the server sends nothing more, but can still receive.
             socket.shutdown().await.unwrap();
             hung_up(&mut socket).await;
         })
@@ -224,7 +224,7 @@ async fn answers_of_every_shape() {
 }
 
 #[tokio::test]
-async fn what_is_not_an_answer_is_an_error() {
+async fn an_invalid_response_is_an_error() {
     let world = SimWorld::new(1);
     let endless = format!("HTTP/1.1 200 OK\r\nx: {}\r\n\r\n", "y".repeat(100_000));
     let many: String = (0..200).map(|n| format!("x-{n}: y\r\n")).collect();
@@ -260,7 +260,7 @@ async fn what_is_not_an_answer_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_body_that_breaks_off_is_an_error_and_not_an_end() {
+async fn a_truncated_body_is_an_error() {
     let world = SimWorld::new(1);
     for answer in [
         "HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf",
@@ -322,7 +322,7 @@ async fn an_early_answer_is_passed_on_while_the_request_is_still_being_sent() {
     let (mut feed, content) = fed();
     let answer = soon(&world, send(&world, &channel, streaming("/", content))).await.unwrap();
     assert_eq!(soon(&world, text(answer.into_body())).await, "ok");
-    // The answer is complete and read; the request goes on all the same.
+    // The response is complete and read; the upload continues anyway.
     feed.send_data(Bytes::from("late")).await.unwrap();
     drop(feed);
     let rest = soon(&world, rests.recv()).await.unwrap();
@@ -345,7 +345,7 @@ async fn a_refusal_ends_an_unread_upload() {
     let answer = soon(&world, send(&world, &channel, streaming("/", content))).await.unwrap();
     assert_eq!(answer.status(), StatusCode::PAYLOAD_TOO_LARGE);
     drop(answer);
-    // Sooner or later the pieces are no longer read.
+    // Eventually the request body is no longer read.
     let stopped = async { while feed.send_data(Bytes::from(vec![0; 65_536])).await.is_ok() {} };
     soon(&world, stopped).await;
 }
@@ -375,7 +375,7 @@ async fn a_request_whose_body_fails_is_not_completed() {
 }
 
 #[tokio::test]
-async fn dropping_a_call_hangs_up_before_and_after_the_answer() {
+async fn dropping_a_call_closes_its_connection_before_and_after_the_response() {
     let world = SimWorld::new(1);
     let (event, mut events) = mpsc::channel(4);
     let server = Server::raw(&world, move |mut socket, number| {
@@ -404,7 +404,7 @@ async fn dropping_a_call_hangs_up_before_and_after_the_answer() {
 }
 
 #[tokio::test]
-async fn a_unix_socket_will_do() {
+async fn an_app_can_listen_on_a_unix_socket() {
     let world = SimWorld::new(1);
     let folder = std::env::temp_dir().join(format!("calls-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();

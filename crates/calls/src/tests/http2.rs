@@ -1,4 +1,4 @@
-//! HTTP/2 with an app: many calls on one connection, both ways at once, and connections that go away in every way.
+//! HTTP/2 with an app: many calls on one connection, bidirectional streams, and every way in which a connection ends.
 
 use super::servers::{Server, Spawner, fed, get, pieces, post, send, soon, streaming, text};
 use crate::{AppProtocol::H2c, BodyError, CallError, body};
@@ -20,7 +20,7 @@ use tokio::{
 #[tokio::test]
 async fn many_calls_share_one_connection() {
     let world = SimWorld::new(1);
-    // Answers only once all are there, so they must be under way at the same time.
+    // Responds only once all requests have arrived, so they must be in flight at the same time.
     let all = Arc::new(tokio::sync::Barrier::new(50));
     let server = Server::http2(&world, move |request| {
         let all = Arc::clone(&all);
@@ -126,7 +126,7 @@ async fn dropping_an_answer_cancels_the_stream_both_ways() {
     drop(answer);
     let error = soon(&world, ends.recv()).await.unwrap();
     assert_ne!(error, "a clean end");
-    // The source of the request notices, too.
+    // The sender of the request body notices too.
     let mut feed = feed;
     soon(&world, async { while feed.send_data(Bytes::from("x")).await.is_ok() {} }).await;
 }
@@ -155,7 +155,7 @@ async fn a_request_body_that_fails_resets_the_stream() {
     soon(&world, ends.recv()).await.unwrap();
 }
 
-/// An HTTP/2 server on one connection that can be told to go away.
+/// An HTTP/2 server on one connection that can be told to send GOAWAY.
 async fn serve_until(
     world: Arc<SimWorld>,
     socket: TcpStream,
@@ -180,7 +180,7 @@ async fn serve_until(
 }
 
 #[tokio::test]
-async fn a_server_that_leaves_finishes_what_it_has_and_the_next_call_finds_the_next_connection() {
+async fn after_a_goaway_open_streams_finish_and_the_next_call_reconnects() {
     let world = SimWorld::new(1);
     let (answer, leave) = (Arc::new(Semaphore::new(0)), Arc::new(Notify::new()));
     let (spawner, answers, leaves) = (world.clone(), answer.clone(), leave.clone());
@@ -191,7 +191,7 @@ async fn a_server_that_leaves_finishes_what_it_has_and_the_next_call_finds_the_n
     let channel = server.channel(&world, H2c);
     let first = send(&world, &channel, post("/", "1"));
     let (first, ()) = tokio::join!(first, async {
-        // The call is under way once its connection is there and it waits for its answer.
+        // The call is in flight once its connection is accepted.
         while server.accepted() == 0 {
             tokio::task::yield_now().await;
         }
@@ -208,7 +208,7 @@ async fn a_server_that_leaves_finishes_what_it_has_and_the_next_call_finds_the_n
 }
 
 #[tokio::test]
-async fn a_connection_that_dies_takes_its_streams_along_but_no_others() {
+async fn a_dead_connection_fails_only_its_own_streams() {
     let world = SimWorld::new(1);
     let die = Arc::new(Notify::new());
     let (spawner, dying) = (world.clone(), die.clone());
@@ -258,7 +258,7 @@ where
 }
 
 #[tokio::test]
-async fn a_refused_stream_is_sent_once_more_even_if_it_is_a_post() {
+async fn a_refused_stream_is_retried_once_even_for_a_post() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |socket, connection| {
         by_hand(socket, 100, move |_request, mut respond, number| {
@@ -278,7 +278,7 @@ async fn a_refused_stream_is_sent_once_more_even_if_it_is_a_post() {
 }
 
 #[tokio::test]
-async fn a_refused_stream_of_which_nothing_was_taken_is_sent_once_more() {
+async fn a_refused_stream_with_an_unread_body_is_retried_once() {
     let world = SimWorld::new(1);
     let (arrived, mut arrivals) = mpsc::channel(4);
     let server = Server::raw(&world, move |socket, connection| {

@@ -1,4 +1,4 @@
-//! An answer that takes its time is a call under way, though its head is there.
+//! A call counts as in flight until its response body ends, not only until its headers arrive.
 
 use super::{
     policies::Stage,
@@ -50,7 +50,7 @@ async fn call(stage: &Stage, policy: &CallPolicy) -> Result<Response<Body>, Call
 }
 
 #[tokio::test]
-async fn a_permit_is_taken_until_the_last_byte() {
+async fn a_permit_is_held_until_the_last_byte() {
     let (stage, permits) = halting().await;
     let policy = one_at_a_time()
         .with(CallOptions { balance: Some(BalanceSettings::default()), ..CallOptions::default() });
@@ -68,7 +68,7 @@ async fn a_permit_is_taken_until_the_last_byte() {
 }
 
 #[tokio::test]
-async fn the_same_holds_before_an_app() {
+async fn an_inbound_permit_is_held_until_the_last_byte() {
     let (stage, _permits) = halting().await;
     let Target::App(instances) = &stage.target else { panic!("no app") };
     instances.channels()[0].set_inbound(Some(Arc::new(Inbound::new("app", one_at_a_time()))));

@@ -1,4 +1,4 @@
-//! Invocation by address: what arrives, who may, what is tried again and what is not.
+//! Invocation by address: forwarded requests, access control, and retries.
 
 use super::servers::{
     LONG, SHORT, Server, fed, hangs, pieces, read_head, soon, text, within_long, write,
@@ -122,8 +122,11 @@ fn policy(max_retries: u32, statuses: &str, breaker: Option<u64>) -> CallPolicy 
     CallPolicy::new(Policy { retry: Some(retry), breaker, ..Policy::default() }, 10)
 }
 
-/// Answers with the statuses given, one after the other, the last one for ever; counts and echoes.
-async fn moody(world: &Arc<SimWorld>, statuses: &'static [u16]) -> (Server, Arc<AtomicUsize>) {
+/// Responds with the given statuses in order, repeating the last; counts the requests and echoes them.
+async fn scripted_server(
+    world: &Arc<SimWorld>,
+    statuses: &'static [u16],
+) -> (Server, Arc<AtomicUsize>) {
     let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
     let server = Server::http1(world, move |request| {
@@ -139,7 +142,7 @@ async fn moody(world: &Arc<SimWorld>, statuses: &'static [u16]) -> (Server, Arc<
 }
 
 #[tokio::test]
-async fn what_the_app_sees_and_what_the_caller_sees() {
+async fn request_and_response_are_forwarded_with_their_header_edits() {
     let mut bench = Bench::new();
     let server = Server::http1(&bench.world, |request| async move {
         let mut seen: Vec<String> = request
@@ -205,7 +208,7 @@ async fn what_the_app_sees_and_what_the_caller_sees() {
 }
 
 #[tokio::test]
-async fn addresses_lead_where_they_say() {
+async fn addresses_resolve_to_their_targets() {
     let mut bench = Bench::new();
     let echo = |request: Request<Incoming>| async move {
         let note = request.headers().get("x-note").map(|n| n.to_str().unwrap().to_owned());
@@ -250,7 +253,7 @@ async fn addresses_lead_where_they_say() {
 }
 
 #[tokio::test]
-async fn instances_take_turns_and_the_unreachable_and_unhealthy_are_passed_over() {
+async fn round_robin_skips_unreachable_and_unhealthy_instances() {
     let mut bench = Bench::new();
     let mut servers = Vec::new();
     let mut channels = Vec::new();
@@ -292,9 +295,9 @@ async fn instances_take_turns_and_the_unreachable_and_unhealthy_are_passed_over(
 }
 
 #[tokio::test]
-async fn the_access_list_judges_the_path_that_is_sent() {
+async fn the_access_list_checks_the_path_that_is_sent() {
     let mut bench = Bench::new();
-    let (server, asked) = moody(&bench.world, &[200]).await;
+    let (server, asked) = scripted_server(&bench.world, &[200]).await;
     let channel = bench.register("app", &server);
     let shop = Caller {
         app_id: "shop".to_owned(),
@@ -327,7 +330,7 @@ async fn the_access_list_judges_the_path_that_is_sent() {
 }
 
 #[tokio::test]
-async fn what_the_policy_names_is_tried_again_and_the_last_answer_counts() {
+async fn matching_statuses_are_retried_and_the_last_response_is_returned() {
     let mut bench = Bench::new();
     let cases: [(&'static [u16], u16, usize); 5] = [
         (&[503, 503, 200], 200, 3),
@@ -338,7 +341,7 @@ async fn what_the_policy_names_is_tried_again_and_the_last_answer_counts() {
     ];
     let mut servers = Vec::new();
     for (number, (statuses, status, attempts)) in cases.into_iter().enumerate() {
-        let (server, asked) = moody(&bench.world, statuses).await;
+        let (server, asked) = scripted_server(&bench.world, statuses).await;
         let name = format!("app-{number}");
         bench.register(&name, &server);
         servers.push(server);
@@ -361,7 +364,7 @@ async fn what_the_policy_names_is_tried_again_and_the_last_answer_counts() {
 #[tokio::test]
 async fn a_small_body_of_known_length_is_kept_for_another_attempt_and_a_stream_is_not() {
     let mut bench = Bench::new();
-    let (server, asked) = moody(&bench.world, &[503, 200, 503, 200]).await;
+    let (server, asked) = scripted_server(&bench.world, &[503, 200, 503, 200]).await;
     bench.register("app", &server);
     let policy = policy(3, "", None);
     // Of known length, but arriving in pieces.
@@ -411,9 +414,9 @@ impl http_body::Body for KnownLength {
 }
 
 #[tokio::test]
-async fn a_breaker_per_path_opens_and_says_so() {
+async fn each_path_has_a_breaker_that_reports_being_open() {
     let mut bench = Bench::new();
-    let (server, asked) = moody(&bench.world, &[500]).await;
+    let (server, asked) = scripted_server(&bench.world, &[500]).await;
     bench.register("app", &server);
     let policy = policy(0, "", Some(2));
     let call = |path, policy| Call { path, policy: Some(policy), ..to("app") };
@@ -469,7 +472,7 @@ async fn an_attempt_has_its_own_timeout_and_the_call_its_deadline() {
 }
 
 #[tokio::test]
-async fn a_chosen_timeout_takes_the_place_of_the_general_one() {
+async fn a_policy_timeout_replaces_the_default_one() {
     let mut bench = Bench::new();
     let clock = bench.world.clone();
     let server = Server::http1(&bench.world, move |_request| {
@@ -492,7 +495,7 @@ async fn a_chosen_timeout_takes_the_place_of_the_general_one() {
 }
 
 #[tokio::test]
-async fn an_app_that_is_away_is_waited_for_and_sees_the_call_once() {
+async fn an_unreachable_app_is_waited_for_and_receives_the_call_once() {
     let mut bench = Bench::new();
     let reserved = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = reserved.local_addr().unwrap();
@@ -513,7 +516,7 @@ async fn an_app_that_is_away_is_waited_for_and_sees_the_call_once() {
     let error = bench.call(Call { reconnect, ..to("away") }).await.unwrap_err();
     assert!(matches!(error, CallError::Connect { .. }), "{error}");
     assert!(bench.world.mono().since(began) >= SHORT);
-    // Without time to wait it is not waited for, and neither under a policy that has retries of its own.
+    // There is no waiting without time for it, nor under a policy that has its own retry.
     let began = bench.world.mono();
     let short = Timeouts::idle(LONG).answer_by(Deadline::after(&*bench.world, SHORT / 6));
     let call = Call { reconnect, timeouts: Some(short), ..to("away") };
@@ -523,7 +526,7 @@ async fn an_app_that_is_away_is_waited_for_and_sees_the_call_once() {
     assert!(matches!(bench.call(call).await, Err(CallError::Connect { .. })));
     assert!(bench.world.mono().since(began) < SHORT / 3);
 
-    // It comes; even a body that streams is still there.
+    // The app comes back; even a streamed body is still available.
     let (mut feed, content) = fed();
     let sending = bench.call(Call { reconnect, method: Method::POST, body: content, ..to("away") });
     let (answer, _listener) = tokio::join!(sending, async {
@@ -534,7 +537,7 @@ async fn an_app_that_is_away_is_waited_for_and_sees_the_call_once() {
         let (mut socket, _) = listener.accept().await.unwrap();
         let sent = super::servers::read_until(&mut socket, "\r\n0\r\n\r\n").await.unwrap();
         assert!(sent.contains("once"), "{sent}");
-        // A request that was read is not sent again, whatever becomes of it.
+        // A request that the app has read is not sent again, whatever the outcome.
         drop(socket);
         let second =
             within(&*bench.world, Deadline::after(&*bench.world, SHORT), listener.accept());
@@ -546,9 +549,9 @@ async fn an_app_that_is_away_is_waited_for_and_sees_the_call_once() {
 }
 
 #[tokio::test]
-async fn retries_without_number_come_to_an_end() {
+async fn unlimited_retries_end_at_a_deadline() {
     let mut bench = Bench::new();
-    let (server, asked) = moody(&bench.world, &[503]).await;
+    let (server, asked) = scripted_server(&bench.world, &[503]).await;
     let _channel = bench.register("down", &server);
     let retry = Retry {
         backoff: Backoff::Constant { delay: SHORT / 5 },
@@ -595,7 +598,7 @@ async fn a_connect_failure_is_retried_even_for_a_post_until_the_app_is_there() {
 }
 
 #[tokio::test]
-async fn lengths_are_told_right_in_both_directions() {
+async fn content_length_is_correct_in_both_directions() {
     let mut bench = Bench::new();
     let server = Server::http1(&bench.world, |request| async move {
         let stated = request.headers().get("content-length").cloned();

@@ -1,4 +1,4 @@
-//! Apps of other hosts: when they are looked for, what is kept, and which instance gets a call.
+//! Apps on other hosts: when they are looked up, what is cached, and which instance gets a call.
 
 use crate::{
     AppChannel, AppProtocol, AppTarget, CallError, ChannelSettings, Directory, Instances, Lookup,
@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-/// What a test says of each app; an app it says nothing of has no endpoint.
+/// The lookup result for each app; an app without one has no endpoint.
 #[derive(Debug, Default)]
 struct Known {
     apps: Mutex<HashMap<String, Result<Vec<Endpoint>, FindError>>>,
@@ -47,15 +47,15 @@ impl Source for Entry {
 }
 
 impl Known {
-    fn say(&self, app: &str, endpoints: Result<Vec<Endpoint>, &str>) {
+    fn set_result(&self, app: &str, endpoints: Result<Vec<Endpoint>, &str>) {
         let endpoints = endpoints.map_err(|reason| FindError(reason.to_owned()));
         self.apps.lock().unwrap().insert(app.to_owned(), endpoints);
     }
 }
 
-/// Makes a channel to wherever the endpoint is, and counts.
+/// A connector that makes a channel to each endpoint, and counts its calls.
 #[derive(Debug)]
-struct Ways {
+struct CountingConnector {
     world: Arc<SimWorld>,
     made: Arc<AtomicU32>,
 }
@@ -66,7 +66,7 @@ fn channel(world: &Arc<SimWorld>, port: u16) -> Arc<AppChannel> {
     AppChannel::new(target, ChannelSettings::default(), Arc::clone(world) as _)
 }
 
-impl PeerConnector for Ways {
+impl PeerConnector for CountingConnector {
     fn connect<'a>(
         &'a self,
         _app_id: &'a str,
@@ -76,7 +76,7 @@ impl PeerConnector for Ways {
         self.made.fetch_add(1, SeqCst);
         let port = endpoint.name.rsplit(':').next().unwrap().parse().unwrap();
         if port >= 10_000 {
-            // Packets to it are swallowed.
+            // This endpoint never answers.
             return Box::pin(std::future::pending());
         }
         let way = if port == 666 {
@@ -89,26 +89,26 @@ impl PeerConnector for Ways {
     }
 }
 
-struct Field {
+struct Fixture {
     world: Arc<SimWorld>,
     directory: Arc<Directory>,
     known: Arc<Known>,
     made: Arc<AtomicU32>,
 }
 
-fn field(settings: LookupSettings, with_ways: bool) -> Field {
+fn fixture(settings: LookupSettings, with_connector: bool) -> Fixture {
     let (world, directory) = (SimWorld::new(1), Directory::new());
     let (known, made) = (Arc::<Known>::default(), Arc::<AtomicU32>::default());
     let sources = Arc::new(Arc::clone(&known));
     directory.set_lookup(Some(Lookup::new(Arc::clone(&world) as _, sources, settings)));
-    if with_ways {
-        let ways = Ways { world: Arc::clone(&world), made: Arc::clone(&made) };
+    if with_connector {
+        let ways = CountingConnector { world: Arc::clone(&world), made: Arc::clone(&made) };
         directory.set_peer_connector(Some(Box::new(ways)));
     }
-    Field { world, directory, known, made }
+    Fixture { world, directory, known, made }
 }
 
-impl Field {
+impl Fixture {
     async fn find(&self, address: &str) -> Result<Arc<Instances>, CallError> {
         let deadline = Deadline::after(&*self.world, Duration::from_secs(20));
         match self.directory.find(address, "prod", deadline).await? {
@@ -135,133 +135,133 @@ fn ports(instances: &Instances) -> Vec<u16> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_call_waits_for_the_look_and_later_ones_take_what_is_kept() {
-    let field = field(LookupSettings::default(), true);
-    field.known.say("cart.prod", Ok(vec![endpoint(1), endpoint(2)]));
-    let found = field.find("cart").await.unwrap();
+async fn the_first_call_waits_for_the_lookup_and_later_ones_use_the_cache() {
+    let fixture = fixture(LookupSettings::default(), true);
+    fixture.known.set_result("cart.prod", Ok(vec![endpoint(1), endpoint(2)]));
+    let found = fixture.find("cart").await.unwrap();
     assert_eq!((ports(&found), found.app_id(), found.namespace()), (vec![1, 2], "cart", "prod"));
-    let again = field.find("cart.prod").now_or_never().unwrap().unwrap();
+    let again = fixture.find("cart.prod").now_or_never().unwrap().unwrap();
     assert!(Arc::ptr_eq(&found, &again), "at once, and the same");
-    assert_eq!((field.made.load(SeqCst), field.known.looks.load(SeqCst)), (2, 1));
+    assert_eq!((fixture.made.load(SeqCst), fixture.known.looks.load(SeqCst)), (2, 1));
 
-    field.known.say("cart.prod", Ok(vec![endpoint(2), endpoint(3)]));
-    field.seconds(31).await;
-    field.find("cart").await.unwrap();
-    field.seconds(1).await;
-    let moved = field.find("cart").await.unwrap();
+    fixture.known.set_result("cart.prod", Ok(vec![endpoint(2), endpoint(3)]));
+    fixture.seconds(31).await;
+    fixture.find("cart").await.unwrap();
+    fixture.seconds(1).await;
+    let moved = fixture.find("cart").await.unwrap();
     assert_eq!(ports(&moved), [2, 3]);
     assert!(Arc::ptr_eq(&moved.channels()[0], &found.channels()[1]), "with its connections");
-    assert_eq!(field.made.load(SeqCst), 3, "one way was new");
+    assert_eq!(fixture.made.load(SeqCst), 3, "one way was new");
 
-    field.known.say("cart.prod", Err("down"));
-    field.seconds(120).await;
-    field.find("cart").await.unwrap();
-    field.seconds(5).await;
-    assert_eq!(ports(&field.find("cart").await.unwrap()), [2, 3], "stale, and callable");
+    fixture.known.set_result("cart.prod", Err("down"));
+    fixture.seconds(120).await;
+    fixture.find("cart").await.unwrap();
+    fixture.seconds(5).await;
+    assert_eq!(ports(&fixture.find("cart").await.unwrap()), [2, 3], "stale, and callable");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_found_is_told_apart_from_what_could_not_be_found_out() {
-    let field = field(LookupSettings::default(), true);
-    assert!(matches!(field.find("absent").await, Err(CallError::NotFound { .. })));
-    field.known.say("cart.prod", Err("the DNS server is silent"));
-    let unknown = field.find("cart").await.unwrap_err();
+async fn an_unknown_app_is_distinguished_from_a_failed_lookup() {
+    let fixture = fixture(LookupSettings::default(), true);
+    assert!(matches!(fixture.find("absent").await, Err(CallError::NotFound { .. })));
+    fixture.known.set_result("cart.prod", Err("the DNS server is silent"));
+    let unknown = fixture.find("cart").await.unwrap_err();
     assert!(matches!(unknown, CallError::Unresolved { .. }), "{unknown}");
     assert!(unknown.to_string().contains("the DNS server is silent"), "{unknown}");
-    field.known.say("cart.prod", Ok(vec![endpoint(1)]));
-    field.seconds(2).await;
-    assert_eq!(ports(&field.find("cart").await.unwrap()), [1], "soon after it is known");
+    fixture.known.set_result("cart.prod", Ok(vec![endpoint(1)]));
+    fixture.seconds(2).await;
+    assert_eq!(ports(&fixture.find("cart").await.unwrap()), [1], "soon after it is known");
 
-    field.known.say("shop.prod", Ok(vec![endpoint(666)]));
-    let refused = field.find("shop").await.unwrap_err();
+    fixture.known.set_result("shop.prod", Ok(vec![endpoint(666)]));
+    let refused = fixture.find("shop").await.unwrap_err();
     assert!(refused.to_string().contains("cannot connect to 10.0.0.1:666"), "{refused}");
-    field.known.say("half.prod", Ok(vec![endpoint(666), endpoint(7)]));
-    assert_eq!(ports(&field.find("half").await.unwrap()), [7], "one way is enough");
+    fixture.known.set_result("half.prod", Ok(vec![endpoint(666), endpoint(7)]));
+    assert_eq!(ports(&fixture.find("half").await.unwrap()), [7], "one way is enough");
 }
 
 #[tokio::test(start_paused = true)]
-async fn endpoints_that_never_answer_do_not_keep_callers_from_those_that_do() {
-    let field = field(LookupSettings::default(), true);
+async fn unreachable_endpoints_do_not_block_reachable_ones() {
+    let fixture = fixture(LookupSettings::default(), true);
     let dead = (10_000..10_040).map(endpoint);
-    field.known.say("cart.prod", Ok(dead.chain([endpoint(1), endpoint(2)]).collect()));
-    // Those that answer may be behind forty that do not; the next look begins with who was not asked.
-    drop(field.find("cart").await);
-    field.seconds(12).await;
-    drop(field.find("cart").await);
-    field.seconds(12).await;
-    let began = field.world.mono();
-    let mut found = ports(&field.find("cart").await.unwrap());
+    fixture.known.set_result("cart.prod", Ok(dead.chain([endpoint(1), endpoint(2)]).collect()));
+    // The reachable endpoints may come after forty unreachable ones; the next lookup begins with those not yet tried.
+    drop(fixture.find("cart").await);
+    fixture.seconds(12).await;
+    drop(fixture.find("cart").await);
+    fixture.seconds(12).await;
+    let began = fixture.world.mono();
+    let mut found = ports(&fixture.find("cart").await.unwrap());
     found.sort_unstable();
     assert_eq!(found, [1, 2]);
-    assert!(field.world.mono().since(began) < Duration::from_millis(10), "kept");
+    assert!(fixture.world.mono().since(began) < Duration::from_millis(10), "kept");
 
-    field.known.say("shop.prod", Ok(vec![endpoint(3), endpoint(10_000)]));
-    let began = field.world.mono();
-    assert_eq!(ports(&field.find("shop").await.unwrap()), [3]);
-    let took = field.world.mono().since(began);
+    fixture.known.set_result("shop.prod", Ok(vec![endpoint(3), endpoint(10_000)]));
+    let began = fixture.world.mono();
+    assert_eq!(ports(&fixture.find("shop").await.unwrap()), [3]);
+    let took = fixture.world.mono().since(began);
     assert!(took < Duration::from_secs(1), "the one that answers is not kept waiting: {took:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_way_the_error_says_what_is_missing() {
-    let field = field(LookupSettings::default(), false);
-    field.known.say("cart.prod", Ok(vec![endpoint(1)]));
-    let refused = field.find("cart").await.unwrap_err();
+async fn without_a_connector_the_error_says_so() {
+    let fixture = fixture(LookupSettings::default(), false);
+    fixture.known.set_result("cart.prod", Ok(vec![endpoint(1)]));
+    let refused = fixture.find("cart").await.unwrap_err();
     assert!(matches!(refused, CallError::NoRouteToPeer { .. }), "{refused}");
     let told = refused.to_string();
     assert!(told.contains("10.0.0.1:1") && told.contains("identity"), "{told}");
-    assert!(matches!(field.find("absent").await, Err(CallError::NotFound { .. })));
+    assert!(matches!(fixture.find("absent").await, Err(CallError::NotFound { .. })));
 }
 
 #[tokio::test(start_paused = true)]
-async fn few_names_are_kept_and_idle_ones_let_go() {
+async fn the_cache_is_bounded_and_evicts_idle_names() {
     let settings = LookupSettings {
         names_max: 2,
         idle_for: Duration::from_secs(60),
         ..LookupSettings::default()
     };
-    let field = field(settings, true);
+    let fixture = fixture(settings, true);
     for (port, app) in [(1, "a"), (2, "b"), (3, "c")] {
-        field.known.say(&format!("{app}.prod"), Ok(vec![endpoint(port)]));
-        field.find(app).await.unwrap();
-        field.seconds(1).await;
+        fixture.known.set_result(&format!("{app}.prod"), Ok(vec![endpoint(port)]));
+        fixture.find(app).await.unwrap();
+        fixture.seconds(1).await;
     }
-    let known = || field.directory.apps().into_iter().map(|(app, ..)| app).collect::<Vec<_>>();
+    let known = || fixture.directory.apps().into_iter().map(|(app, ..)| app).collect::<Vec<_>>();
     assert_eq!(known(), ["b", "c"], "the one used longest ago made room");
-    field.seconds(50).await;
-    field.find("c").await.unwrap();
-    field.seconds(45).await;
+    fixture.seconds(50).await;
+    fixture.find("c").await.unwrap();
+    fixture.seconds(45).await;
     assert_eq!(known(), ["c"], "b was not called for a minute");
-    field.seconds(120).await;
+    fixture.seconds(120).await;
     assert!(known().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_id_alone_finds_an_app_of_another_namespace_on_this_machine() {
-    let field = field(LookupSettings::default(), true);
-    let own = channel(&field.world, 8);
-    let here = field.directory.register("cart", "dev", Arc::clone(&own));
-    let found = field.find("cart").await.unwrap();
+    let fixture = fixture(LookupSettings::default(), true);
+    let own = channel(&fixture.world, 8);
+    let here = fixture.directory.register("cart", "dev", Arc::clone(&own));
+    let found = fixture.find("cart").await.unwrap();
     assert_eq!((ports(&found), found.namespace()), (vec![8], "dev"));
-    assert!(matches!(field.find("cart.prod").await, Err(CallError::NotFound { .. })));
-    // What the caller's own namespace has comes first, wherever that is.
-    field.known.say("cart.prod", Ok(vec![endpoint(1)]));
-    field.seconds(60).await;
-    drop(field.find("cart").await);
-    field.seconds(5).await;
-    assert_eq!(field.find("cart").await.unwrap().namespace(), "prod");
+    assert!(matches!(fixture.find("cart.prod").await, Err(CallError::NotFound { .. })));
+    // An app in the caller's own namespace comes first, even on another host.
+    fixture.known.set_result("cart.prod", Ok(vec![endpoint(1)]));
+    fixture.seconds(60).await;
+    drop(fixture.find("cart").await);
+    fixture.seconds(5).await;
+    assert_eq!(fixture.find("cart").await.unwrap().namespace(), "prod");
     drop(here);
     // An app of another host is found by its full name only.
-    field.known.say("shop.dev", Ok(vec![endpoint(2)]));
-    assert!(field.find("shop.dev").await.is_ok());
+    fixture.known.set_result("shop.dev", Ok(vec![endpoint(2)]));
+    assert!(fixture.find("shop.dev").await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_instance_of_a_higher_priority_waits_until_the_others_cannot() {
-    let field = field(LookupSettings::default(), true);
+async fn a_higher_priority_value_is_used_only_for_failover() {
+    let fixture = fixture(LookupSettings::default(), true);
     let spare = Endpoint { priority: 20, ..endpoint(9) };
-    field.known.say("cart.prod", Ok(vec![spare, endpoint(1), endpoint(2)]));
-    let found = field.find("cart").await.unwrap();
+    fixture.known.set_result("cart.prod", Ok(vec![spare, endpoint(1), endpoint(2)]));
+    let found = fixture.find("cart").await.unwrap();
     assert_eq!(ports(&found), [1, 2, 9]);
     let pick = || found.pick(&[], &Requirements::default()).unwrap().target().port;
     assert!((0..20).all(|_| pick() != 9));
@@ -270,17 +270,17 @@ async fn an_instance_of_a_higher_priority_waits_until_the_others_cannot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn instances_here_come_first_then_the_own_zone_then_the_rest() {
+async fn local_instances_come_first_then_the_own_zone_then_the_rest() {
     let zone = Some("a".into());
-    let field = field(LookupSettings { zone, ..LookupSettings::default() }, true);
+    let fixture = fixture(LookupSettings { zone, ..LookupSettings::default() }, true);
     let near = vec![in_zone(1, "b", 1), in_zone(2, "a", 3), in_zone(3, "a", 1)];
-    field.known.say("cart.prod", Ok(near));
-    let (own, second) = (channel(&field.world, 8), channel(&field.world, 9));
-    let _own = field.directory.register("cart", "prod", Arc::clone(&own));
-    let _second = field.directory.register("cart", "prod", Arc::clone(&second));
-    assert_eq!(ports(&field.find("cart").await.unwrap()), [8, 9], "no call waits");
-    field.seconds(1).await;
-    let found = field.find("cart").await.unwrap();
+    fixture.known.set_result("cart.prod", Ok(near));
+    let (own, second) = (channel(&fixture.world, 8), channel(&fixture.world, 9));
+    let _own = fixture.directory.register("cart", "prod", Arc::clone(&own));
+    let _second = fixture.directory.register("cart", "prod", Arc::clone(&second));
+    assert_eq!(ports(&fixture.find("cart").await.unwrap()), [8, 9], "no call waits");
+    fixture.seconds(1).await;
+    let found = fixture.find("cart").await.unwrap();
     assert_eq!(ports(&found), [8, 9, 2, 3, 1]);
     let picks = |times: usize| -> HashMap<u16, usize> {
         (0..times).fold(HashMap::new(), |mut picks, _| {

@@ -90,15 +90,15 @@ impl Owner {
     }
 }
 
-/// A process that calls, with what it knows of others.
-struct Front {
+/// A calling process, with its view of the other processes.
+struct CallerProcess {
     world: Arc<SimWorld>,
     directory: Arc<Directory>,
     invoker: Arc<Invoker>,
     gone: Arc<AtomicUsize>,
 }
 
-impl Front {
+impl CallerProcess {
     fn new(world: &Arc<SimWorld>) -> Self {
         let (directory, gone) = (Directory::new(), Arc::default());
         Self { world: world.clone(), directory, invoker: invoker(world), gone }
@@ -191,7 +191,7 @@ async fn echo(world: &Arc<SimWorld>, name: &'static str) -> Server {
     Server::http1(world, move |request| async move {
         let line =
             format!("{name} {} {} {}", request.method(), request.uri(), inner(request.headers()));
-        // An app that would pass for a process of ours.
+        // The app tries to pass for a peer runtime.
         Response::builder()
             .header("outrigger-peer-refused", "not-found;5;unseen")
             .header("content-length", line.len())
@@ -202,12 +202,12 @@ async fn echo(world: &Arc<SimWorld>, name: &'static str) -> Server {
 }
 
 #[tokio::test]
-async fn a_call_arrives_as_it_was_and_nothing_between_the_processes_is_seen() {
+async fn a_call_arrives_unchanged_and_without_peer_headers() {
     let world = SimWorld::new(1);
     let server = echo(&world, "app").await;
     let mut owner = Owner::new(&world, Http);
     owner.host("app", &server, Http);
-    let front = Front::new(&world);
+    let front = CallerProcess::new(&world);
     front.knows("app", vec![Some(front.way("app", Http, owner.socket()))]);
     let mut headers = HeaderMap::new();
     headers.insert("outrigger-peer-caller", HeaderValue::from_static("public/default/root"));
@@ -217,7 +217,7 @@ async fn a_call_arrives_as_it_was_and_nothing_between_the_processes_is_seen() {
 }
 
 #[tokio::test]
-async fn the_owner_knows_who_calls_and_has_the_last_word() {
+async fn the_owner_knows_the_caller_and_applies_its_own_rules() {
     let world = SimWorld::new(1);
     let server = echo(&world, "app").await;
     let mut owner = Owner::new(&world, Http);
@@ -230,7 +230,7 @@ async fn the_owner_knows_who_calls_and_has_the_last_word() {
     let open = Operation { name: "/open".to_owned(), verbs: Vec::new(), action: Action::Allow };
     let policy = CallerPolicy { caller: friend, default: None, operations: vec![open] };
     channel.set_access(Some(Arc::new(AccessList::new(Some(Action::Deny), vec![policy]))));
-    let front = Front::new(&world);
+    let front = CallerProcess::new(&world);
     front.knows("app", vec![Some(front.way("app", Http, owner.socket()))]);
     assert!(front.call(Call::default()).await.is_ok());
     let spoofed = || {
@@ -251,7 +251,7 @@ async fn the_owner_knows_who_calls_and_has_the_last_word() {
 }
 
 #[tokio::test]
-async fn grpc_streams_both_ways_with_trailers_and_what_is_left_of_the_time() {
+async fn grpc_streams_both_ways_with_trailers_and_the_remaining_time() {
     let world = SimWorld::new(1);
     let server = Server::http2(&world, |request| async move {
         let budget = request.headers()["grpc-timeout"].clone();
@@ -276,7 +276,7 @@ async fn grpc_streams_both_ways_with_trailers_and_what_is_left_of_the_time() {
     .await;
     let mut owner = Owner::new(&world, Grpc);
     owner.host("app", &server, Grpc);
-    let front = Front::new(&world);
+    let front = CallerProcess::new(&world);
     front.knows("app", vec![Some(front.way("app", Grpc, owner.socket()))]);
     let (mut feed, content) = fed();
     let mut headers = HeaderMap::new();
@@ -309,12 +309,13 @@ async fn grpc_streams_both_ways_with_trailers_and_what_is_left_of_the_time() {
 }
 
 #[tokio::test]
-async fn instances_that_cannot_take_a_call_are_passed_over() {
+async fn a_call_fails_over_from_unavailable_instances() {
     let world = SimWorld::new(1);
     let (well, ill) = (echo(&world, "well").await, echo(&world, "ill").await);
     let mut owners: Vec<Owner> = (0..4).map(|_| Owner::new(&world, Http)).collect();
     owners[0].host("app", &well, Http);
-    // One whose app is ill, one that does not have the app any more, one whose app does not listen, one that is gone.
+    // Four instances: an unhealthy app, a process that no longer hosts the app, an app that does not listen, a dead
+    // process.
     owners[1].host("app", &ill, Http).set_healthy(false);
     let deaf = Server::http1(&world, |_| async { Response::new(body::empty()) }).await;
     owners[3].host("app", &deaf, Http);
@@ -323,7 +324,7 @@ async fn instances_that_cannot_take_a_call_are_passed_over() {
     let gone_at = gone.socket();
     gone.accept_task.unwrap().abort();
     tokio::task::yield_now().await;
-    let front = Front::new(&world);
+    let front = CallerProcess::new(&world);
     let sockets = owners.iter().map(Owner::socket).chain([gone_at]);
     let ways: Vec<_> = sockets.map(|socket| Some(front.way("app", Http, socket))).collect();
     front.knows("app", ways.clone());
@@ -335,7 +336,7 @@ async fn instances_that_cannot_take_a_call_are_passed_over() {
     assert_eq!(front.gone.load(Ordering::SeqCst), 1, "asked once, and never again");
     let dead = ways[4].as_ref().unwrap();
     assert!(!dead.is_healthy());
-    // Nor does an app of this process see what was meant for the socket that was closed.
+    // An app of this process does not see the peer headers of the attempt at the closed socket either.
     let here = front.directory.register("app", "default", well.channel(&world, Http));
     for socket in ["missing", "missing-too"] {
         let socket = owners[0].folder.path().join(socket);
@@ -346,7 +347,7 @@ async fn instances_that_cannot_take_a_call_are_passed_over() {
         }
     }
     drop(here);
-    // A stream that one of them has taken is not sent to another.
+    // A streamed body that one instance has consumed is not sent to another.
     front.knows("app", vec![ways[1].clone(), ways[0].clone()]);
     let stream = || pieces([Frame::data(Bytes::from("x")), Frame::data(Bytes::new())]);
     let mut outcomes = Vec::new();
@@ -356,7 +357,7 @@ async fn instances_that_cannot_take_a_call_are_passed_over() {
     }
     outcomes.sort_unstable();
     assert_eq!(outcomes, [false, true]);
-    // Without any that is well, the reason of the last one is told.
+    // Without a healthy instance, the error of the last one is returned.
     front.knows("app", vec![ways[1].clone()]);
     let refused = front.call(Call::default()).await.unwrap_err();
     assert_eq!(refused.kind(), Kind::Unavailable);
@@ -366,12 +367,12 @@ async fn instances_that_cannot_take_a_call_are_passed_over() {
 }
 
 #[tokio::test]
-async fn those_of_this_process_take_turns_with_those_of_others() {
+async fn round_robin_covers_own_and_peer_instances() {
     let world = SimWorld::new(1);
     let (here, there) = (echo(&world, "here").await, echo(&world, "there").await);
     let mut owner = Owner::new(&world, Http);
     owner.host("app", &there, Http);
-    let front = Front::new(&world);
+    let front = CallerProcess::new(&world);
     front.knows("app", vec![Some(front.way("app", Http, owner.socket()))]);
     let registration = front.directory.register("app", "default", here.channel(&world, Http));
     let mut said = Vec::new();
@@ -379,7 +380,7 @@ async fn those_of_this_process_take_turns_with_those_of_others() {
         said.push(text(front.call(Call::default()).await.unwrap().into_body()).await);
     }
     assert_eq!(said.iter().filter(|line| line.starts_with("here")).count(), 2, "{said:?}");
-    // What others ask of this process is about its own only, so that nothing goes in circles.
+    // Peer calls reach only the apps of this process, so that no call loops.
     assert_eq!(front.directory.hosted("app", "default").unwrap().channels().len(), 1);
     drop(registration);
     assert!(front.directory.hosted("app", "default").is_err());
@@ -387,7 +388,7 @@ async fn those_of_this_process_take_turns_with_those_of_others() {
 }
 
 #[tokio::test]
-async fn a_call_that_was_under_way_is_not_sent_again_and_its_time_counts_there_too() {
+async fn a_sent_call_is_not_retried_and_the_owner_enforces_its_deadline() {
     let world = SimWorld::new(1);
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = calls.clone();
@@ -398,7 +399,7 @@ async fn a_call_that_was_under_way_is_not_sent_again_and_its_time_counts_there_t
     .await;
     let mut owners = [Owner::new(&world, Http), Owner::new(&world, Http)];
     owners.iter_mut().for_each(|owner| drop(owner.host("app", &server, Http)));
-    let front = Front::new(&world);
+    let front = CallerProcess::new(&world);
     let ways = owners.iter().map(|owner| Some(front.way("app", Http, owner.socket()))).collect();
     front.knows("app", ways);
     let short = Timeouts::until(Deadline::after(&*world, Duration::from_millis(200)));
@@ -409,14 +410,14 @@ async fn a_call_that_was_under_way_is_not_sent_again_and_its_time_counts_there_t
 }
 
 #[tokio::test]
-async fn what_a_call_leads_to_comes_after_it_whatever_the_clocks_say() {
+async fn logical_clocks_order_a_call_before_its_effects_despite_skew() {
     let stamp = |world: &Arc<SimWorld>| logical::stamp(&**world, world.wall());
     let (fast, slow) = (SimWorld::new(1), SimWorld::new(2));
     slow.jump_wall(-300);
     let server = echo(&slow, "app").await;
     let mut owner = Owner::new(&slow, Http);
     owner.host("app", &server, Http);
-    let front = Front::new(&fast);
+    let front = CallerProcess::new(&fast);
     front.knows("app", vec![Some(front.way("app", Http, owner.socket()))]);
     let before = stamp(&fast);
     assert!(stamp(&slow) < before);
@@ -424,7 +425,7 @@ async fn what_a_call_leads_to_comes_after_it_whatever_the_clocks_say() {
     let there = stamp(&slow);
     assert!(there > before);
 
-    // The other way round it is the answer that tells. And a clock that is far ahead is not believed.
+    // In the other direction the response carries the stamp. A clock that is far ahead is not trusted.
     fast.jump_wall(-200);
     front.call(Call::default()).await.unwrap();
     assert!(stamp(&fast) > there);

@@ -1,4 +1,4 @@
-//! What stands between a call and its target: what an attempt is told, what is repeated, what is not let through.
+//! Policies on calls: the context headers of an attempt, retries, and rejections.
 
 use super::servers::{Server, get, invocation, send, soon, within_long};
 use crate::{
@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-/// An app that answers with one status after the other and keeps the headers it got.
+/// An app that responds with a sequence of statuses and records the request headers.
 pub(super) struct Stage {
     pub(super) world: Arc<SimWorld>,
     pub(super) invoker: Arc<Invoker>,
@@ -56,7 +56,7 @@ impl Stage {
         Self::with(world, server, seen)
     }
 
-    /// One that never answers.
+    /// An app that never responds.
     pub(super) async fn silent() -> Self {
         let world = SimWorld::new(1);
         let server = Server::http1(&world, |_| std::future::pending()).await;
@@ -114,7 +114,7 @@ impl Stage {
         soon(&self.world, call).await
     }
 
-    fn asked(&self) -> usize {
+    fn requests(&self) -> usize {
         self.seen.lock().unwrap().len()
     }
 }
@@ -133,7 +133,7 @@ fn restrained() -> Policy {
 }
 
 #[tokio::test]
-async fn an_attempt_says_what_is_left_and_which_one_it_is() {
+async fn an_attempt_carries_its_remaining_time_and_number() {
     let stage = Stage::new(&[(503, None), (200, None)]).await;
     let policy = CallPolicy::new(restrained(), 10);
     let headers = [
@@ -156,7 +156,7 @@ async fn an_attempt_says_what_is_left_and_which_one_it_is() {
 }
 
 #[tokio::test]
-async fn only_what_may_be_repeated_is_and_the_last_failure_says_that_it_is_the_last() {
+async fn only_idempotent_calls_are_retried_and_the_last_failure_is_marked() {
     let key = ("idempotency-key", "k1");
     for (method, headers, all, attempts) in [
         (Method::GET, vec![], false, 3),
@@ -170,24 +170,24 @@ async fn only_what_may_be_repeated_is_and_the_last_failure_says_that_it_is_the_l
         let answer = stage.call(method.clone(), &headers, Some(&policy)).await.unwrap();
         assert_eq!(answer.status(), 503);
         assert_eq!(answer.headers()[RETRY], "no", "{method}");
-        assert_eq!(stage.asked(), attempts, "{method} {headers:?} {all}");
+        assert_eq!(stage.requests(), attempts, "{method} {headers:?} {all}");
     }
 }
 
 #[tokio::test]
-async fn a_callee_that_says_no_is_believed() {
+async fn a_callee_can_forbid_retries() {
     let stage = Stage::new(&[(503, Some(("outrigger-retry", "no")))]).await;
     let policy = CallPolicy::new(restrained(), 10);
     let answer = stage.call(Method::GET, &[], Some(&policy)).await.unwrap();
-    assert_eq!((answer.status().as_u16(), stage.asked()), (503, 1));
-    // A policy of the old kind does not ask.
+    assert_eq!((answer.status().as_u16(), stage.requests()), (503, 1));
+    // A policy without restraint ignores the pushback.
     let old = CallPolicy::new(Policy { restraint: None, budget: None, ..restrained() }, 10);
     let answer = stage.call(Method::POST, &[], Some(&old)).await.unwrap();
-    assert_eq!((answer.status().as_u16(), stage.asked()), (503, 4));
+    assert_eq!((answer.status().as_u16(), stage.requests()), (503, 4));
 }
 
 #[tokio::test]
-async fn over_the_limit_is_refused_with_the_limit_and_a_reload_does_not_lift_it() {
+async fn a_rate_limit_error_names_the_quota_and_survives_a_reload() {
     let stage = Stage::new(&[(200, None)]).await;
     let hour = Duration::from_secs(3_600);
     let limited = Policy { rate: Some(Quota::new(1, hour)), ..Policy::default() };
@@ -209,7 +209,7 @@ async fn over_the_limit_is_refused_with_the_limit_and_a_reload_does_not_lift_it(
     let raised = Policy { rate: Some(Quota::new(2, hour)), ..Policy::default() };
     let raised = CallPolicy::new(raised, 10).keeping(&reloaded);
     assert!(stage.call(Method::GET, &[], Some(&raised)).await.is_ok());
-    assert_eq!(stage.asked(), 2);
+    assert_eq!(stage.requests(), 2);
 }
 
 #[tokio::test]
@@ -228,7 +228,7 @@ async fn a_reload_closes_no_breaker() {
 }
 
 #[tokio::test]
-async fn a_target_that_does_not_answer_is_left_alone_though_each_path_is_called_once() {
+async fn the_target_breaker_opens_though_each_path_is_called_once() {
     let stage = Stage::silent().await;
     let breaker =
         BreakerSettings { trip: Trip::ConsecutiveFailures(2), ..BreakerSettings::default() };
@@ -246,7 +246,7 @@ async fn a_target_that_does_not_answer_is_left_alone_though_each_path_is_called_
     let error = call(3).await;
     assert!(matches!(error, CallError::BreakerOpen { .. }), "{error}");
 
-    // What an operator says goes for it, too, and outlives an edit of the breaker.
+    // An operator's override applies to it too, and survives an edit of the breaker.
     let now = stage.world.mono();
     assert!(policy.force(Some(Forced::Closed), now));
     assert!(matches!(call(4).await, CallError::Timeout { .. }));
@@ -272,7 +272,7 @@ async fn an_app_whose_runtime_sheds_calls_is_not_taken_for_broken() {
     let policy = CallPolicy::new(policy, 10);
     assert!(stage.call(Method::GET, &[], Some(&policy)).await.is_ok());
     for _ in 0..3 {
-        // It says to come back later than any caller waits, so it is asked once, and not left alone either.
+        // Its `Retry-After` is longer than any caller waits, so it is called once, and the breaker stays closed.
         let error = stage.call(Method::GET, &[], Some(&policy)).await.unwrap_err();
         assert!(matches!(error, CallError::Tried { attempts: 1, .. }), "{error:?}");
         assert!(error.is_over_limit());
@@ -290,11 +290,11 @@ async fn calls_below_the_level_of_an_app_are_not_sent() {
     let CallError::NotAdmitted { reason, .. } = refused else { panic!("{refused}") };
     assert_eq!(reason, reason::THROTTLED);
     stage.call(Method::GET, &[], Some(&policy)).await.unwrap();
-    assert_eq!(stage.asked(), 2);
+    assert_eq!(stage.requests(), 2);
 }
 
 #[tokio::test]
-async fn a_bulkhead_keeps_calls_out_that_it_has_no_permit_for() {
+async fn a_full_bulkhead_rejects_calls() {
     let stage = Stage::silent().await;
     let bulkhead = BulkheadSettings {
         seats: Concurrency::Fixed(1),
@@ -325,7 +325,7 @@ async fn a_deadline_in_a_header_holds_without_any_policy() {
 }
 
 #[tokio::test]
-async fn an_instance_that_fails_is_left_alone_and_one_that_is_gone_is_passed_over() {
+async fn a_failing_instance_is_ejected_and_an_unreachable_one_is_skipped() {
     let world = SimWorld::new(1);
     let asked: Arc<Mutex<[usize; 2]>> = Arc::default();
     let mut servers = Vec::new();
@@ -361,7 +361,7 @@ async fn an_instance_that_fails_is_left_alone_and_one_that_is_gone_is_passed_ove
     let [well, ill] = *asked.lock().unwrap();
     assert!(well + ill == 40 && ill <= 5, "{well} {ill}");
 
-    // Who is gone is no reason to fail.
+    // An instance that is gone does not fail the call.
     let gone = servers.remove(0);
     let address = gone.address;
     drop(gone);
@@ -377,7 +377,7 @@ async fn an_instance_that_fails_is_left_alone_and_one_that_is_gone_is_passed_ove
 }
 
 #[tokio::test]
-async fn a_balancer_passes_over_an_instance_that_could_not_be_reached_a_moment_ago() {
+async fn a_balancer_skips_a_recently_unreachable_instance() {
     let world = SimWorld::new(1);
     let answers = |_| async { Response::new(body::empty()) };
     let (here, gone) = (Server::http1(&world, answers).await, Server::http1(&world, answers).await);

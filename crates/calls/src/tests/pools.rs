@@ -1,4 +1,4 @@
-//! Connections as a pool keeps them: how many, for how long, and how it is noticed that the peer is gone.
+//! Connection pools: the number and lifetime of connections, and the detection of dead peers.
 
 use super::servers::{LONG, Server, get, hung_up, read_head, send, soon, text, within_long, write};
 use crate::{
@@ -41,7 +41,7 @@ async fn call(pool: &Arc<Pool>, timeouts: Timeouts) -> Result<Response<crate::Bo
 }
 
 #[tokio::test]
-async fn no_more_connections_than_agreed_and_a_waiter_gets_one() {
+async fn connections_are_limited_and_a_waiter_gets_a_free_one() {
     let world = SimWorld::new(1);
     let (inside, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let (own, seen) = (Arc::clone(&inside), Arc::clone(&most));
@@ -65,7 +65,7 @@ async fn no_more_connections_than_agreed_and_a_waiter_gets_one() {
 }
 
 #[tokio::test]
-async fn a_connection_that_has_done_its_share_is_replaced() {
+async fn a_connection_is_replaced_after_its_maximum_of_exchanges() {
     let world = SimWorld::new(1);
     let answer = |_| async { Response::new(body::full("yes")) };
     let (one, two) = (Server::http1(&world, answer).await, Server::http2(&world, answer).await);
@@ -75,7 +75,7 @@ async fn a_connection_that_has_done_its_share_is_replaced() {
             let answer = soon(&world, call(&pool, within_long(&world))).await.unwrap();
             assert_eq!(text(answer.into_body()).await, "yes");
         }
-        // Ten, give or take a fifth, for each.
+        // Ten exchanges for each connection, with 20% jitter.
         let made = server.accepted();
         assert!((4..=6).contains(&made), "{protocol:?}: {made} connections for 48 calls");
     }
@@ -97,7 +97,7 @@ async fn a_connection_that_is_too_old_is_replaced() {
 }
 
 #[tokio::test]
-async fn connections_are_made_no_faster_than_agreed() {
+async fn new_connections_are_rate_limited() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |mut socket, _| async move {
         while read_head(&mut socket).await.is_some() {
@@ -146,7 +146,7 @@ async fn falls_silent(world: &Arc<SimWorld>) -> (Server, Arc<AtomicBool>) {
                 let Ok((_request, mut respond)) = stream else { return };
                 respond.send_response(Response::new(()), true).unwrap();
                 if number == 0 {
-                    // What is to be sent is, and what comes is not read any more.
+                    // Flush the pending data, and then stop reading.
                     let flush = std::future::poll_fn(|cx| connection.poll_closed(cx));
                     let moment = Deadline::after(&*clock, Duration::from_millis(50));
                     drop(within(&*clock, moment, flush).await);
@@ -161,7 +161,7 @@ async fn falls_silent(world: &Arc<SimWorld>) -> (Server, Arc<AtomicBool>) {
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_answer_any_more_is_noticed_while_calls_wait() {
+async fn keep_alive_detects_a_dead_peer_while_calls_wait() {
     let world = SimWorld::new(1);
     let (server, silent) = falls_silent(&world).await;
     let quick = KeepAlive {
@@ -184,7 +184,7 @@ async fn a_peer_that_does_not_answer_any_more_is_noticed_while_calls_wait() {
 }
 
 #[tokio::test]
-async fn a_peer_that_only_takes_its_time_is_left_alone() {
+async fn keep_alive_does_not_close_a_slow_peer() {
     let world = SimWorld::new(1);
     let slow = Arc::new(Notify::new());
     let ready = Arc::clone(&slow);
@@ -201,7 +201,7 @@ async fn a_peer_that_only_takes_its_time_is_left_alone() {
     let pool = pool(&world, &server, Protocol::Http2, |s| s.keep_alive = Some(keep_alive));
     let waiting = call(&pool, within_long(&world));
     let enough = async {
-        // Many questions are asked and answered meanwhile.
+        // Many pings are sent and answered meanwhile.
         world.sleep(moment * 20).await;
         slow.notify_one();
     };
@@ -272,7 +272,7 @@ async fn a_service_at_several_endpoints_is_called_by_its_own_name_wherever_it_an
     let endpoint = HttpEndpoint { name, base, headers: Vec::new(), tls: None, own };
     let target = Target::Endpoint(Arc::new(endpoint));
     let invoker = Invoker::new(client, Arc::clone(&world) as _);
-    // In turns: with two that can be reached, the usual strategy would stay with the quicker one.
+    // Round-robin: with two reachable endpoints, the default strategy would stay with the faster one.
     let turns = BalanceSettings { strategy: Strategy::RoundRobin, ..BalanceSettings::default() };
     let balanced = CallPolicy::new(Policy::default(), 10)
         .with(CallOptions { balance: Some(turns), ..CallOptions::default() });
@@ -304,7 +304,7 @@ async fn a_service_at_several_endpoints_is_called_by_its_own_name_wherever_it_an
 }
 
 #[tokio::test]
-async fn a_service_may_have_bounds_of_its_own() {
+async fn a_service_may_have_its_own_connection_limits() {
     let world = SimWorld::new(1);
     let server = Server::http1(&world, |_| async {
         tokio::task::yield_now().await;
@@ -325,7 +325,7 @@ async fn a_service_may_have_bounds_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_connection_that_does_not_come_up_is_given_up_when_the_policy_says() {
+async fn the_connect_timeout_of_a_policy_applies() {
     let world = SimWorld::new(1);
     // Nothing accepts connections here, and the backlog is full.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();

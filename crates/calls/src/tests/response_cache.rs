@@ -1,4 +1,4 @@
-//! Answers that are kept: one call for all who ask, what is kept for whom, and what happens when the target fails.
+//! The response cache: single flight, what is stored for whom, and what happens when the target fails.
 
 use super::servers::{Server, soon, within_long};
 use crate::{
@@ -27,7 +27,7 @@ use std::{
 
 pub(super) type Headers = &'static [(&'static str, &'static str)];
 
-/// What the app says next, and how often it was asked.
+/// An app with a configurable next response, which counts its requests.
 pub(super) struct Stage {
     pub(super) world: Arc<SimWorld>,
     pub(super) invoker: Arc<Invoker>,
@@ -81,11 +81,11 @@ impl Stage {
         }
     }
 
-    pub(super) fn says(&self, status: u16, headers: Headers, text: &'static str) {
+    pub(super) fn respond_with(&self, status: u16, headers: Headers, text: &'static str) {
         *self.answer.lock().unwrap() = (status, headers, text);
     }
 
-    /// Lets the app answer no request from now on.
+    /// Makes the app hold back all responses from now on.
     pub(super) fn close(&self) {
         self.may_answer.send_replace(false);
     }
@@ -118,7 +118,7 @@ impl Stage {
         soon(&self.world, call).await
     }
 
-    /// What `GET` says, and in which words it was found.
+    /// Makes a `GET`; returns status, body and cache status.
     pub(super) async fn get(&self, policy: &CallPolicy, headers: Headers) -> (u16, String, String) {
         let answer = self.call(policy, Method::GET, headers).await.unwrap();
         let status = answer.status().as_u16();
@@ -127,7 +127,7 @@ impl Stage {
         (status, String::from_utf8(text.to_vec()).unwrap(), found)
     }
 
-    pub(super) fn asked(&self) -> usize {
+    pub(super) fn requests(&self) -> usize {
         self.asked.load(SeqCst)
     }
 }
@@ -147,31 +147,31 @@ fn keeping(cache: CacheSettings) -> CallPolicy {
 const MINUTE: Headers = &[("cache-control", "max-age=60")];
 
 #[tokio::test]
-async fn an_answer_is_kept_as_long_as_it_says_and_tells_its_age() {
+async fn a_response_is_cached_for_its_lifetime_and_has_an_age() {
     let stage = Stage::new(200, MINUTE, "one").await;
     let policy = keeping(settings());
     let (status, text, found) = stage.get(&policy, &[]).await;
     assert_eq!((status, text.as_str()), (200, "one"));
     assert!(found.starts_with("outrigger; fwd=miss; stored; ttl="), "{found}");
-    stage.says(200, MINUTE, "two");
+    stage.respond_with(200, MINUTE, "two");
     let answer = stage.call(&policy, Method::GET, &[]).await.unwrap();
     assert!(answer.headers().contains_key("age"));
     let (_, text, found) = stage.get(&policy, &[]).await;
     assert!(text == "one" && found.starts_with("outrigger; hit; ttl="), "{text} {found}");
-    assert_eq!(stage.asked(), 1);
-    // A write goes through, and what it may have changed is not kept any more.
+    assert_eq!(stage.requests(), 1);
+    // A write is forwarded, and invalidates the entry.
     let written = stage.call(&policy, Method::POST, &[]).await.unwrap();
     assert_eq!(written.headers()["cache-status"], "outrigger; fwd=method");
     let (_, text, _) = stage.get(&policy, &[]).await;
-    assert_eq!((text.as_str(), stage.asked()), ("two", 3));
-    // The caller may insist on a new one.
+    assert_eq!((text.as_str(), stage.requests()), ("two", 3));
+    // The caller can demand a fresh response.
     let (_, _, found) = stage.get(&policy, &[("cache-control", "no-cache")]).await;
     assert!(found.contains("fwd=miss"), "{found}");
-    assert_eq!(stage.asked(), 4);
+    assert_eq!(stage.requests(), 4);
 }
 
 #[tokio::test]
-async fn a_write_of_one_caller_counts_for_those_that_headers_tell_apart() {
+async fn a_write_invalidates_the_entries_for_all_key_headers() {
     let stage = Stage::new(200, MINUTE, "one").await;
     let key_headers = vec![HeaderName::from_static("x-tenant")];
     let settings = HttpCacheSettings { cache: settings(), key_headers, coalesce_any: false };
@@ -181,13 +181,13 @@ async fn a_write_of_one_caller_counts_for_those_that_headers_tell_apart() {
     let (a, b): (Headers, Headers) = (&[("x-tenant", "a")], &[("x-tenant", "b")]);
     stage.get(&policy, a).await;
     assert!(stage.get(&policy, a).await.2.contains("hit"));
-    stage.says(200, MINUTE, "two");
+    stage.respond_with(200, MINUTE, "two");
     stage.call(&policy, Method::POST, b).await.unwrap();
     assert_eq!(stage.get(&policy, a).await.1, "two");
 }
 
 #[tokio::test]
-async fn what_is_for_one_is_for_one() {
+async fn a_private_response_is_not_shared() {
     let authorized: Headers = &[("authorization", "Bearer a")];
     for (says, asks) in [
         (MINUTE, authorized),
@@ -202,9 +202,9 @@ async fn what_is_for_one_is_for_one() {
             let (_, text, found) = stage.get(&policy, asks).await;
             assert_eq!((text.as_str(), found.as_str()), ("mine", "outrigger; fwd=miss; stored=?0"));
         }
-        assert_eq!(stage.asked(), 2, "{says:?}");
+        assert_eq!(stage.requests(), 2, "{says:?}");
     }
-    // Given to all, it is kept, and by user where the policy names the header that says who it is.
+    // A public response is stored, per user if the policy names the header that identifies the user.
     let public: Headers = &[("cache-control", "public, max-age=60")];
     let stage = Stage::new(200, public, "all").await;
     let cache = HttpCacheSettings {
@@ -217,7 +217,7 @@ async fn what_is_for_one_is_for_one() {
     stage.get(&policy, authorized).await;
     assert!(stage.get(&policy, authorized).await.2.starts_with("outrigger; hit"));
     assert!(stage.get(&policy, &[("x-tenant", "b")]).await.2.contains("fwd=miss"));
-    assert_eq!(stage.asked(), 2);
+    assert_eq!(stage.requests(), 2);
 }
 
 #[tokio::test]
@@ -226,15 +226,15 @@ async fn ten_thousand_readers_of_one_expired_answer_are_one_call() {
         Arc::new(Stage::new(200, &[("cache-control", "max-age=0"), ("etag", "v1")], "old").await);
     let policy = Arc::new(keeping(settings()));
     stage.get(&policy, &[]).await;
-    stage.says(200, MINUTE, "new");
+    stage.respond_with(200, MINUTE, "new");
     stage.may_answer.send_replace(false);
     let mut readers = tokio::task::JoinSet::new();
     for _ in 0..10_000 {
         let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
         readers.spawn(async move { stage.get(&policy, &[]).await });
     }
-    // All of them wait, and the target has been asked once for all of them.
-    while stage.asked() < 2 {
+    // All readers wait, and the target has been called once for all of them.
+    while stage.requests() < 2 {
         tokio::task::yield_now().await;
     }
     for _ in 0..10 {
@@ -244,11 +244,11 @@ async fn ten_thousand_readers_of_one_expired_answer_are_one_call() {
     let all = readers.join_all().await;
     assert!(all.iter().all(|(status, text, _)| (*status, text.as_str()) == (200, "new")));
     let collapsed = all.iter().filter(|(.., found)| found.ends_with("collapsed")).count();
-    assert_eq!((stage.asked(), collapsed), (2, 9_999));
+    assert_eq!((stage.requests(), collapsed), (2, 9_999));
 }
 
 #[tokio::test]
-async fn who_waited_with_other_headers_than_the_answer_varies_with_asks_again() {
+async fn a_waiter_for_another_variant_makes_its_own_call() {
     for (status, says) in [
         (200, &[("cache-control", "max-age=60"), ("vary", "x-user")] as Headers),
         (503, &[("vary", "x-user")]),
@@ -264,7 +264,7 @@ async fn who_waited_with_other_headers_than_the_answer_varies_with_asks_again() 
             task
         };
         let first = reader(&[("x-user", "a")]);
-        while stage.asked() < 1 {
+        while stage.requests() < 1 {
             tokio::task::yield_now().await;
         }
         let second = reader(&[("x-user", "b")]);
@@ -274,28 +274,28 @@ async fn who_waited_with_other_headers_than_the_answer_varies_with_asks_again() 
         stage.may_answer.send_replace(true);
         first.await.unwrap();
         let found = second.await.unwrap();
-        assert!(!found.contains("collapsed") && stage.asked() == 2, "{says:?} {found}");
+        assert!(!found.contains("collapsed") && stage.requests() == 2, "{says:?} {found}");
     }
 }
 
 #[tokio::test]
-async fn an_answer_without_a_lifetime_is_kept_as_configured_unless_there_is_a_cookie() {
+async fn a_response_without_a_lifetime_is_cached_as_configured_unless_there_is_a_cookie() {
     let stage = Stage::new(200, &[], "told").await;
     let policy = keeping(CacheSettings { fresh_for: Duration::from_secs(60), ..settings() });
     for asks in [&[] as Headers, &[("cookie", "sid=1")], &[("authorization", "me")]] {
-        let before = stage.asked();
+        let before = stage.requests();
         stage.get(&policy, asks).await;
         policy.options().cache.as_ref().unwrap().clear();
         stage.get(&policy, asks).await;
         let again = stage.get(&policy, asks).await.2;
         assert_eq!(again.contains("hit"), asks.is_empty(), "{asks:?} {again}");
         policy.options().cache.as_ref().unwrap().clear();
-        assert!(stage.asked() > before);
+        assert!(stage.requests() > before);
     }
 }
 
 #[tokio::test]
-async fn a_reader_that_leaves_does_not_end_the_call_of_others() {
+async fn a_cancelled_reader_does_not_cancel_the_shared_call() {
     let stage = Arc::new(Stage::new(200, MINUTE, "there").await);
     let policy = Arc::new(keeping(settings()));
     stage.may_answer.send_replace(false);
@@ -306,7 +306,7 @@ async fn a_reader_that_leaves_does_not_end_the_call_of_others() {
         task
     };
     let first = reader();
-    while stage.asked() < 1 {
+    while stage.requests() < 1 {
         tokio::task::yield_now().await;
     }
     let second = reader();
@@ -317,11 +317,11 @@ async fn a_reader_that_leaves_does_not_end_the_call_of_others() {
     let _aborted = first.await;
     stage.may_answer.send_replace(true);
     assert_eq!(second.await.unwrap().1, "there");
-    assert_eq!(stage.asked(), 1);
+    assert_eq!(stage.requests(), 1);
 }
 
 #[tokio::test]
-async fn what_is_out_of_date_is_asked_about_and_serves_when_the_target_fails() {
+async fn a_stale_entry_is_revalidated_and_served_when_the_target_fails() {
     let tagged: Headers = &[("cache-control", "max-age=0, stale-if-error=60"), ("etag", "v1")];
     let stage = Stage::new(200, tagged, "old").await;
     let policy = keeping(settings());
@@ -329,25 +329,25 @@ async fn what_is_out_of_date_is_asked_about_and_serves_when_the_target_fails() {
     let (status, text, found) = stage.get(&policy, &[]).await;
     assert_eq!((status, text.as_str()), (200, "old"));
     assert!(found.starts_with("outrigger; fwd=stale; fwd-status=304"), "{found}");
-    // The caller's own copy is compared here.
+    // The caller's validator is compared in the cache.
     let answer = stage.call(&policy, Method::GET, &[("if-none-match", "v1")]).await.unwrap();
     assert_eq!(answer.status(), 304);
-    stage.says(503, &[], "down");
+    stage.respond_with(503, &[], "down");
     let answer = stage.call(&policy, Method::GET, &[]).await.unwrap();
     assert_eq!(answer.headers()["outrigger-degraded"], "stale");
-    assert_eq!((answer.status().as_u16(), stage.asked()), (200, 4));
-    // What the target refuses, it refuses.
-    stage.says(403, &[], "no");
+    assert_eq!((answer.status().as_u16(), stage.requests()), (200, 4));
+    // A refusal by the target is not replaced by a stale response.
+    stage.respond_with(403, &[], "no");
     assert_eq!(stage.get(&policy, &[]).await.0, 403);
 }
 
 #[tokio::test]
-async fn what_may_be_stale_is_given_at_once_and_refreshed_behind_it() {
+async fn stale_while_revalidate_responds_at_once_and_refreshes() {
     let stage =
         Stage::new(200, &[("cache-control", "max-age=0, stale-while-revalidate=60")], "old");
     let (stage, policy) = (stage.await, keeping(settings()));
     stage.get(&policy, &[]).await;
-    stage.says(200, MINUTE, "new");
+    stage.respond_with(200, MINUTE, "new");
     let (_, text, found) = stage.get(&policy, &[]).await;
     assert!(text == "old" && found.starts_with("outrigger; hit; ttl="), "{text} {found}");
     let mut text = String::new();
@@ -358,11 +358,11 @@ async fn what_may_be_stale_is_given_at_once_and_refreshed_behind_it() {
         }
         stage.world.sleep(Duration::from_millis(1)).await;
     }
-    assert_eq!((text.as_str(), stage.asked()), ("new", 2));
+    assert_eq!((text.as_str(), stage.requests()), ("new", 2));
 }
 
 #[tokio::test]
-async fn a_failure_is_one_for_all_who_wait_and_long_answers_flow() {
+async fn a_failure_is_shared_with_all_waiters_and_long_responses_stream() {
     let stage = Arc::new(Stage::new(503, &[], "down").await);
     let policy = Arc::new(keeping(settings()));
     stage.may_answer.send_replace(false);
@@ -371,7 +371,7 @@ async fn a_failure_is_one_for_all_who_wait_and_long_answers_flow() {
         let (stage, policy) = (Arc::clone(&stage), Arc::clone(&policy));
         readers.spawn(async move { stage.get(&policy, &[]).await.0 });
     }
-    while stage.asked() < 1 {
+    while stage.requests() < 1 {
         tokio::task::yield_now().await;
     }
     for _ in 0..10 {
@@ -379,18 +379,18 @@ async fn a_failure_is_one_for_all_who_wait_and_long_answers_flow() {
     }
     stage.may_answer.send_replace(true);
     assert!(readers.join_all().await.into_iter().all(|status| status == 503));
-    assert_eq!(stage.asked(), 1);
+    assert_eq!(stage.requests(), 1);
 
     let small = keeping(CacheSettings { body_max: 3, ..settings() });
-    stage.says(200, MINUTE, "longer than that");
+    stage.respond_with(200, MINUTE, "longer than that");
     for _ in 0..2 {
         assert_eq!(stage.get(&small, &[]).await.1, "longer than that");
     }
-    assert_eq!(stage.asked(), 3);
+    assert_eq!(stage.requests(), 3);
 }
 
 #[tokio::test]
-async fn the_access_list_is_asked_before_the_cache() {
+async fn the_access_list_is_checked_before_the_cache() {
     let stage = Stage::new(200, MINUTE, "secret").await;
     let policy = keeping(settings());
     stage.get(&policy, &[]).await;
@@ -402,7 +402,7 @@ async fn the_access_list_is_asked_before_the_cache() {
 }
 
 #[tokio::test]
-async fn memory_is_bounded_and_a_reload_forgets_nothing() {
+async fn memory_is_bounded_and_a_reload_keeps_the_entries() {
     let stage = Stage::new(200, MINUTE, "kept").await;
     let bounds = StoreBounds { entries_max: 2, bytes_max: 1 << 20 };
     let policy = keeping(CacheSettings { bounds, ..settings() });
@@ -416,13 +416,13 @@ async fn memory_is_bounded_and_a_reload_forgets_nothing() {
     assert!(stage.get(&after, &[]).await.2.starts_with("outrigger; hit"));
     let other = keeping(settings()).keeping(&after);
     assert!(stage.get(&other, &[]).await.2.contains("fwd=miss"), "other bounds, another cache");
-    assert_eq!((after.options().cache.as_ref().unwrap().len(), stage.asked()), (1, 2));
+    assert_eq!((after.options().cache.as_ref().unwrap().len(), stage.requests()), (1, 2));
     after.options().cache.as_ref().unwrap().clear();
     assert!(policy.options().cache.as_ref().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn the_call_that_several_wait_for_has_the_time_of_who_began_it_and_others_go_on() {
+async fn a_shared_call_has_its_first_callers_deadline_and_waiters_restart_it() {
     let stage = Arc::new(Stage::new(200, MINUTE, "there").await);
     let policy = Arc::new(keeping(settings()));
     stage.close();
@@ -433,14 +433,14 @@ async fn the_call_that_several_wait_for_has_the_time_of_who_began_it_and_others_
         task
     };
     let hasty = reader(&[("outrigger-timeout-ms", "50")]);
-    while stage.asked() < 1 {
+    while stage.requests() < 1 {
         tokio::task::yield_now().await;
     }
     let within_long = reader(&[]);
     let late = hasty.await.unwrap().unwrap_err();
     assert!(matches!(late.root(), CallError::Timeout { .. }), "{late}");
-    // Its call has ended with it, and a caller with more time asks again.
-    while stage.asked() < 2 {
+    // The shared call has timed out with its first caller, and a caller with more time calls again.
+    while stage.requests() < 2 {
         stage.world.sleep(Duration::from_millis(1)).await;
     }
     stage.may_answer.send_replace(true);
@@ -449,7 +449,7 @@ async fn the_call_that_several_wait_for_has_the_time_of_who_began_it_and_others_
 }
 
 #[tokio::test]
-async fn an_answer_that_goes_on_is_not_waited_for() {
+async fn an_endless_response_is_not_buffered() {
     for (kind, time) in [("text/event-stream; charset=utf-8", "10000"), ("text/plain", "200")] {
         let mut stage = Stage::new(200, &[], "").await;
         let endless = move |_| async move {

@@ -14,7 +14,7 @@ use outrigger_resilience::{Backoff, BalanceSettings, Matching, Policy, Retry};
 use outrigger_sim::SimWorld;
 use std::{sync::Arc, time::Duration};
 
-struct Street {
+struct Fixture {
     world: Arc<SimWorld>,
     directory: Arc<Directory>,
     invoker: Arc<Invoker>,
@@ -30,7 +30,7 @@ fn for_ever() -> CallPolicy {
     CallPolicy::new(Policy { retry: Some(every(SHORTLY, None)), ..Policy::default() }, 10)
 }
 
-impl Street {
+impl Fixture {
     fn new() -> Self {
         let world = SimWorld::new(1);
         let outbound = OutboundClient::new(OutboundSettings::default(), world.clone());
@@ -63,7 +63,7 @@ impl Street {
         Ok(text(soon(&self.world, call).await?.into_body()).await)
     }
 
-    /// Makes a call, and the shop open again once the call has found it closed.
+    /// Makes a call, and starts the app again once the call has found it gone.
     async fn call_meanwhile(
         &self,
         policy: Option<&CallPolicy>,
@@ -80,65 +80,65 @@ impl Street {
 
 #[tokio::test]
 async fn a_call_waits_for_an_app_that_restarts_as_its_policy_says() {
-    let street = Street::new();
-    let unknown = street.call(None, None, body::full("x")).await.unwrap_err();
+    let fixture = Fixture::new();
+    let unknown = fixture.call(None, None, body::full("x")).await.unwrap_err();
     assert_eq!(unknown.kind(), Kind::NotFound);
-    drop(street.open("before").await);
+    drop(fixture.open("before").await);
 
-    let away = street.call(None, None, body::full("x")).await.unwrap_err();
+    let away = fixture.call(None, None, body::full("x")).await.unwrap_err();
     assert!(matches!(&away, CallError::Away { app } if app == "shop"), "{away}");
     assert_eq!((away.kind(), away.nothing_sent()), (Kind::Unavailable, true));
     let stream = || pieces([Frame::data(Bytes::from("x")), Frame::data(Bytes::from("y"))]);
     let policy = for_ever();
     for sent in [body::full("x"), stream()] {
-        let answer = street.call_meanwhile(Some(&policy), None, sent).await;
+        let answer = fixture.call_meanwhile(Some(&policy), None, sent).await;
         assert_eq!(answer.unwrap(), "again");
     }
     let balanced = for_ever().with(crate::CallOptions {
         balance: Some(BalanceSettings::default()),
         ..crate::CallOptions::default()
     });
-    let answer = street.call_meanwhile(Some(&balanced), None, body::full("x")).await;
+    let answer = fixture.call_meanwhile(Some(&balanced), None, body::full("x")).await;
     assert_eq!(answer.unwrap(), "again");
-    // Without a policy, what is built in bridges a short gap and no more.
+    // Without a policy, the default reconnect bridges only a short gap.
     let short = every(SHORTLY, Some(100));
-    let answer = street.call_meanwhile(None, Some(&short), stream()).await;
+    let answer = fixture.call_meanwhile(None, Some(&short), stream()).await;
     assert_eq!(answer.unwrap(), "again");
     let never = every(Duration::from_millis(1), Some(3));
     assert!(matches!(
-        street.call(None, Some(&never), body::full("x")).await,
+        fixture.call(None, Some(&never), body::full("x")).await,
         Err(CallError::Away { .. })
     ));
 }
 
 #[tokio::test]
 async fn a_call_that_found_a_closed_port_finds_the_new_one() {
-    let street = Street::new();
+    let fixture = Fixture::new();
     for balance in [None, Some(BalanceSettings::default())] {
-        let (server, _, registration) = street.open("before").await;
+        let (server, _, registration) = fixture.open("before").await;
         drop(server);
         let options = crate::CallOptions { balance, ..crate::CallOptions::default() };
         let policy = for_ever().with(options);
-        let calling = street.call(Some(&policy), None, body::full("x"));
+        let calling = fixture.call(Some(&policy), None, body::full("x"));
         let (answer, _open) = tokio::join!(calling, async {
-            street.world.sleep(SHORTLY * 5).await;
+            fixture.world.sleep(SHORTLY * 5).await;
             drop(registration);
-            street.open("elsewhere").await
+            fixture.open("elsewhere").await
         });
         assert_eq!(answer.unwrap(), "elsewhere");
     }
 }
 
 #[tokio::test]
-async fn the_access_list_of_the_one_that_comes_back_holds() {
-    let street = Street::new();
-    drop(street.open("before").await);
+async fn the_access_list_of_the_restarted_instance_applies() {
+    let fixture = Fixture::new();
+    drop(fixture.open("before").await);
     let policy = for_ever();
-    let (answer, _open) = tokio::join!(street.call(Some(&policy), None, body::full("x")), async {
-        let (server, channel, _) = street.open("closed").await;
+    let (answer, _open) = tokio::join!(fixture.call(Some(&policy), None, body::full("x")), async {
+        let (server, channel, _) = fixture.open("closed").await;
         channel.set_access(Some(Arc::new(AccessList::new(Some(Action::Deny), Vec::new()))));
-        street.world.sleep(SHORTLY * 3).await;
-        (server, street.directory.register("shop", "default", channel))
+        fixture.world.sleep(SHORTLY * 3).await;
+        (server, fixture.directory.register("shop", "default", channel))
     });
     assert_eq!(answer.unwrap_err().kind(), Kind::Forbidden);
 }

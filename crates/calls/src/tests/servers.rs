@@ -1,4 +1,4 @@
-//! Servers a test owns: scripted byte by byte, or real ones made of hyper and h2.
+//! Test servers: scripted byte by byte, or real ones made of hyper and h2.
 
 use crate::{
     AppChannel, AppProtocol, AppTarget, Body, BoxError, CallError, CanonicalPath, ChannelSettings,
@@ -27,12 +27,12 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// Longer than anything takes that is going to happen at all.
+/// A timeout that no working operation reaches.
 pub(super) const LONG: Duration = Duration::from_secs(20);
 /// Long enough for something to have happened if it was going to.
 pub(super) const SHORT: Duration = Duration::from_millis(150);
 
-/// A call of `target` by POST that says nothing but what it must.
+/// A minimal POST invocation of `target`.
 pub(super) fn invocation<'a>(
     target: &'a Target,
     path: &'a CanonicalPath,
@@ -56,7 +56,7 @@ pub(super) fn invocation<'a>(
     }
 }
 
-/// A server, gone when it is dropped, its connections with it.
+/// A server; dropping it closes its listener and connections.
 pub(super) struct Server {
     pub(super) address: SocketAddr,
     accepted: Arc<AtomicUsize>,
@@ -198,7 +198,7 @@ impl Drop for Server {
     }
 }
 
-/// Runs what hyper's HTTP/2 server wants run.
+/// The executor for hyper's HTTP/2 server.
 #[derive(Clone)]
 pub(super) struct Spawner(pub(super) Arc<SimWorld>);
 
@@ -208,7 +208,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Spawner
     }
 }
 
-/// Reads from a socket until what was read ends in `end`; `None` when the peer is done first.
+/// Reads from a socket until the data ends in `end`; `None` if the peer closes first.
 pub(super) async fn read_until(socket: &mut TcpStream, end: &str) -> Option<String> {
     let mut read = Vec::new();
     while !read.ends_with(end.as_bytes()) {
@@ -229,7 +229,7 @@ pub(super) async fn write(socket: &mut TcpStream, text: &str) {
     socket.write_all(text.as_bytes()).await.unwrap();
 }
 
-/// Waits for the peer to hang up, politely or not.
+/// Waits for the peer to close or reset the connection.
 pub(super) async fn hung_up(socket: &mut TcpStream) {
     let mut buffer = [0; 4096];
     while !matches!(socket.read(&mut buffer).await, Ok(0) | Err(_)) {}
@@ -279,7 +279,7 @@ pub(super) fn within_long(world: &Arc<SimWorld>) -> Timeouts {
     Timeouts::until(Deadline::after(&**world, LONG))
 }
 
-/// Fails when `work` takes longer than anything may.
+/// Panics if `work` takes longer than `LONG`.
 pub(super) async fn soon<T>(world: &Arc<SimWorld>, work: impl Future<Output = T>) -> T {
     let work = Box::pin(work);
     within(&**world, Deadline::after(&**world, LONG), work).await.expect("takes too long")

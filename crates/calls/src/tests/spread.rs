@@ -17,7 +17,7 @@ use outrigger_resilience::{BalanceSettings, OutlierSettings, Policy, Strategy};
 use outrigger_sim::SimWorld;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-struct Scene {
+struct Fixture {
     world: Arc<SimWorld>,
     invoker: Arc<Invoker>,
     target: Target,
@@ -32,7 +32,7 @@ fn named(
     move |_| std::future::ready(Response::builder().status(status).body(body::full(name)).unwrap())
 }
 
-impl Scene {
+impl Fixture {
     /// `shop.example` at `port` of these addresses.
     fn new(world: &Arc<SimWorld>, addresses: &[&str], port: u16) -> Self {
         let hosts = addresses.iter().map(|address| format!("{address} shop.example\n")).collect();
@@ -72,31 +72,35 @@ impl Scene {
         soon(&self.world, answer).await
     }
 
-    /// Who answered how many of `count` calls.
-    async fn said(&self, count: usize, policy: Option<&CallPolicy>) -> BTreeMap<String, usize> {
-        let mut said = BTreeMap::new();
+    /// Makes `count` calls; returns how many each server answered.
+    async fn count_responses(
+        &self,
+        count: usize,
+        policy: Option<&CallPolicy>,
+    ) -> BTreeMap<String, usize> {
+        let mut counts = BTreeMap::new();
         for _ in 0..count {
             let answer = self.call(policy).await.unwrap();
-            *said.entry(text(answer.into_body()).await).or_default() += 1;
+            *counts.entry(text(answer.into_body()).await).or_default() += 1;
         }
-        said
+        counts
     }
 }
 
 #[tokio::test]
-async fn calls_take_turns_among_the_addresses_and_one_that_refuses_costs_none() {
+async fn calls_rotate_over_the_addresses_and_a_refusing_one_fails_none() {
     let world = SimWorld::new(1);
     let one = Server::http1(&world, named("one", 200)).await;
     let port = one.address.port();
     let two = Server::http1_at(&world, ([127, 0, 0, 2], port).into(), named("two", 200)).await;
-    // Of the other family there is no listener.
-    let scene = Scene::new(&world, &["::1", "127.0.0.1", "127.0.0.2"], port);
-    scene.said(1, None).await;
-    let said = scene.said(20, None).await;
-    assert_eq!((said["one"], said["two"]), (10, 10));
+    // Nothing listens at the address of the other family.
+    let fixture = Fixture::new(&world, &["::1", "127.0.0.1", "127.0.0.2"], port);
+    fixture.count_responses(1, None).await;
+    let counts = fixture.count_responses(20, None).await;
+    assert_eq!((counts["one"], counts["two"]), (10, 10));
     assert_eq!((one.accepted(), two.accepted()), (1, 1), "the first connection is used on");
     drop(two);
-    assert_eq!(scene.said(20, None).await["one"], 20);
+    assert_eq!(fixture.count_responses(20, None).await["one"], 20);
 }
 
 #[tokio::test]
@@ -106,7 +110,8 @@ async fn an_address_that_fails_is_ejected() {
     let at = |last| ([127, 0, 0, last], one.address.port()).into();
     let _two = Server::http1_at(&world, at(2), named("two", 200)).await;
     let _ill = Server::http1_at(&world, at(3), named("ill", 503)).await;
-    let scene = Scene::new(&world, &["127.0.0.1", "127.0.0.2", "127.0.0.3"], one.address.port());
+    let fixture =
+        Fixture::new(&world, &["127.0.0.1", "127.0.0.2", "127.0.0.3"], one.address.port());
     let balance = BalanceSettings {
         strategy: Strategy::RoundRobin,
         outliers: Some(OutlierSettings { consecutive_failures: 3, ..OutlierSettings::default() }),
@@ -115,13 +120,13 @@ async fn an_address_that_fails_is_ejected() {
     };
     let policy = CallPolicy::new(Policy::default(), 10)
         .with(CallOptions { balance: Some(balance), ..CallOptions::default() });
-    let said = scene.said(60, Some(&policy)).await;
-    assert_eq!(said["ill"], 3, "{said:?}");
-    assert!(said["one"] > 20 && said["two"] > 20, "{said:?}");
+    let counts = fixture.count_responses(60, Some(&policy)).await;
+    assert_eq!(counts["ill"], 3, "{counts:?}");
+    assert!(counts["one"] > 20 && counts["two"] > 20, "{counts:?}");
 }
 
 #[tokio::test]
-async fn srv_records_say_where_and_how_much() {
+async fn srv_records_give_endpoints_and_their_shares() {
     let world = SimWorld::new(1);
     let one = Server::http1(&world, named("one", 200)).await;
     let two = Server::http1(&world, named("two", 200)).await;
@@ -138,7 +143,7 @@ async fn srv_records_say_where_and_how_much() {
     let server = DnsServer::start(zone).await;
     let dns = server.client(DnsSettings::default());
     let records = ServiceLocation::Records("_http._tcp.shop.example.");
-    let scene = Scene::asking(&world, &dns, 1, records);
+    let fixture = Fixture::asking(&world, &dns, 1, records);
     let balanced = CallPolicy::new(Policy::default(), 10).with(CallOptions {
         balance: Some(BalanceSettings {
             strategy: Strategy::RoundRobin,
@@ -148,11 +153,11 @@ async fn srv_records_say_where_and_how_much() {
         ..CallOptions::default()
     });
     for policy in [None, Some(&balanced)] {
-        scene.said(1, policy).await;
-        let said = scene.said(80, policy).await;
-        assert!((55..=65).contains(&said["one"]), "{said:?}");
+        fixture.count_responses(1, policy).await;
+        let counts = fixture.count_responses(80, policy).await;
+        assert!((55..=65).contains(&counts["one"]), "{counts:?}");
     }
-    let nowhere = Scene::asking(&world, &dns, 1, ServiceLocation::Records("_none._tcp.example."));
+    let nowhere = Fixture::asking(&world, &dns, 1, ServiceLocation::Records("_none._tcp.example."));
     let refused = nowhere.call(None).await.unwrap_err();
     assert!(refused.to_string().contains("SRV"), "{refused}");
     assert!(refused.nothing_sent());

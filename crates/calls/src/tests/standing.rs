@@ -1,5 +1,4 @@
-//! Which instance has its turn: by weight, near ones first, and never one that is silent or takes no calls while there is
-//! another.
+//! Instance selection: by weight, nearest first, and never a suspected or unready instance while there is another.
 
 use crate::{
     AppChannel,
@@ -20,7 +19,7 @@ use std::{
     },
 };
 
-/// The app `a` of other processes, by where it stands and how much it takes.
+/// Instances of the app `a` in other processes, with their zones and weights.
 struct Others {
     directory: Arc<Directory>,
     names: Vec<(String, Arc<AppChannel>)>,
@@ -50,7 +49,7 @@ impl Others {
         Self { directory, names, silent }
     }
 
-    /// Who gets how many of 60 calls.
+    /// How many of 60 calls each instance gets.
     fn turns(&self) -> BTreeMap<&str, u32> {
         self.turns_for(&Requirements::default())
     }
@@ -68,12 +67,12 @@ impl Others {
 }
 
 #[tokio::test]
-async fn a_silent_one_gets_no_calls_while_there_is_another() {
+async fn a_suspected_instance_gets_no_calls_while_there_is_another() {
     let others = Others::new(None, &[("", 1), ("", 1)]);
     assert_eq!(others.turns(), BTreeMap::from([("0", 30), ("1", 30)]));
     others.silent[0].store(true, Ordering::Relaxed);
     assert_eq!(others.turns(), BTreeMap::from([("1", 60)]));
-    // Silence is no proof: where all are silent, all are asked.
+    // Suspicion is no proof: if all instances are suspected, all are used.
     others.silent[1].store(true, Ordering::Relaxed);
     assert_eq!(others.turns(), BTreeMap::from([("0", 30), ("1", 30)]));
     others.silent.iter().for_each(|silent| silent.store(false, Ordering::Relaxed));
@@ -81,7 +80,7 @@ async fn a_silent_one_gets_no_calls_while_there_is_another() {
 }
 
 #[tokio::test]
-async fn weights_and_zones_hold() {
+async fn weights_and_zones_are_respected() {
     let others = Others::new(Some("west"), &[("east", 1), ("west", 1), ("west", 5), ("", 0)]);
     let turns = others.turns();
     assert_eq!(turns.len(), 2, "{turns:?}");
@@ -108,7 +107,7 @@ async fn the_weight_of_an_app_of_this_process_counts_too() {
 }
 
 #[tokio::test]
-async fn one_that_does_not_do_what_is_needed_is_passed_over() {
+async fn an_instance_that_lacks_a_requirement_is_skipped() {
     let others = Others::new(None, &[("", 1), ("", 1)]);
     let headers = |text| HeaderMap::from_iter([(REQUIREMENTS, HeaderValue::from_static(text))]);
     let needs = |text| Requirements::of(&headers(text));
@@ -120,7 +119,7 @@ async fn one_that_does_not_do_what_is_needed_is_passed_over() {
     assert_eq!(others.turns(), BTreeMap::from([("0", 30), ("1", 30)]));
     assert_eq!(others.turns_for(&needs("find")), BTreeMap::from([("0", 30), ("1", 30)]));
     assert_eq!(others.turns_for(&needs("find, pay")), BTreeMap::from([("1", 60)]));
-    // A balancer sees it the same way.
+    // A balancer applies the same rule.
     let Ok(Target::App(instances)) = others.directory.resolve("a", "default") else { panic!() };
     let (world, policy) = (SimWorld::new(1), CallPolicy::new(Policy::default(), 10));
     let policy = policy

@@ -1,4 +1,4 @@
-//! DNS as it comes: families, aliases, search lists, big answers, forged answers, servers that fail.
+//! DNS lookups: address families, aliases, search lists, large responses, forged responses, failing servers.
 
 use super::{
     super::{Discovery, DiscoverySettings, DnsClient, DnsSettings, DnsSource, EndpointSet, Source},
@@ -27,7 +27,7 @@ fn ips(texts: &[&str]) -> Vec<IpAddr> {
 }
 
 #[tokio::test]
-async fn both_families_of_a_host_are_found_for_as_long_as_the_shortest_says() {
+async fn both_families_are_found_and_the_shortest_ttl_applies() {
     let zone = Zone {
         records: vec![
             ("cart.shop.svc", A, 30, vec![10, 0, 0, 1]),
@@ -54,7 +54,7 @@ async fn both_families_of_a_host_are_found_for_as_long_as_the_shortest_says() {
 }
 
 #[tokio::test]
-async fn aliases_are_followed_and_their_time_counts() {
+async fn aliases_are_followed_and_their_ttl_counts() {
     let zone = Zone {
         records: vec![
             ("www.example", CNAME, 9, name_bytes("edge.example")),
@@ -72,7 +72,7 @@ async fn aliases_are_followed_and_their_time_counts() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_comes_by_tcp() {
+async fn a_truncated_response_is_fetched_over_tcp() {
     let many: Vec<_> = (0..200_u8).map(|n| ("big.svc", A, 30, vec![10, 0, 1, n])).collect();
     let server = Server::start(Zone { records: many, truncates: true, ..Zone::default() }).await;
     let found = server.client(calm()).addresses("big.svc").await.unwrap();
@@ -107,14 +107,14 @@ async fn a_domain_that_is_broken_does_not_hide_the_others() {
     assert_eq!(client.addresses("cart.shop.example").await.unwrap().records, ips(&["10.0.0.1"]));
     server.zone.lock().unwrap().breaks_at = "_http._tcp.cart.example.broken.example";
     assert_eq!(client.services("_http._tcp.cart.example").await.unwrap().records.len(), 1);
-    // Whether there is none is not known as long as one of the names is not.
+    // If the query for one candidate name fails, the result is an error and not an empty set.
     server.zone.lock().unwrap().breaks_at = "gone.example.broken.example";
     let gone = client.addresses("gone.example").await.unwrap_err();
     assert!(gone.0.contains("Server Failure"), "{gone}");
 }
 
 #[tokio::test]
-async fn the_next_server_is_asked_when_one_cannot_say() {
+async fn the_next_server_is_queried_when_one_fails() {
     let records = vec![("shop", A, 5, vec![10, 0, 0, 1])];
     let good = Server::start(Zone { records, ..Zone::default() }).await;
     let broken = Server::start(Zone { code: 2, ..Zone::default() }).await;
@@ -142,7 +142,7 @@ async fn the_next_server_is_asked_when_one_cannot_say() {
 }
 
 #[tokio::test]
-async fn a_server_that_refuses_extensions_is_asked_without() {
+async fn a_server_that_rejects_edns_works() {
     let records = vec![("shop", A, 5, vec![10, 0, 0, 1])];
     let old = Server::start(Zone { records, refuses_edns: true, ..Zone::default() }).await;
     assert_eq!(old.client(calm()).addresses("shop").await.unwrap().records.len(), 1);
@@ -185,7 +185,7 @@ async fn services_are_endpoints_with_the_priority_of_their_records() {
 }
 
 #[tokio::test]
-async fn a_kept_set_follows_the_zone_and_survives_the_server() {
+async fn a_cached_set_follows_the_zone_and_survives_a_server_outage() {
     let record = |n| ("cart.svc", A, 1, vec![10, 0, 0, n]);
     let zone = Zone { records: vec![record(1), record(2)], ..Zone::default() };
     let server = Server::start(zone).await;

@@ -1,4 +1,4 @@
-//! A DNS server of the tests' own, on loopback, that can be told to misbehave.
+//! A DNS test server on loopback that can be told to misbehave.
 
 use super::super::{DnsClient, DnsSettings};
 use outrigger_sim::SimWorld;
@@ -13,22 +13,22 @@ use tokio::{
     task::AbortHandle,
 };
 
-/// What the server says of a name and type.
+/// The server's records and behaviour.
 #[derive(Clone, Default)]
 pub(crate) struct Zone {
     /// Owner, type, TTL and data of each record.
     pub(crate) records: Vec<(&'static str, u16, u32, Vec<u8>)>,
-    /// Answers with this code, whatever was asked.
+    /// The response code for every query.
     pub(crate) code: u8,
-    /// Answers with the code 2 what is asked of this name.
+    /// Queries for this name get code 2 (SERVFAIL).
     pub(crate) breaks_at: &'static str,
-    /// Says nothing.
+    /// Never responds.
     pub(crate) silent: bool,
-    /// Says by UDP that it does not fit.
+    /// Sets the truncation flag on UDP responses.
     pub(crate) truncates: bool,
-    /// Knows no extensions: what has more than a question is malformed.
+    /// Rejects queries with EDNS as malformed.
     pub(crate) refuses_edns: bool,
-    /// Sends something forged first.
+    /// Sends a forged response first.
     pub(crate) forges: bool,
 }
 
@@ -72,7 +72,7 @@ impl Zone {
         let kind = u16::from_be_bytes([question[at + 1], question[at + 2]]);
         let cut = by_udp && self.truncates;
         let mut answers = Vec::new();
-        // Aliases come along, as a recursive server sends them.
+        // Include the aliases, as a recursive server does.
         let mut owner = name.as_str();
         loop {
             let of = |wanted| {
@@ -80,7 +80,7 @@ impl Zone {
             };
             let alias = of(5).next();
             for (_, kind, ttl, data) in of(kind).chain(alias) {
-                // The question's name is pointed at, as everyone does.
+                // Compress the name as a pointer to the question, as real servers do.
                 let owner = if owner == name { vec![0xc0, 12] } else { name_bytes(owner) };
                 answers.push(record(&owner, *kind, *ttl, data));
             }
@@ -113,7 +113,7 @@ impl Zone {
 
 impl Server {
     pub(crate) async fn start(zone: Zone) -> Self {
-        // A port that is free for the one may be taken for the other.
+        // A port that is free for UDP may be taken for TCP.
         let (socket, address, listener) = loop {
             let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
             let address = socket.local_addr().unwrap();

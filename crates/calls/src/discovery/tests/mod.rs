@@ -1,4 +1,4 @@
-//! Discovery against sources that a test owns: a list of answers in simulated time, and a small DNS server on loopback.
+//! Discovery against test sources: scripted results in simulated time, and a small DNS server on loopback.
 
 mod dns;
 pub(crate) mod dns_server;

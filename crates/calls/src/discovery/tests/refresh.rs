@@ -1,4 +1,4 @@
-//! Keeping a set: what is asked when, and what stays when the source does not answer.
+//! Refreshing a set: when the source is queried, and what remains when it fails.
 
 use super::super::{
     Discovery, DiscoverySettings, Endpoint, EndpointAddress, EndpointSet, FindError, Found,
@@ -16,11 +16,11 @@ use std::{
     time::Duration,
 };
 
-/// Gives one answer after the other, the last one for ever.
+/// A source that returns its results in order, repeating the last.
 #[derive(Debug, Default)]
 struct Script {
     answers: Mutex<VecDeque<Result<Found, FindError>>>,
-    looks: AtomicU32,
+    lookups: AtomicU32,
     hangs: bool,
 }
 
@@ -33,7 +33,7 @@ impl Script {
 
 impl Source for Script {
     fn find(&self) -> BoxFuture<'_, Result<Found, FindError>> {
-        self.looks.fetch_add(1, SeqCst);
+        self.lookups.fetch_add(1, SeqCst);
         if self.hangs {
             return Box::pin(std::future::pending());
         }
@@ -80,15 +80,15 @@ fn soon(world: &SimWorld) -> Deadline {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_set_is_refreshed_when_its_time_is_over_and_told_when_it_changed() {
+async fn a_set_is_refreshed_when_it_expires_and_changes_are_reported() {
     let world = SimWorld::new(1);
     let source = Script::new([found(&[2, 1, 1], 10), found(&[1, 2], 10), found(&[3], 10)]);
     let (discovery, seen) = start(&world, &source);
     assert_eq!(ports(&*discovery.settled(soon(&world)).await), [1, 2]);
     seconds(&world, 8).await;
-    assert_eq!((discovery.present().version, source.looks.load(SeqCst)), (1, 1));
+    assert_eq!((discovery.present().version, source.lookups.load(SeqCst)), (1, 1));
     seconds(&world, 3).await;
-    assert_eq!((discovery.present().version, source.looks.load(SeqCst)), (1, 2));
+    assert_eq!((discovery.present().version, source.lookups.load(SeqCst)), (1, 2));
     assert_eq!(*seen.lock().unwrap(), [[1, 2]], "another order is no change");
     seconds(&world, 11).await;
     assert_eq!(ports(&discovery.present()), [3]);
@@ -96,16 +96,16 @@ async fn a_set_is_refreshed_when_its_time_is_over_and_told_when_it_changed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_read_is_not_refreshed() {
+async fn an_unused_set_is_not_refreshed() {
     let world = SimWorld::new(2);
     let source = Script::new([found(&[1], 10), found(&[2], 10)]);
     let (discovery, _) = start(&world, &source);
     world.sleep(Duration::from_millis(1)).await;
     seconds(&world, 3_600).await;
-    assert_eq!(source.looks.load(SeqCst), 1);
+    assert_eq!(source.lookups.load(SeqCst), 1);
     assert_eq!(ports(&discovery.present()), [1], "the old one at once");
     seconds(&world, 1).await;
-    assert_eq!((ports(&discovery.present()), source.looks.load(SeqCst)), (vec![2], 2));
+    assert_eq!((ports(&discovery.present()), source.lookups.load(SeqCst)), (vec![2], 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,9 +121,9 @@ async fn a_source_that_is_down_changes_nothing() {
         (ports(&stale), stale.stale.is_some(), stale.found_at),
         (vec![1], true, first.found_at)
     );
-    // Asked again after 1, 2, 4 and 8 s.
+    // The source is queried again after 1, 2, 4 and 8 s.
     seconds(&world, 4).await;
-    assert!((3..=4).contains(&source.looks.load(SeqCst)));
+    assert!((3..=4).contains(&source.lookups.load(SeqCst)));
     seconds(&world, 14).await;
     let fresh = discovery.present();
     assert_eq!((ports(&fresh), &fresh.stale), (vec![2], &None));
@@ -131,7 +131,7 @@ async fn a_source_that_is_down_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_there_is_nothing_must_be_said_twice() {
+async fn an_empty_result_must_come_twice() {
     let world = SimWorld::new(4);
     let blip = Script::new([found(&[1], 5), found(&[], 5), found(&[1], 5)]);
     let (discovery, seen) = start(&world, &blip);
@@ -148,7 +148,7 @@ async fn that_there_is_nothing_must_be_said_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_look_that_hangs_ends_and_readers_do_not_wait_for_ever() {
+async fn a_hanging_lookup_times_out_and_releases_readers() {
     let world = SimWorld::new(5);
     let source = Arc::new(Script { hangs: true, ..Script::default() });
     let (discovery, _) = start(&world, &source);
@@ -156,7 +156,7 @@ async fn a_look_that_hangs_ends_and_readers_do_not_wait_for_ever() {
     let set = discovery.settled(soon(&world)).await;
     assert_eq!((set.found_at, world.mono().since(begun).as_secs()), (None, 1));
     seconds(&world, 10).await;
-    assert!(discovery.present().stale.is_some() && source.looks.load(SeqCst) >= 2);
+    assert!(discovery.present().stale.is_some() && source.lookups.load(SeqCst) >= 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,15 +169,15 @@ async fn a_refresh_is_made_at_once_but_not_more_than_once_a_second() {
         discovery.refresh();
         world.sleep(Duration::from_millis(10)).await;
     }
-    let looks = source.looks.load(SeqCst);
-    assert!((9..=12).contains(&looks), "{looks} looks in ten seconds");
+    let lookups = source.lookups.load(SeqCst);
+    assert!((9..=12).contains(&lookups), "{lookups} looks in ten seconds");
     drop(discovery);
     seconds(&world, 600).await;
-    assert_eq!(source.looks.load(SeqCst), looks, "it ends when dropped");
+    assert_eq!(source.lookups.load(SeqCst), lookups, "it ends when dropped");
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_sources_are_one_and_one_that_fails_keeps_its_part() {
+async fn sources_are_merged_and_a_failed_one_keeps_its_endpoints() {
     let one = Script::new([found(&[1, 2], 10), down(), down(), found(&[], 10)]);
     let two = Script::new([down(), found(&[2, 3], 60)]);
     let both = MergedSources::new(vec![one.clone(), two.clone()]);
