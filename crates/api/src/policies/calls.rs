@@ -11,16 +11,16 @@ use std::{
     time::Duration,
 };
 
-/// Most derived policies; beyond it, the least recently used is evicted.
+/// The maximum number of derived policies; beyond it, the least recently used is evicted.
 const DERIVED_MAX: usize = 1_000;
 
-/// How calls are retried, by the id of what is called.
+/// The policies of calls, by target id.
 #[derive(Clone, Debug, Default)]
 pub struct CallPolicies {
     reconnect: Option<Arc<Retry>>,
     named: BTreeMap<String, Arc<CallPolicy>>,
     default: Option<Arc<CallPolicy>>,
-    made: Arc<Mutex<DerivedPolicies>>,
+    derived: Arc<Mutex<DerivedPolicies>>,
 }
 
 /// A copy of a policy with its own state, made when its target was first called.
@@ -29,7 +29,7 @@ struct DerivedPolicy {
     policy: Arc<CallPolicy>,
     /// The target whose policy it is derived from; `None` for the default.
     after: Option<String>,
-    /// When it was called last, by the count of all calls.
+    /// The value of `DerivedPolicies::uses` at its last use.
     used: u64,
 }
 
@@ -43,16 +43,17 @@ struct DerivedPolicies {
 impl DerivedPolicies {
     fn find(&mut self, target: &str) -> Option<Arc<CallPolicy>> {
         self.uses += 1;
-        let made = self.by_target.get_mut(target)?;
-        made.used = self.uses;
-        Some(Arc::clone(&made.policy))
+        let derived = self.by_target.get_mut(target)?;
+        derived.used = self.uses;
+        Some(Arc::clone(&derived.policy))
     }
 
     fn keep(&mut self, target: &str, policy: Arc<CallPolicy>, after: Option<String>) {
         if self.by_target.len() >= DERIVED_MAX {
             // Policies with a forced breaker are evicted last.
-            let worth = |made: &DerivedPolicy| (made.policy.forced().is_some(), made.used);
-            let oldest = self.by_target.iter().min_by_key(|(_, made)| worth(made));
+            let eviction_order =
+                |derived: &DerivedPolicy| (derived.policy.forced().is_some(), derived.used);
+            let oldest = self.by_target.iter().min_by_key(|(_, derived)| eviction_order(derived));
             if let Some(oldest) = oldest.map(|(target, _)| target.clone()) {
                 self.by_target.remove(&oldest);
             }
@@ -66,7 +67,7 @@ impl CallPolicies {
     #[must_use]
     pub fn new(named: BTreeMap<String, Arc<CallPolicy>>, default: Option<CallPolicy>) -> Self {
         let default = default.map(Arc::new);
-        Self { reconnect: None, named, default, made: Arc::default() }
+        Self { reconnect: None, named, default, derived: Arc::default() }
     }
 
     /// Carries over the state of the `old` policies that these replace: a reload closes no breaker and refills no budget,
@@ -79,22 +80,22 @@ impl CallPolicies {
             }
         }
         if let Some((default, known)) = self.default.as_mut().zip(old.default.as_ref()) {
-            // What all targets under it share, such as a cache, goes on.
+            // State that all targets under the default share, such as a cache, is carried over.
             *default = Arc::new(default.keeping(known));
         }
-        let before = old.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = old.derived.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = before.by_target.iter().filter(|(target, _)| !self.named.contains_key(*target));
         let kept = kept.filter_map(|(target, known)| {
             let (origin, after) = self.origin(known.after.as_deref())?;
             let policy = Arc::new(origin.anew().keeping(&known.policy));
             Some((target.clone(), DerivedPolicy { policy, after, used: known.used }))
         });
-        let made = DerivedPolicies { by_target: kept.collect(), uses: before.uses };
-        self.made = Arc::new(Mutex::new(made));
+        let derived = DerivedPolicies { by_target: kept.collect(), uses: before.uses };
+        self.derived = Arc::new(Mutex::new(derived));
         self
     }
 
-    /// What failed calls are answered from: each fallback once for each target that names it.
+    /// The fallbacks of the default and of the named targets; one that several targets name comes several times.
     pub(crate) fn fallbacks(&self) -> impl Iterator<Item = &CallFallback> {
         self.named
             .values()
@@ -104,8 +105,8 @@ impl CallPolicies {
 
     /// The existing policy for `target`; derives none.
     pub(crate) fn known(&self, target: &str) -> Option<Arc<CallPolicy>> {
-        let made = || self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = || made().by_target.get(target).map(|made| Arc::clone(&made.policy));
+        let derived = || self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || derived().by_target.get(target).map(|derived| Arc::clone(&derived.policy));
         self.named.get(target).cloned().or_else(known)
     }
 
@@ -116,15 +117,15 @@ impl CallPolicies {
         self
     }
 
-    /// How apps that cannot be reached are waited for, where no policy has retries of its own: by default three
-    /// times for a second, which is as long as most apps take to start again.
+    /// The retry for unreachable apps whose policy has no retry of its own. By default three retries, a second apart,
+    /// which is as long as most apps take to restart.
     #[must_use]
     pub fn reconnect(&self) -> Arc<Retry> {
-        static USUAL: LazyLock<Arc<Retry>> = LazyLock::new(|| {
+        static DEFAULT: LazyLock<Arc<Retry>> = LazyLock::new(|| {
             let backoff = Backoff::Constant { delay: Duration::from_secs(1) };
             Arc::new(Retry { backoff, max_retries: Some(3), matching: Matching::default() })
         });
-        Arc::clone(self.reconnect.as_ref().unwrap_or(&USUAL))
+        Arc::clone(self.reconnect.as_ref().unwrap_or(&DEFAULT))
     }
 
     /// The policy of calls that an app of `namespace` makes to `target`.
@@ -133,7 +134,7 @@ impl CallPolicies {
             Target::App(app) if !app.is_of(namespace) => {
                 self.for_app_of(app.namespace(), app.app_id())
             }
-            // One for all addresses of a server, since the number of paths is unbounded.
+            // One policy for all URLs of an origin, since the number of paths is unbounded.
             Target::Url(base) if !self.named.contains_key(base.as_str()) => {
                 self.for_target(base.root())
             }
@@ -149,20 +150,20 @@ impl CallPolicies {
         self.derived_for(target, None)
     }
 
-    /// The policy for the app `app_id` of another namespace: the same as for one of this, with breakers, budgets and limits of
-    /// its own, since it is another app.
+    /// The policy for the app `app_id` of another namespace: the settings for that id, with separate breakers, budgets
+    /// and limits, since it is another app.
     fn for_app_of(&self, namespace: &str, app_id: &str) -> Option<Arc<CallPolicy>> {
         self.derived_for(&format!("{app_id}.{namespace}"), Some(app_id))
     }
 
     fn derived_for(&self, target: &str, after: Option<&str>) -> Option<Arc<CallPolicy>> {
         let (origin, after) = self.origin(after)?;
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(policy) = made.find(target) {
+        let mut derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(policy) = derived.find(target) {
             return Some(policy);
         }
         let policy = Arc::new(origin.anew());
-        made.keep(target, Arc::clone(&policy), after);
+        derived.keep(target, Arc::clone(&policy), after);
         Some(policy)
     }
 
@@ -194,7 +195,7 @@ mod tests {
         let forced = |policy: &CallPolicy| policy.breakers().unwrap().forced();
         other.breakers().unwrap().force(Some(Forced::Open), outrigger_kernel::Mono(0));
         assert_eq!((forced(&own), forced(&other)), (None, Some(Forced::Open)));
-        // A reload keeps both, each for itself; without a policy for the id there is none for its namesake.
+        // A reload keeps both states separate; without a policy for the id, the other namespace has none either.
         let after = CallPolicies::new(named(), None).keeping(&policies);
         assert_eq!(forced(&after.for_target("orders").unwrap()), None);
         assert_eq!(forced(&after.for_app_of("prod", "orders").unwrap()), Some(Forced::Open));
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn every_address_has_a_policy_however_many_there_were_before() {
+    fn derived_policies_are_bounded_and_a_forced_one_is_not_evicted() {
         let broken = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
         let policies = CallPolicies::new(BTreeMap::new(), Some(CallPolicy::new(broken, 9)));
         let url = |text: String| Target::Url(Base::parse(&text).unwrap());
@@ -218,6 +219,6 @@ mod tests {
         let first = of(&url("https://hooks.example/a".to_owned()));
         let second = of(&url("https://hooks.example/b".to_owned()));
         assert!(Arc::ptr_eq(&first, &second), "one server, one policy");
-        assert_eq!(policies.made.lock().unwrap().by_target.len(), super::DERIVED_MAX);
+        assert_eq!(policies.derived.lock().unwrap().by_target.len(), super::DERIVED_MAX);
     }
 }

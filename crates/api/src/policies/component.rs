@@ -25,8 +25,7 @@ impl ComponentPolicy {
         Self::seeded(policy, 0)
     }
 
-    /// The same, with a seed for the random part of its breaker's open times, so that many processes do not probe in one
-    /// instant.
+    /// The same, with a seed for the jitter of its breaker's open times, so that many processes do not probe at once.
     #[must_use]
     pub fn seeded(policy: Policy, seed: u64) -> Self {
         let state = PolicyState::seeded(&policy, seed);
@@ -70,7 +69,7 @@ impl ComponentPolicy {
         self.run_in(Direction::Outbound, host, target, deadline, class, attempt).await
     }
 
-    /// The same for either direction.
+    /// Like `run`, for either direction.
     pub(crate) async fn run_in<T, E, F>(
         &self,
         direction: Direction,
@@ -93,7 +92,7 @@ impl ComponentPolicy {
         let state = self.state.clone().watched_by(Arc::clone(watch));
         let attempt = |made: Attempt| attempt(made.deadline);
         let world = &*host.world;
-        // Boxed: without a policy, as most are, nothing should be carried for it.
+        // Boxed, to keep the future small for components without a policy, which are most.
         Box::pin(outrigger_resilience::run(world, &self.policy, &state, deadline, class, attempt))
             .await
     }
@@ -115,7 +114,7 @@ mod tests {
     use outrigger_resilience::{BreakerSettings, Forced, Policy};
 
     #[test]
-    fn a_reload_does_not_let_go_of_a_component_that_is_held_open() {
+    fn a_reload_keeps_a_forced_breaker_open() {
         let with = |max_requests| Policy {
             breaker: Some(BreakerSettings { max_requests, ..BreakerSettings::default() }),
             ..Policy::default()

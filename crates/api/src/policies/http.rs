@@ -17,23 +17,23 @@ use outrigger_resilience::{Breaker, Forced};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Most breakers that are listed.
+/// The maximum number of breakers listed.
 const BREAKERS_MAX: usize = 100;
-/// What the breaker for all operations of a target is listed as.
+/// The operation name under which the target-wide breaker is listed.
 const ALL: &str = "*";
 
 pub(crate) static ROUTES: &[Route] = &[
     route(GET, ALPHA1, "policies/{target}", "GetPolicy", |x, _| Box::pin(get(x))),
-    route(POST, ALPHA1, "policies/{target}/{verb}", "SetPolicy", |x, _| Box::pin(make(x))),
+    route(POST, ALPHA1, "policies/{target}/{verb}", "SetPolicy", |x, _| Box::pin(apply_verb(x))),
 ];
 
 async fn get(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let target = &*x.names()?[0];
     let policy = find(x, target).await?;
-    json(&policy.shown(target, x.host.world.mono()))
+    json(&policy.to_json(target, x.host.world.mono()))
 }
 
-async fn make(x: &Exchange<'_>) -> Result<Reply, Fault> {
+async fn apply_verb(x: &Exchange<'_>) -> Result<Reply, Fault> {
     let [target, verb] = &x.names()?;
     let policy = find(x, target).await?;
     let now = x.host.world.mono();
@@ -44,16 +44,16 @@ async fn make(x: &Exchange<'_>) -> Result<Reply, Fault> {
         "stop-faults" => policy
             .calls()
             .and_then(|calls| calls.options().faults.as_ref())
-            .map(|chaos| chaos.stop()),
+            .map(|faults| faults.stop()),
         "clear-cache" => policy
             .calls()
             .and_then(|calls| calls.options().cache.as_ref())
             .map(|cache| cache.clear()),
         other => {
-            let what = format!(
+            let message = format!(
                 "{other:?} cannot be done to a policy: open, close, auto, stop-faults or clear-cache"
             );
-            return Err(Fault::new(&catalogue::POLICY_VERB, what));
+            return Err(Fault::new(&catalogue::POLICY_VERB, message));
         }
     };
     if done.is_none() {
@@ -62,23 +62,23 @@ async fn make(x: &Exchange<'_>) -> Result<Reply, Fault> {
             "clear-cache" => "a cache",
             _ => "a circuit breaker",
         };
-        let what = format!("the policy of {target:?} does not have {part}");
-        return Err(Fault::new(&catalogue::POLICY_NOT_FOUND, what));
+        let message = format!("the policy of {target:?} does not have {part}");
+        return Err(Fault::new(&catalogue::POLICY_NOT_FOUND, message));
     }
     tracing::info!(%target, %verb, "a policy was changed by an operator");
-    json(&policy.shown(target, now))
+    json(&policy.to_json(target, now))
 }
 
 /// The policy state of a target.
 enum TargetPolicy {
-    /// Of calls to an app or a service outside.
+    /// The policy of calls to an app or an external service.
     Calls(Arc<CallPolicy>),
-    /// Of what a component is asked to do.
+    /// The breaker of a component's operations, if it has one.
     Component(Option<Breaker>),
 }
 
 async fn find(x: &Exchange<'_>, target: &str) -> Result<TargetPolicy, Fault> {
-    let none = |what| Fault::new(&catalogue::POLICY_NOT_FOUND, what);
+    let none = |message| Fault::new(&catalogue::POLICY_NOT_FOUND, message);
     let components = x.host.components.load_full();
     if components.calls.known(target).is_none()
         && let Some(policy) = components.outbound(target)
@@ -92,7 +92,7 @@ async fn find(x: &Exchange<'_>, target: &str) -> Result<TargetPolicy, Fault> {
             "nothing called {target:?} is known here: no app, no HTTP endpoint, and no component that has policies. Check the \
              name; for an app that has yet to come, name it under targets.apps of a resiliency resource"
         ))),
-        // It could not be found out whether there is such an app.
+        // The lookup of the app failed.
         Err(error) => Err(calls::fault(target, &error)),
     }
 }
@@ -105,7 +105,7 @@ impl TargetPolicy {
         }
     }
 
-    /// `None` where there is no breaker.
+    /// Forces the breakers; `None` if there is none.
     fn force(&self, forced: Option<Forced>, now: Mono) -> Option<()> {
         match self {
             Self::Calls(policy) => policy.force(forced, now).then_some(()),
@@ -116,7 +116,7 @@ impl TargetPolicy {
         }
     }
 
-    fn shown(&self, target: &str, now: Mono) -> Value {
+    fn to_json(&self, target: &str, now: Mono) -> Value {
         let common = match self {
             Self::Calls(policy) => policy.target_breaker(),
             Self::Component(breaker) => breaker.as_ref(),
@@ -138,11 +138,11 @@ impl TargetPolicy {
                 .collect();
             json!({ "forced": forced, "operations": all })
         });
-        let faults = self.calls().and_then(|calls| calls.options().faults.as_ref()).map(|chaos| {
-            let done = chaos.totals();
+        let faults = self.calls().and_then(|calls| calls.options().faults.as_ref()).map(|faults| {
+            let done = faults.totals();
             json!({
-                "secondsLeft": chaos.left(now).unwrap_or_default().as_secs(),
-                "active": chaos.left(now).is_some(),
+                "secondsLeft": faults.left(now).unwrap_or_default().as_secs(),
+                "active": faults.left(now).is_some(),
                 "delayed": done.delayed,
                 "aborted": done.aborted,
                 "dropped": done.dropped,

@@ -7,14 +7,14 @@ use outrigger_calls::{Body, CallError, PeerIdentity, body};
 use outrigger_proto::common::v1::InvokeRequest;
 use prost::Message;
 
-/// The method of apps that speak gRPC by which they take calls of every name.
+/// The method through which a gRPC app receives all invocations.
 const ON_INVOKE: &str = "/dapr.proto.runtime.v1.AppCallback/OnInvoke";
-/// The largest message whose name is looked at.
+/// The maximum size of a message from which the method name is read.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What is in front of a gRPC message: whether it is compressed, and its length.
+/// The length of a gRPC message's prefix: the compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 
-/// What is said by the runtime, and what is meant for it and goes no further.
+/// Headers that only the runtime may set, or that are meant for it and not forwarded.
 const RUNTIME_HEADERS: [&str; 6] = [
     names::CALLER_APP_ID,
     names::CALLER_NAMESPACE,
@@ -29,19 +29,19 @@ pub(super) fn set_identity_headers(headers: &mut HeaderMap, identity: &PeerIdent
     for name in RUNTIME_HEADERS {
         headers.remove(name);
     }
-    let says = [
+    let identity_headers = [
         (names::CALLER_APP_ID, &identity.caller.app_id),
         (names::CALLER_NAMESPACE, &identity.caller.namespace),
         (names::CALLEE_APP_ID, &identity.app_id),
     ];
-    for (name, value) in says {
+    for (name, value) in identity_headers {
         if let Ok(value) = HeaderValue::from_str(value) {
             headers.insert(HeaderName::from_static(name), value);
         }
     }
 }
 
-/// Reads the operation that an access list judges out of the message that is sent; `None` where it is the path.
+/// Reads the operation for the access list from the request's message; `None` if the operation is the path.
 pub(super) async fn operation(
     request: Request<Body>,
     identity: &PeerIdentity,

@@ -1,8 +1,8 @@
 //! A shared memory limit for all buffered bodies: of requests while they are read and processed, of responses until they
 //! are sent.
 //!
-//! Each body has a limit of its own; this is for many of them at once, from clients that send or read slowly. Bodies that are
-//! only passed on count nowhere, as little of them is here at a time.
+//! Each body has its own size limit; this one is for many of them at once, from clients that send or read slowly.
+//! Proxied bodies are not counted, as little of them is in memory at a time.
 
 use crate::errors::{Fault, catalogue};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use std::{
 /// Smaller bodies are not counted: the number of connections bounds them.
 const COUNTED_FROM: usize = 16 * 1024;
 
-/// The bound, and what is held. Shared by all apps of a process.
+/// The limit, and the bytes in use. Shared by all apps of a process.
 #[derive(Debug)]
 pub struct BodyMemory {
     max: usize,
@@ -32,14 +32,14 @@ impl Default for BodyMemory {
 }
 
 impl BodyMemory {
-    /// Room for `max` bytes.
+    /// A limit of `max` bytes.
     #[must_use]
     pub fn new(max: usize) -> Self {
         Self { max, used: AtomicUsize::new(0) }
     }
 }
 
-/// What one body takes, until it is dropped.
+/// The memory reserved for one body; released when dropped.
 #[derive(Debug)]
 pub(crate) struct Held<M: Deref<Target = BodyMemory>> {
     memory: M,
@@ -47,12 +47,12 @@ pub(crate) struct Held<M: Deref<Target = BodyMemory>> {
 }
 
 impl<M: Deref<Target = BodyMemory>> Held<M> {
-    /// Nothing yet.
-    pub(crate) fn nothing(memory: M) -> Self {
+    /// An empty reservation.
+    pub(crate) fn empty(memory: M) -> Self {
         Self { memory, bytes: AtomicUsize::new(0) }
     }
 
-    /// The body has grown to `bytes`. A body that is alone may be as large as its own limit says.
+    /// Grows the reservation to `bytes`, or fails if that exceeds the limit. The only body in memory may exceed it.
     pub(crate) fn grow_to(&self, bytes: usize) -> Result<(), Fault> {
         if bytes < COUNTED_FROM {
             return Ok(());
@@ -79,18 +79,18 @@ impl<M: Deref<Target = BodyMemory>> Drop for Held<M> {
     }
 }
 
-/// The content of an answer, in its extensions: for [`held`], which knows of the bound.
+/// The content of a response, in its extensions, so that [`held`] can count it against the limit.
 #[derive(Clone, Debug)]
 pub(crate) struct Whole(pub(crate) Bytes);
 
 impl Whole {
-    /// `None` for content that does not count.
+    /// `None` for content that is too small to be counted.
     pub(crate) fn of(content: &Bytes) -> Option<Self> {
         (content.len() >= COUNTED_FROM).then(|| Self(content.clone()))
     }
 }
 
-/// The content, counted until the last of it is sent.
+/// Wraps the content so that it is counted until the last of it is sent.
 pub(crate) fn held(memory: &Arc<BodyMemory>, Whole(content): Whole) -> Result<Bytes, Fault> {
     Ok(match Sending::new(memory, content.len())? {
         Some(sending) => sending.part(content),
@@ -98,24 +98,24 @@ pub(crate) fn held(memory: &Arc<BodyMemory>, Whole(content): Whole) -> Result<By
     })
 }
 
-/// What an answer takes until the last of its parts is sent.
+/// The reservation for a response, held until the last of its parts is sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Sending {
     _held: Arc<Held<Arc<BodyMemory>>>,
 }
 
 impl Sending {
-    /// For an answer of `bytes`; `None` for one that does not count.
+    /// Reserves `bytes` for a response; `None` if it is too small to be counted.
     pub(crate) fn new(memory: &Arc<BodyMemory>, bytes: usize) -> Result<Option<Self>, Fault> {
         if bytes < COUNTED_FROM {
             return Ok(None);
         }
-        let held = Held::nothing(Arc::clone(memory));
+        let held = Held::empty(Arc::clone(memory));
         held.grow_to(bytes)?;
         Ok(Some(Self { _held: Arc::new(held) }))
     }
 
-    /// A part of the answer.
+    /// Wraps a part of the response so that it holds the reservation.
     pub(crate) fn part(&self, content: Bytes) -> Bytes {
         struct Part {
             content: Bytes,
@@ -140,18 +140,18 @@ mod tests {
     const MANY: usize = 40_000;
 
     #[test]
-    fn many_bodies_have_one_bound() {
+    fn all_bodies_share_one_limit() {
         let memory = Arc::new(BodyMemory::new(100_000));
-        let upload = Held::nothing(&*memory);
+        let upload = Held::empty(&*memory);
         for bytes in [100, 20_000, MANY] {
             upload.grow_to(bytes).unwrap();
         }
-        let answer = held(&memory, Whole(vec![1; MANY].into())).unwrap();
+        let response = held(&memory, Whole(vec![1; MANY].into())).unwrap();
         let refused = held(&memory, Whole(vec![1; MANY].into())).unwrap_err();
         assert_eq!((refused.http().as_u16(), refused.code()), (503, "ERR_BODY_MEMORY"));
-        // What is still being sent counts until its receiver has all of it.
-        let rest = answer.slice(MANY - 1..);
-        drop(answer);
+        // A response counts until its last slice is dropped.
+        let rest = response.slice(MANY - 1..);
+        drop(response);
         assert!(upload.grow_to(2 * MANY).is_err());
         drop(rest);
         upload.grow_to(2 * MANY).unwrap();
@@ -160,10 +160,10 @@ mod tests {
     }
 
     #[test]
-    fn one_alone_may_be_larger() {
+    fn a_single_body_may_exceed_the_limit() {
         let memory = BodyMemory::new(1);
-        let alone = Held::nothing(&memory);
+        let alone = Held::empty(&memory);
         alone.grow_to(10 * MANY).unwrap();
-        assert!(Held::nothing(&memory).grow_to(MANY).is_err());
+        assert!(Held::empty(&memory).grow_to(MANY).is_err());
     }
 }

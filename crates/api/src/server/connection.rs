@@ -3,7 +3,7 @@
 use super::{
     ShutdownSignal,
     streams::{StreamExecutor, Streams},
-    timeouts::{RequestCount, TimeoutStream, UnderWay},
+    timeouts::{InFlight, RequestCount, TimeoutStream},
     unread_response::ReadProgress,
 };
 use crate::host::Host;
@@ -31,25 +31,25 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// How often a silent HTTP/2 client is asked whether it is still there.
+/// How often a silent HTTP/2 client is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(60);
-/// How long it may take to answer.
+/// The timeout of a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// How much of an HTTP/2 stream's body may be under way before its reader has read any of it.
+/// The receive window of an HTTP/2 stream.
 const STREAM_WINDOW: u32 = 1024 * 1024;
-/// The same over all streams of a connection.
+/// The receive window of an HTTP/2 connection.
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
-/// How much a listener takes.
+/// The limits of a listener.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// Bytes of a request's head.
     pub(super) header_bytes: usize,
-    /// Requests at once on a connection that carries several.
+    /// Concurrent streams on an HTTP/2 connection.
     pub(super) streams: u32,
-    /// Connections at once.
+    /// Concurrent connections.
     pub(super) connections: usize,
-    /// How long a response on such a connection may be there and not be taken.
+    /// How long an HTTP/2 client may leave a ready response unread.
     pub(super) unread: Duration,
 }
 
@@ -72,9 +72,9 @@ pub(super) fn builder(world: &Arc<dyn World>, limits: Limits) -> Builder {
     let mut builder = auto::Builder::new(executor);
     builder
         .http1()
-        // Ours, in `timeouts`: hyper's own would also close connections that merely wait for their next request.
+        // `timeouts` does this: hyper's timeout would also close connections that merely wait for their next request.
         .header_read_timeout(None)
-        // `timeouts` decides when the end of what a client sends is the end of the client.
+        // `timeouts` decides when a half-closed client counts as gone.
         .half_close(false)
         .max_buf_size(limits.header_bytes.max(8 * 1024));
     builder
@@ -89,7 +89,7 @@ pub(super) fn builder(world: &Arc<dyn World>, limits: Limits) -> Builder {
     builder
 }
 
-/// What a response can be made of.
+/// A body type that can be served.
 pub(super) trait ResponseBody:
     Body<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static
 {
@@ -97,12 +97,12 @@ pub(super) trait ResponseBody:
 
 impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static> ResponseBody for B {}
 
-/// A connection whose requests are answered by `answer`.
+/// A connection whose requests are answered by `handler`.
 pub(super) fn connection<S, A, F, B>(
     builder: &Builder,
     world: &Arc<dyn World>,
     socket: S,
-    answer: A,
+    handler: A,
 ) -> impl GracefulConnection<Error: fmt::Display> + Send + 'static + use<S, A, F, B>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -112,13 +112,13 @@ where
 {
     let requests = Arc::<RequestCount>::default();
     let stream = TimeoutStream::new(socket, Arc::clone(&requests), Arc::clone(world));
-    builder.serve_connection(TokioIo::new(stream), service(requests, answer)).into_owned()
+    builder.serve_connection(TokioIo::new(stream), service(requests, handler)).into_owned()
 }
 
-/// Answers the requests of a connection by `answer`, and counts them for its timeouts.
+/// A service that answers requests with `handler`, and counts them for the connection's timeouts.
 pub(super) fn service<A, F, B>(
     requests: Arc<RequestCount>,
-    answer: A,
+    handler: A,
 ) -> impl Service<
     Request<Incoming>,
     Response = Response<TrackedBody<B>>,
@@ -132,29 +132,29 @@ where
     B: ResponseBody,
 {
     service_fn(move |request: Request<Incoming>| {
-        let (under_way, answered) = (requests.begin(), answer(request));
+        let (in_flight, response_future) = (requests.begin(), handler(request));
         async move {
-            let response = answered.await;
-            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, under_way)))
+            let response = response_future.await;
+            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, in_flight)))
         }
     })
 }
 
-/// Serves a connection until its end, in order where it is told to.
+/// Serves a connection until it ends, and shuts it down gracefully when `shutdown` says so.
 pub(super) async fn serve_until_end<C>(connection: C, world: &dyn World, shutdown: &ShutdownSignal)
 where
     C: GracefulConnection<Error: fmt::Display>,
 {
     let mut connection = pin!(connection);
     let (mut drain, mut cut) = (pin!(shutdown.drain.cancelled()), pin!(shutdown.cut.cancelled()));
-    let (mut listens, mut drains) = (false, false);
+    let (mut is_registered, mut is_draining) = (false, false);
     let (waker, mut streams) = (DeferredWaker::default(), Streams::new(world));
     let ended = poll_fn(|cx| {
-        // Once they know this task they need not be polled again: its waker stays the same.
-        if !listens || shutdown.begun.load(Ordering::Acquire) {
-            listens = true;
-            if !drains && drain.as_mut().poll(cx).is_ready() {
-                drains = true;
+        // The tokens need to be polled only once before shutdown begins: this task's waker stays the same.
+        if !is_registered || shutdown.begun.load(Ordering::Acquire) {
+            is_registered = true;
+            if !is_draining && drain.as_mut().poll(cx).is_ready() {
+                is_draining = true;
                 connection.as_mut().graceful_shutdown();
             }
             if cut.as_mut().poll(cx).is_ready() {
@@ -168,16 +168,16 @@ where
     }
 }
 
-/// A response's body that keeps its connection busy until it is sent.
+/// A response body that keeps its request counted as in flight until it is sent.
 pub(super) struct TrackedBody<B> {
     body: B,
     progress: Option<Arc<ReadProgress>>,
-    _under_way: UnderWay,
+    _in_flight: InFlight,
 }
 
 impl<B> TrackedBody<B> {
-    fn new(body: B, under_way: UnderWay) -> Self {
-        Self { body, progress: ReadProgress::of_this_stream(), _under_way: under_way }
+    fn new(body: B, in_flight: InFlight) -> Self {
+        Self { body, progress: ReadProgress::current(), _in_flight: in_flight }
     }
 }
 
@@ -192,7 +192,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
         let this = self.get_mut();
         let polled = Pin::new(&mut this.body).poll_frame(cx);
         if let Some(progress) = &this.progress {
-            progress.asked(polled.is_ready());
+            progress.record_poll(polled.is_ready());
         }
         polled
     }

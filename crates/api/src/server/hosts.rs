@@ -1,15 +1,15 @@
 //! The mutual TLS listener for runtimes on other hosts: HTTP/2 over TLS 1.3.
 //!
 //! ```text
-//!   accept --> the name asked for --> which app's certificate to show --> handshake --> who calls, by their certificate
+//!   accept --> server name (SNI) --> which app's certificate to show --> handshake --> the caller, by its certificate
 //!                   `-- the authority's name --> requests for certificates
 //! ```
 //!
 //! The caller's identity comes from its certificate alone; headers that claim another are ignored. A connection serves only
 //! the app whose certificate it was made with, and closes gracefully when the caller's certificate expires.
 //!
-//! Unauthenticated clients are limited separately: handshakes have their own concurrency limit and timeout, so that clients
-//! that never finish one take nothing from those that have.
+//! Unauthenticated clients are limited separately: handshakes have their own concurrency limit and timeout, so that
+//! clients that never finish one take no capacity from authenticated ones.
 
 use super::{
     Listener, Server, ShutdownSignal, Socket, authenticated,
@@ -42,48 +42,51 @@ use tokio::sync::Semaphore;
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_util::{either::Either, sync::CancellationToken};
 
-/// What other hosts may do at once.
+/// The limits for authenticated hosts.
 const LIMITS: Limits = Limits {
     header_bytes: 64 * 1024,
     streams: 1_024,
     connections: 1_024,
     unread: Duration::from_secs(10 * 60),
 };
-/// What hosts that want a certificate may do at once: little, since they need not have proved anything.
+/// The limits for hosts that request a certificate: low, since they may be unauthenticated.
 const ENROL_LIMITS: Limits =
     Limits { streams: 4, connections: 64, header_bytes: 16 * 1024, ..LIMITS };
-/// How many requests for certificates are read and answered at once.
+/// The maximum number of certificate requests handled concurrently.
 const REQUESTS_MAX: usize = 16;
-/// Connections of one app of another host, over all its instances.
-const OF_ONE_APP_MAX: usize = 256;
-/// How many handshakes there are at once, and how many with one address.
+/// The maximum number of connections of one remote app, over all its instances.
+const CONNECTIONS_PER_APP_MAX: usize = 256;
+/// The maximum number of concurrent handshakes: in total, and from one address.
 const HANDSHAKES_MAX: usize = 256;
-const HANDSHAKES_OF_ONE_MAX: usize = 64;
-/// How long one may take.
+const HANDSHAKES_PER_ADDRESS_MAX: usize = 64;
+/// The timeout of a handshake.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 /// How long a request for a certificate may take to arrive.
 const ENROL_REQUEST_MAX: Duration = Duration::from_secs(10);
-/// How long a connection on which certificates are asked for lasts.
+/// The lifetime of a connection for certificate requests.
 const ENROL_CONNECTION_MAX: Duration = Duration::from_secs(30);
-/// After how long every caller proves itself anew, on another connection.
+/// The maximum lifetime of a connection, after which the caller authenticates again on a new one.
 const REAUTHENTICATE_AFTER: Duration = Duration::from_secs(60 * 60);
-/// How long calls on a connection that is told to end may go on.
+/// How long calls may continue on a connection after its graceful shutdown has begun.
 const LINGER: Duration = Duration::from_secs(60 * 60);
-/// How often at most a refused caller is logged as a warning.
+/// The minimum interval between warnings about refused callers.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
 /// Answers the requests of a runtime that uses the store of this host.
 #[derive(Clone)]
-pub struct StoreRequests(Arc<StoreAnswer>);
+pub struct StoreRequests(Arc<StoreHandler>);
 
-type StoreAnswer = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync;
+type StoreHandler = dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync;
 
 impl StoreRequests {
-    /// Answers by `answer`.
+    /// Serves the requests with `handler`.
     pub fn new(
-        answer: impl Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync + 'static,
+        handler: impl Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>>
+        + Send
+        + Sync
+        + 'static,
     ) -> Self {
-        Self(Arc::new(answer))
+        Self(Arc::new(handler))
     }
 }
 
@@ -95,7 +98,7 @@ impl fmt::Debug for StoreRequests {
 
 /// Knows which app or authority a server name (SNI) stands for.
 pub trait SniResolver: fmt::Debug + Send + Sync + 'static {
-    /// What `name` stands for; `None` for nothing.
+    /// The target of `name`; `None` if the name is unknown.
     fn resolve(&self, name: &str) -> BoxFuture<'_, Option<SniTarget>>;
 }
 
@@ -104,32 +107,32 @@ pub trait SniResolver: fmt::Debug + Send + Sync + 'static {
 pub enum SniTarget {
     /// An app of this process.
     App {
-        /// TLS as that app, with a certificate demanded of the caller.
+        /// The TLS configuration of that app, which requires a client certificate.
         tls: Arc<ServerConfig>,
         /// Its namespace.
         namespace: String,
         /// Its id.
         app_id: String,
-        /// How long a caller's certificate counts after its end, since clocks differ.
+        /// How long a caller's certificate is accepted after it expires, to allow for clock skew.
         skew: Duration,
     },
     /// The authority of the trust domain.
     Authority {
-        /// TLS as the authority.
+        /// The TLS configuration of the authority.
         tls: Arc<ServerConfig>,
         /// The authority.
         authority: Authority,
     },
     /// The store of this host, for runtimes that show a certificate for it ([`STORE`]).
     Store {
-        /// TLS as the store, with a certificate demanded of the caller.
+        /// The TLS configuration of the store, which requires a client certificate.
         tls: Arc<ServerConfig>,
-        /// What answers.
+        /// The handler for store requests.
         requests: StoreRequests,
     },
 }
 
-/// What a connection is for, and who made it.
+/// The service that a connection is for, and its caller.
 enum Purpose {
     App(PeerIdentity),
     Authority(Authority, Option<Identity>),
@@ -152,8 +155,8 @@ pub async fn serve_hosts(
         connections: Arc::clone(&server.permits),
         enrolling: Arc::new(Semaphore::new(ENROL_LIMITS.connections)),
         requests: Semaphore::new(REQUESTS_MAX),
-        addresses: Quota::new(HANDSHAKES_OF_ONE_MAX),
-        apps: Quota::new(OF_ONE_APP_MAX),
+        addresses: Quota::new(HANDSHAKES_PER_ADDRESS_MAX),
+        apps: Quota::new(CONNECTIONS_PER_APP_MAX),
         shutdown: Arc::clone(&server.shutdown),
         logged: AtomicU64::new(0),
         world,
@@ -172,11 +175,11 @@ pub async fn serve_hosts(
     server.accept(listener, stop, handshakes, "host connection", serve).await;
 }
 
-/// What all connections share.
+/// The state that all connections share.
 struct HostServer {
     resolver: Arc<dyn SniResolver>,
     relay: Arc<Relay>,
-    /// For callers with a certificate, and for those that ask for one.
+    /// The connection limits for callers with a certificate, and for those that request one.
     connections: Arc<Semaphore>,
     enrolling: Arc<Semaphore>,
     requests: Semaphore,
@@ -190,17 +193,17 @@ struct HostServer {
 
 type Secured = TlsStream<Socket>;
 
-/// A connection that both sides have agreed on.
+/// A connection whose handshake has succeeded.
 struct Accepted {
     stream: Secured,
     purpose: Purpose,
-    who: Option<Identity>,
-    /// How long it lasts.
-    lasts: Duration,
+    peer_identity: Option<Identity>,
+    /// The connection's lifetime.
+    lifetime: Duration,
 }
 
 impl HostServer {
-    /// The handshake; `None` for a caller that is refused.
+    /// Performs the handshake within its limits; `None` if the caller is refused.
     async fn accept(&self, socket: Socket) -> Option<Accepted> {
         let address = match &socket {
             Either::Left(stream) => stream.peer_addr().ok().map(|address| address.ip()),
@@ -245,41 +248,45 @@ impl HostServer {
         if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
             return Err("it does not speak HTTP/2".to_owned());
         }
-        let shown = peer(stream.get_ref().1.peer_certificates()).map_err(|e| e.to_string())?;
-        let (who, until) = shown.unzip();
+        let presented = peer(stream.get_ref().1.peer_certificates()).map_err(|e| e.to_string())?;
+        let (peer_identity, until) = presented.unzip();
         let left = until.map(|until: Wall| until.since(self.world.wall()));
-        let (purpose, lasts) = match target {
+        let (purpose, lifetime) = match target {
             SniTarget::Authority { authority, .. } => {
-                (Purpose::Authority(authority, who.clone()), ENROL_CONNECTION_MAX)
+                (Purpose::Authority(authority, peer_identity.clone()), ENROL_CONNECTION_MAX)
             }
             SniTarget::Store { requests, .. } => {
-                if !who.as_ref().is_some_and(|who| who.is_app(STORE.0, STORE.1)) {
+                if !peer_identity
+                    .as_ref()
+                    .is_some_and(|peer_identity| peer_identity.is_app(STORE.0, STORE.1))
+                {
                     return Err("its certificate is not one for the store".to_owned());
                 }
                 (Purpose::Store(requests), left.unwrap_or_default().min(REAUTHENTICATE_AFTER))
             }
             SniTarget::App { namespace, app_id, skew, .. } => {
-                let who = who.as_ref().ok_or("no certificate was shown")?;
+                let peer_identity = peer_identity.as_ref().ok_or("no certificate was shown")?;
                 let caller = Caller {
-                    app_id: who.app_id().to_owned(),
-                    namespace: who.namespace().to_owned(),
-                    trust_domain: who.trust_domain().to_owned(),
+                    app_id: peer_identity.app_id().to_owned(),
+                    namespace: peer_identity.namespace().to_owned(),
+                    trust_domain: peer_identity.trust_domain().to_owned(),
                 };
-                let lasts = left.unwrap_or_default().saturating_add(skew).min(REAUTHENTICATE_AFTER);
-                (Purpose::App(PeerIdentity { caller, namespace, app_id }), lasts)
+                let lifetime =
+                    left.unwrap_or_default().saturating_add(skew).min(REAUTHENTICATE_AFTER);
+                (Purpose::App(PeerIdentity { caller, namespace, app_id }), lifetime)
             }
         };
-        Ok(Accepted { stream, purpose, who, lasts })
+        Ok(Accepted { stream, purpose, peer_identity, lifetime })
     }
 
-    /// A refused caller does not get to know why; the operator of this host does.
+    /// Logs why a caller was refused; the caller itself is not told.
     fn log(&self, reason: &str) {
         let now = self.world.mono().0 / 1_000_000;
         let every = u64::try_from(LOG_EVERY.as_millis()).unwrap_or(u64::MAX);
         let last = self.logged.load(Ordering::Relaxed);
         let due = last == 0 || now.saturating_sub(last) >= every;
-        let ours = self.logged.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);
-        if due && ours.is_ok() {
+        let swapped = self.logged.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed);
+        if due && swapped.is_ok() {
             tracing::warn!("a connection of another host was turned away: {reason}");
         } else {
             tracing::debug!("a connection of another host was turned away: {reason}");
@@ -287,7 +294,7 @@ impl HostServer {
     }
 
     async fn serve(self: Arc<Self>, accepted: Accepted) {
-        let Accepted { stream, purpose, who, lasts } = accepted;
+        let Accepted { stream, purpose, peer_identity, lifetime } = accepted;
         let full = "there are as many connections as there may be";
         let (connections, limits, linger) = match &purpose {
             Purpose::App(_) | Purpose::Store(_) => (&self.connections, LIMITS, LINGER),
@@ -296,7 +303,7 @@ impl HostServer {
         let Ok(_permit) = Arc::clone(connections).try_acquire_owned() else {
             return self.log(full);
         };
-        let share = who.map(|who| self.apps.take(who));
+        let share = peer_identity.map(|peer_identity| self.apps.take(peer_identity));
         if share.as_ref().is_some_and(Option::is_none) {
             return self.log("one app has as many connections as it may have");
         }
@@ -306,20 +313,21 @@ impl HostServer {
             async move { hosts.answer(&purpose, request).await }
         };
         let builder = builder(&self.world, limits).http2_only();
-        self.attend(connection(&builder, &self.world, stream, answer), lasts, linger).await;
+        self.serve_connection(connection(&builder, &self.world, stream, answer), lifetime, linger)
+            .await;
     }
 
-    /// Serves a connection until its end; in order from `lasts` on, and no longer than `linger` after that.
-    async fn attend<C>(&self, connection: C, lasts: Duration, linger: Duration)
+    /// Serves a connection until it ends. Graceful shutdown begins after `lifetime`, and may take up to `linger`.
+    async fn serve_connection<C>(&self, connection: C, lifetime: Duration, linger: Duration)
     where
         C: GracefulConnection + Send,
         C::Error: fmt::Display,
     {
         let mut connection = pin!(connection);
-        let told = tokio::select! {
+        let must_shut_down = tokio::select! {
             biased;
             () = self.shutdown.drain.cancelled() => true,
-            () = self.world.sleep(lasts) => true,
+            () = self.world.sleep(lifetime) => true,
             ended = connection.as_mut() => {
                 if let Err(error) = ended {
                     tracing::debug!(%error, "a connection ended early");
@@ -327,7 +335,7 @@ impl HostServer {
                 false
             }
         };
-        if told {
+        if must_shut_down {
             connection.as_mut().graceful_shutdown();
             tokio::select! {
                 biased;
@@ -341,26 +349,26 @@ impl HostServer {
     async fn answer(&self, purpose: &Purpose, request: Request<Incoming>) -> Response<Body> {
         match purpose {
             Purpose::App(identity) if Relay::is_peer_request(request.headers()) => {
-                self.pass_on(identity, request.map(body::streamed)).await
+                self.forward(identity, request.map(body::streamed)).await
             }
-            Purpose::Authority(authority, who)
+            Purpose::Authority(authority, peer_identity)
                 if request.method() == Method::POST && request.uri().path() == ENROL_PATH =>
             {
-                self.enrol(authority, who.as_ref(), request).await
+                self.enrol(authority, peer_identity.as_ref(), request).await
             }
             Purpose::Store(StoreRequests(answer)) => answer(request).await,
             _ => plain(StatusCode::NOT_FOUND, "This port is for other runtimes of Outrigger.\n"),
         }
     }
 
-    async fn pass_on(&self, identity: &PeerIdentity, mut request: Request<Body>) -> Response<Body> {
+    async fn forward(&self, identity: &PeerIdentity, mut request: Request<Body>) -> Response<Body> {
         authenticated::set_identity_headers(request.headers_mut(), identity);
         if !self.relay.has_access_list(identity) {
             return self.relay.answer_authenticated(request, identity, None).await;
         }
         match authenticated::operation(request, identity).await {
-            Ok((request, judged)) => {
-                self.relay.answer_authenticated(request, identity, judged).await
+            Ok((request, operation)) => {
+                self.relay.answer_authenticated(request, identity, operation).await
             }
             Err(error) => Relay::refuse(&error),
         }
@@ -369,7 +377,7 @@ impl HostServer {
     async fn enrol(
         &self,
         authority: &Authority,
-        who: Option<&Identity>,
+        peer_identity: Option<&Identity>,
         request: Request<Incoming>,
     ) -> Response<Body> {
         // The semaphore is never closed.
@@ -379,14 +387,14 @@ impl HostServer {
         let Ok(Ok(read)) = within(&*self.world, deadline, body).await else {
             return plain(StatusCode::BAD_REQUEST, "The request did not come whole.\n");
         };
-        let Ok(asked) = EnrolRequest::decode(&read[..]) else {
+        let Ok(enrol_request) = EnrolRequest::decode(&read[..]) else {
             return plain(StatusCode::BAD_REQUEST, "That is not a request for a certificate.\n");
         };
-        let answered = authority.enrol(&asked, who).await;
-        let (app, namespace) = (shown(&asked.app_id), shown(&asked.namespace));
-        let (status, answer) = match answered {
+        let result = authority.enrol(&enrol_request, peer_identity).await;
+        let (app, namespace) = (for_log(&enrol_request.app_id), for_log(&enrol_request.namespace));
+        let (status, answer) = match result {
             Ok(answer) => {
-                let by = if who.is_some() { "its certificate" } else { "a join token" };
+                let by = if peer_identity.is_some() { "its certificate" } else { "a join token" };
                 tracing::info!(app, namespace, "a certificate was issued for {by}");
                 (StatusCode::OK, answer)
             }
@@ -401,8 +409,8 @@ impl HostServer {
     }
 }
 
-/// What a peer says, short enough for a log.
-fn shown(text: &str) -> String {
+/// Shortens and sanitises a peer's text for the log.
+fn for_log(text: &str) -> String {
     text.chars().take(80).filter(|c| !c.is_control()).collect()
 }
 
@@ -410,7 +418,7 @@ fn refusal(error: &AuthorityError) -> (StatusCode, EnrolAnswer) {
     let (status, code) = match error {
         AuthorityError::Refused(refused) => (StatusCode::FORBIDDEN, refused.code()),
         AuthorityError::Absent => (StatusCode::NOT_FOUND, "ERR_IDENTITY_NO_AUTHORITY"),
-        // What is wrong here does not concern the caller.
+        // Internal errors are not disclosed to the caller.
         _ => (StatusCode::SERVICE_UNAVAILABLE, "ERR_IDENTITY_UNAVAILABLE"),
     };
     let message = match error {

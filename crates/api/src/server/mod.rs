@@ -1,11 +1,11 @@
 //! Listeners, the accept loop, and graceful shutdown of connections.
 //!
-//! hyper does the protocols: HTTP/1.1 and HTTP/2 (without TLS) on one port, told apart by the first bytes. What is ours is
-//! around it: how many connections, their [`timeouts`], and how they end.
+//! hyper handles the protocols: HTTP/1.1 and HTTP/2 (without TLS) on one port, told apart by the first bytes. This
+//! module adds the connection limit, the [`timeouts`], and shutdown.
 //!
-//! Ending is in order: no new connections; every open one finishes the requests it has and says so to its client; after
-//! [`crate::Settings::drain`] what is left is cut. [`serve_http`] and [`serve_grpc`] finish when that is done, so
-//! that their caller knows when it may stop what requests need.
+//! Shutdown is graceful: no new connections are accepted; every open one finishes its requests and tells its client;
+//! after [`crate::Settings::drain`] the remaining ones are closed. [`serve_http`] and [`serve_grpc`] return when that
+//! is done, so that their caller knows when it may stop the services that requests need.
 //!
 //! The servers that most requests pass return boxed futures. The body of an `async fn` is compiled by the crate that polls it, and
 //! the binary's crate is optimised for size, which would then apply to hyper and to the whole path of a request.
@@ -59,12 +59,12 @@ pub use scrape::serve_metrics;
 /// How long to wait before accepting again when the machine is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a connection is silent before the other end is asked whether it is still there.
+/// The idle time before TCP keep-alive probes begin.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(60);
 
 type Socket = Either<TcpStream, UnixStream>;
 
-/// What is listened on. Bound by the binary, which knows how to report that it could not be.
+/// A bound listener. The binary binds it, because it knows how to report a failure.
 #[derive(Debug)]
 pub enum Listener {
     /// A TCP port.
@@ -80,7 +80,7 @@ impl Listener {
                 let (stream, _) = listener.accept().await?;
                 // No Nagle's algorithm: small responses are sent at once.
                 stream.set_nodelay(true)?;
-                // A client whose machine or network went without a word is noticed.
+                // Keep-alive detects a client whose machine or network has vanished.
                 let keepalive = TcpKeepalive::new()
                     .with_time(KEEP_ALIVE_AFTER)
                     .with_interval(KEEP_ALIVE_AFTER / 4);
@@ -131,14 +131,14 @@ pub fn serve_grpc(
     let builder = builder(&host.world, limits).http2_only();
     let world = Arc::clone(&host.world);
     let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
-    let front = GrpcRouter::new(host, stop.clone());
+    let router = GrpcRouter::new(host, stop.clone());
     let answer = move |request: Request<Incoming>| {
         if grpc::is_light(request.uri().path()) {
             streams::mark_light();
         }
-        let front = front.clone();
+        let router = router.clone();
         // Boxed: every future around it would otherwise hold it twice, and copy it.
-        Box::pin(async move { front.answer(request).await })
+        Box::pin(async move { router.answer(request).await })
     };
     let connect = move |socket| connection(&builder, &world, socket, answer.clone());
     Box::pin(server.serve(listener, stop, "grpc connection", connect))
@@ -153,14 +153,15 @@ struct Server {
     shutdown: Arc<ShutdownSignal>,
 }
 
-/// How connections are told to end.
+/// The signals that shut connections down.
 #[derive(Default)]
 struct ShutdownSignal {
-    /// Whether it has begun. Read at every poll of every connection, for which the tokens, with a lock in each, are too slow.
+    /// Whether shutdown has begun. Every poll of every connection reads this; the tokens have a lock and are too slow
+    /// for that.
     begun: AtomicBool,
-    /// Finish what is under way.
+    /// Cancelled to start a graceful shutdown.
     drain: CancellationToken,
-    /// It did not end in time.
+    /// Cancelled when the drain time is over, to close the remaining connections.
     cut: CancellationToken,
 }
 
@@ -171,7 +172,7 @@ impl Server {
         Self { world, drain, permits, open: TaskTracker::new(), shutdown: Arc::default() }
     }
 
-    /// Serves what `connect` makes of each socket until `stop`, then drains.
+    /// Serves the connection that `connect` makes of each socket until `stop`, then drains.
     async fn serve<C: GracefulConnection<Error: fmt::Display> + Send + 'static>(
         self,
         listener: Listener,
@@ -228,7 +229,7 @@ impl Server {
         self.drain().await;
     }
 
-    /// Ends every connection in order, and cuts what is left after the time for that.
+    /// Shuts every connection down gracefully, and closes those that remain after the drain time.
     async fn drain(&self) {
         self.shutdown.begun.store(true, Ordering::Release);
         self.shutdown.drain.cancel();

@@ -1,9 +1,8 @@
 //! The Unix socket server for other processes of this machine and user: calls to the apps of this process, and protocol
 //! upgrades.
 //!
-//! What comes through it has been through an API of ours already, in the process of the caller: its policy, its headers,
-//! its trace. So nothing of that happens a second time here; the call goes on to the app, by the app's own rules
-//! ([`Relay`]).
+//! A call that arrives here has already passed the API in the caller's process: its policy, its headers, its trace.
+//! None of that is repeated; the call goes on to the app, under the app's own rules ([`Relay`]).
 
 use super::{
     Listener, Server, Socket, builder,
@@ -19,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::net::UnixStream;
 use tokio_util::{either::Either, sync::CancellationToken};
 
-/// What a process of ours may do at once; more than any app is allowed, since it speaks for all of its own.
+/// The limits for peer processes: higher than for an app, since a process calls for all of its apps.
 const LIMITS: Limits = Limits {
     header_bytes: 1024 * 1024,
     streams: 4096,
@@ -30,11 +29,11 @@ const LIMITS: Limits = Limits {
 /// Serves a connection after its upgrade.
 pub type Upgrade = Box<dyn FnOnce(UnixStream) -> BoxFuture<'static, ()> + Send>;
 
-/// What connections can be upgraded to: by the name of a protocol, or the status of the refusal.
+/// Returns the handler for an upgrade to the named protocol, or the status with which to refuse it.
 pub type Upgrades = Arc<dyn Fn(&str) -> Result<Upgrade, StatusCode> + Send + Sync>;
 
 /// Serves calls of other processes to the apps of this one, and `upgrades`, until `stop`, then drains for at most `drain`.
-/// Connections that were upgraded are not drained: they end as `upgrades` sees fit.
+/// Upgraded connections are not drained: their handlers decide when they end.
 pub fn serve_peers(
     relay: Arc<Relay>,
     upgrades: Upgrades,
@@ -45,10 +44,10 @@ pub fn serve_peers(
 ) -> BoxFuture<'static, ()> {
     let builder = builder(&world, LIMITS);
     let server = Server::new(Arc::clone(&world), drain, LIMITS);
-    let made = Arc::clone(&world);
+    let handler_world = Arc::clone(&world);
     let answer = move |request: Request<Incoming>| {
         let (relay, upgrades, world) =
-            (Arc::clone(&relay), Arc::clone(&upgrades), Arc::clone(&made));
+            (Arc::clone(&relay), Arc::clone(&upgrades), Arc::clone(&handler_world));
         async move {
             match Relay::is_peer_request(request.headers()) {
                 true => relay.answer(request.map(body::streamed)).await,
@@ -65,7 +64,7 @@ pub fn serve_peers(
     Box::pin(server.serve(listener, stop, "peer connection", connect))
 }
 
-/// Answers a request that is no call.
+/// Handles a request that is not a call: a protocol upgrade, or else an error.
 fn upgrade(
     upgrades: &Upgrades,
     world: &dyn World,
@@ -76,9 +75,9 @@ fn upgrade(
     let serve = match known.map_or(Err(StatusCode::NOT_FOUND), |protocol| upgrades(protocol)) {
         Ok(serve) => serve,
         Err(status) => {
-            // For a person with curl: this is no API.
-            let told = "This socket is for processes of Outrigger. The API is served at the ports that `outrigger list` shows.\n";
-            let mut answer = Response::new(body::full(told));
+            // A hint for a person who tries this socket with curl.
+            let hint = "This socket is for processes of Outrigger. The API is served at the ports that `outrigger list` shows.\n";
+            let mut answer = Response::new(body::full(hint));
             *answer.status_mut() = status;
             return answer;
         }
@@ -97,7 +96,7 @@ fn upgrade(
     answer
 }
 
-/// The bare socket, without the timeouts of HTTP; nothing for a client that went on before it was answered.
+/// The bare socket, without the HTTP timeouts; `None` if the client sent data before the upgrade response.
 fn socket(upgraded: Upgraded) -> Option<UnixStream> {
     let parts = downcast::<TokioIo<TimeoutStream<Socket>>>(upgraded).ok()?;
     match parts.io.into_inner().into_inner() {

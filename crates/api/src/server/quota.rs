@@ -6,40 +6,40 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// Counts by key, each with the same bound.
+/// Counts the permits in use for each key; all keys have the same limit.
 #[derive(Debug)]
 pub(super) struct Quota<K> {
-    most: usize,
+    limit: usize,
     taken: Mutex<HashMap<K, usize>>,
 }
 
-/// A part of a key's quota, until it is dropped.
+/// One unit of a key's quota; released when dropped.
 #[derive(Debug)]
-pub(super) struct Share<K: Eq + Hash> {
+pub(super) struct QuotaPermit<K: Eq + Hash> {
     quota: Arc<Quota<K>>,
     key: K,
 }
 
 impl<K: Eq + Hash + Clone> Quota<K> {
-    /// With at most `most` for one key.
-    pub(super) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Self { most, taken: Mutex::default() })
+    /// A quota of `limit` for each key.
+    pub(super) fn new(limit: usize) -> Arc<Self> {
+        Arc::new(Self { limit, taken: Mutex::default() })
     }
 
-    /// One more of `key`, if there is room.
-    pub(super) fn take(self: &Arc<Self>, key: K) -> Option<Share<K>> {
+    /// Takes a permit for `key`; `None` if its quota is used up.
+    pub(super) fn take(self: &Arc<Self>, key: K) -> Option<QuotaPermit<K>> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let count = taken.entry(key.clone()).or_default();
-        if *count >= self.most {
+        if *count >= self.limit {
             return None;
         }
         *count += 1;
         drop(taken);
-        Some(Share { quota: Arc::clone(self), key })
+        Some(QuotaPermit { quota: Arc::clone(self), key })
     }
 }
 
-impl<K: Eq + Hash> Drop for Share<K> {
+impl<K: Eq + Hash> Drop for QuotaPermit<K> {
     fn drop(&mut self) {
         let mut taken = self.quota.taken.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = taken.get_mut(&self.key) {
@@ -56,7 +56,7 @@ mod tests {
     use super::Quota;
 
     #[test]
-    fn one_key_does_not_take_the_places_of_another() {
+    fn keys_have_separate_quotas() {
         let quota = Quota::new(2);
         let own = [quota.take("a").unwrap(), quota.take("a").unwrap()];
         assert!(quota.take("a").is_none());

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 const LIMITS: Limits = Limits {
     header_bytes: 64 * 1024,
     streams: 64,
-    // Collectors keep theirs open, and others open some that they never use.
+    // Collectors keep their connections open, and other clients open some that they never use.
     connections: 1_024,
     unread: Duration::from_secs(60),
 };

@@ -4,7 +4,7 @@
 //! is a write of its own. So light requests that arrive together are polled by the connection's task, which then sends their
 //! responses in one write. All others get a task: they may calculate, read from the disk, or block on a lone commit.
 
-use super::unread_response::unless_unread;
+use super::unread_response::with_unread_timeout;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, World, multiplexed};
 use std::{
@@ -36,7 +36,7 @@ pub(super) fn mark_light() {
     let _is_inside = ACCEPTED.try_with(|accepted| accepted.borrow_mut().is_next_light = true);
 }
 
-/// Takes the future that hyper makes for each stream.
+/// Runs the future that hyper makes for each stream.
 #[derive(Clone)]
 pub(super) struct StreamExecutor {
     pub(super) world: Arc<dyn World>,
@@ -49,7 +49,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, stream: F) {
-        let stream = unless_unread(Arc::clone(&self.world), self.unread, Box::pin(stream));
+        let stream = with_unread_timeout(Arc::clone(&self.world), self.unread, Box::pin(stream));
         let mut stream: Option<Stream> = Some(Box::pin(stream));
         let _is_inside = ACCEPTED.try_with(|accepted| {
             let Accepted { light, is_next_light } = &mut *accepted.borrow_mut();
@@ -105,8 +105,8 @@ mod tests {
     use std::{future::poll_fn, task::Poll, time::Duration};
     use tokio::sync::mpsc;
 
-    /// Accepts so many streams at once, of which the first `light` are light and the first `panics` panic. Answers how many of those
-    /// that finish were multiplexed.
+    /// Accepts `count` streams at once, of which the first `light` are light and the first `panics` panic. Returns how
+    /// many of those that finish were multiplexed.
     async fn accept(count: usize, light: usize, panics: usize) -> usize {
         let world = SimWorld::new(1);
         let executor = StreamExecutor { world: world.clone(), unread: Duration::from_secs(1) };

@@ -1,14 +1,14 @@
 //! Connection timeouts (request head, idle, stalled write) and detection of half-closed clients.
 //!
-//! Three waits are bounded, each where the peer is to blame: for the rest of a request's head, for the next request, and
-//! for the peer to read what is sent to it. While a request is under way nothing is bounded here: its handler knows better.
+//! Three waits are bounded, each where the peer is to blame: for the rest of a request's head, for the next request,
+//! and for the peer to read what is sent to it. While a request is in flight, its handler's deadline applies instead.
 //!
-//! The end of what a client sends is ambiguous: it may have gone, or have said everything and be waiting for its answer.
-//! Nothing but time tells the two apart. A client that is done says so with its request or right after it; that end is held
-//! back while the request is under way, for as long as most answers take. An end that comes later is that of the client: it
-//! counts as gone, and what is done for it is dropped, including its wait for a lock.
+//! End of input (EOF) from a client is ambiguous: the client may have gone, or have half-closed the connection and be
+//! waiting for its response. Only timing tells the two apart. A client that half-closes does so with its request or
+//! right after it; that EOF is held back while the request is in flight, for as long as most responses take. A later
+//! EOF means that the client is gone: its request is cancelled, including any wait for a lock.
 
-use super::refused_head::explained;
+use super::refused_head::replace_bare_error;
 use outrigger_calls::LazyTimer;
 use outrigger_kernel::{Mono, World};
 use std::{
@@ -27,20 +27,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const HEAD_MAX: Duration = Duration::from_secs(10);
 /// How long a connection may take to begin its first request.
 const FIRST_MAX: Duration = Duration::from_secs(60);
-/// How long it may wait for the next one.
+/// How long a connection may be idle before the next request.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-/// How long a peer may not read while there is something for it.
+/// How long a write may stall because the peer does not read.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
-/// How soon after its last byte a client stops sending that only has no more to say.
+/// An EOF this soon after the client's last byte counts as a half-close.
 const DONE_WITHIN: Duration = Duration::from_millis(250);
-/// How long such a client is served.
+/// How long a half-closed client is served.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(2);
 
-/// What a connection that speaks HTTP/2 begins with.
+/// The start of the HTTP/2 connection preface.
 const HTTP2_START: &[u8] = b"PRI";
 
-/// How many requests of a connection have begun and ended, shared between its stream of bytes and its service.
+/// How many requests of a connection have begun and ended, shared between its socket and its service.
 #[derive(Debug, Default)]
 pub(super) struct RequestCount {
     begun: AtomicU64,
@@ -48,18 +48,18 @@ pub(super) struct RequestCount {
 }
 
 impl RequestCount {
-    /// A request begins; it ends when what is returned is dropped.
-    pub(super) fn begin(self: &Arc<Self>) -> UnderWay {
+    /// Counts a request as in flight until the returned guard is dropped.
+    pub(super) fn begin(self: &Arc<Self>) -> InFlight {
         self.begun.fetch_add(1, Ordering::Release);
-        UnderWay(Arc::clone(self))
+        InFlight(Arc::clone(self))
     }
 }
 
-/// A request under way.
+/// The guard of a request in flight.
 #[derive(Debug)]
-pub(super) struct UnderWay(Arc<RequestCount>);
+pub(super) struct InFlight(Arc<RequestCount>);
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.ended.fetch_add(1, Ordering::Release);
     }
@@ -70,23 +70,23 @@ pub(super) struct TimeoutStream<S> {
     socket: S,
     requests: Arc<RequestCount>,
     world: Arc<dyn World>,
-    /// How many requests had begun and ended when that was last looked at.
+    /// The counts of begun and ended requests at the last check.
     seen: (u64, u64),
-    /// `None` until the first bytes are there.
+    /// Whether the connection is HTTP/2; `None` until the first bytes arrive.
     http2: Option<bool>,
-    /// When something last came, or a request began or ended.
+    /// When data last arrived, or a request began or ended.
     active: Mono,
     idle_timer: LazyTimer,
-    /// Since when there are bytes that belong to no request yet.
+    /// When the first byte of an incomplete request head arrived.
     head_since: Option<Mono>,
     head_timer: LazyTimer,
-    /// Since when the peer reads nothing.
+    /// When writes began to stall.
     stalled_since: Mono,
     stall_timer: LazyTimer,
     /// When a peer that has stopped sending counts as gone.
     gone_at: Option<Mono>,
     gone_timer: LazyTimer,
-    /// What is left to write of the answer to a head that was refused.
+    /// The unwritten rest of the error response for a rejected request head.
     refusal: Option<Vec<u8>>,
 }
 
@@ -125,13 +125,13 @@ impl<S> TimeoutStream<S> {
         self.active = now;
     }
 
-    /// Takes note of requests that began or ended since the last look. Whether one is under way.
+    /// Updates the state for requests that began or ended since the last check. Returns whether one is in flight.
     fn is_serving(&mut self, now: Mono) -> bool {
         // In this order a request that ends in between is seen as under way, not as never begun.
         let ended = self.requests.ended.load(Ordering::Acquire);
         let begun = self.requests.begun.load(Ordering::Acquire);
         if (begun, ended) != self.seen {
-            // The head that was begun has become a request; and the wait for the next one starts when this one ended.
+            // The pending head has become a request, and the idle time starts when a request ends.
             if begun != self.seen.0 {
                 self.head_since = None;
             }
@@ -141,12 +141,12 @@ impl<S> TimeoutStream<S> {
         begun != ended
     }
 
-    /// HTTP/2 asks silent peers by itself, and its frames belong to no single request.
+    /// HTTP/2 has its own pings for silent peers, and its frames belong to no single request.
     fn is_http2(&self) -> bool {
         self.http2 == Some(true)
     }
 
-    /// Whether the end of what the peer sends is to be passed on.
+    /// Whether the peer's EOF should be passed on now.
     fn is_gone(&mut self, cx: &mut Context<'_>) -> bool {
         let (now, active) = (self.world.mono(), self.active);
         let gone_at = *self.gone_at.get_or_insert_with(|| {
@@ -158,8 +158,8 @@ impl<S> TimeoutStream<S> {
             || self.gone_timer.poll(gone_at, &*self.world, cx).is_ready()
     }
 
-    /// What did not come in time, if anything.
-    fn missing(&mut self, cx: &mut Context<'_>) -> Option<&'static str> {
+    /// Polls the read timeouts. If one has expired, returns what the connection was waiting for.
+    fn poll_read_timeout(&mut self, cx: &mut Context<'_>) -> Option<&'static str> {
         let now = self.world.mono();
         if self.is_http2() || self.is_serving(now) {
             return None;
@@ -174,7 +174,7 @@ impl<S> TimeoutStream<S> {
         timer.poll(due, &*self.world, cx).is_ready().then_some(what)
     }
 
-    /// Takes note of a write, and fails it where the peer has not read for too long.
+    /// Records the outcome of a write, and fails it if the peer has not read for too long.
     fn written<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -195,19 +195,19 @@ impl<S> TimeoutStream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> TimeoutStream<S> {
-    /// Writes what explains a refusal, in place of the bare one; `None` for all other bytes.
+    /// Writes the full error response in place of hyper's bare one; `None` for all other bytes.
     fn poll_refusal(
         &mut self,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Option<Poll<io::Result<usize>>> {
-        // Of a head that was refused, no request has begun.
+        // A rejected head never began a request.
         if bytes.starts_with(b"HTTP/1.1 4")
             && self.refusal.is_none()
             && !self.is_serving(self.world.mono())
             && self.head_since.is_some()
         {
-            self.refusal = explained(bytes);
+            self.refusal = replace_bare_error(bytes);
         }
         let refusal = self.refusal.as_mut()?;
         while !refusal.is_empty() {
@@ -242,7 +242,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
                 _ if room > 0 && !this.is_gone(cx) => Poll::Pending,
                 _ => Poll::Ready(Ok(())),
             },
-            Poll::Pending => match this.missing(cx) {
+            Poll::Pending => match this.poll_read_timeout(cx) {
                 Some(what) => {
                     let message = format!("{what} did not come in time");
                     Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)))
@@ -271,13 +271,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let first = pieces.first().map_or(&[][..], |piece| piece);
+        let first = slices.first().map_or(&[][..], |slice| slice);
         let outcome = match this.poll_refusal(cx, first) {
             Some(outcome) => outcome,
-            None => Pin::new(&mut this.socket).poll_write_vectored(cx, pieces),
+            None => Pin::new(&mut this.socket).poll_write_vectored(cx, slices),
         };
         this.written(cx, outcome)
     }

@@ -1,9 +1,9 @@
 //! Timeout for HTTP/2 streams whose client stops reading the response.
 //!
-//! Over HTTP/1.1 a peer that does not read stalls its socket, which [`super::timeouts`] sees. HTTP/2 has a window per
-//! stream: the socket stays busy with other streams, or with pings, while one response waits for room. Its body is not even
-//! asked for more, so no timer of its own can end it. What sees it is the task that hyper gives every stream: it is wrapped
-//! here, and dropped when its response was ready for too long and not taken.
+//! Over HTTP/1.1 a peer that does not read stalls its socket, which [`super::timeouts`] detects. HTTP/2 has a window
+//! per stream: the socket stays busy with other streams, or with pings, while one response waits for its window. Its
+//! body is not even polled, so a timer in the body cannot end it. Instead the task that hyper makes for every stream is
+//! wrapped here, and dropped when its response has been ready but unread for too long.
 
 use outrigger_calls::LazyTimer;
 use outrigger_kernel::{Mono, World};
@@ -19,33 +19,33 @@ use std::{
 };
 
 tokio::task_local! {
-    /// That of the stream whose task this is.
+    /// The progress of the current task's stream.
     static PROGRESS: Arc<ReadProgress>;
 }
 
-/// How far the caller of one stream has taken its response.
+/// How far the client has read the response of one stream.
 #[derive(Debug, Default)]
 pub(super) struct ReadProgress {
-    pieces: AtomicU64,
-    /// Whether a piece was made and the next one is not asked for.
-    waits: AtomicBool,
+    polls: AtomicU64,
+    /// Whether the body has returned a frame and has not been polled since.
+    is_waiting: AtomicBool,
 }
 
 impl ReadProgress {
-    /// The one of the stream whose task this is; `None` where streams have no task of their own.
-    pub(super) fn of_this_stream() -> Option<Arc<Self>> {
+    /// The progress of the current task's stream; `None` outside an HTTP/2 stream.
+    pub(super) fn current() -> Option<Arc<Self>> {
         PROGRESS.try_with(Arc::clone).ok()
     }
 
-    /// The response was asked for a piece, and had one or not.
-    pub(super) fn asked(&self, had_one: bool) {
-        self.pieces.fetch_add(1, Ordering::Relaxed);
-        self.waits.store(had_one, Ordering::Relaxed);
+    /// Records a poll of the response body, and whether it was ready.
+    pub(super) fn record_poll(&self, was_ready: bool) {
+        self.polls.fetch_add(1, Ordering::Relaxed);
+        self.is_waiting.store(was_ready, Ordering::Relaxed);
     }
 }
 
-/// Runs the task of a stream until its end, or until nothing of its response is taken for `limit`.
-pub(super) async fn unless_unread(
+/// Runs the task of a stream until it ends, or until its response has been unread for `limit`.
+pub(super) async fn with_unread_timeout(
     world: Arc<dyn World>,
     limit: Duration,
     task: impl Future<Output = ()>,
@@ -57,12 +57,12 @@ pub(super) async fn unless_unread(
         if task.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
-        if !progress.waits.load(Ordering::Relaxed) {
+        if !progress.is_waiting.load(Ordering::Relaxed) {
             return Poll::Pending;
         }
-        let pieces = progress.pieces.load(Ordering::Relaxed);
-        if seen.0 != pieces {
-            seen = (pieces, world.mono());
+        let polls = progress.polls.load(Ordering::Relaxed);
+        if seen.0 != polls {
+            seen = (polls, world.mono());
         }
         ready!(timer.poll(seen.1.plus(limit), &*world, cx));
         tracing::debug!(?limit, "a caller took nothing of its response and is given up");
@@ -73,7 +73,7 @@ pub(super) async fn unless_unread(
 
 #[cfg(test)]
 mod tests {
-    use super::{ReadProgress, unless_unread};
+    use super::{ReadProgress, with_unread_timeout};
     use outrigger_kernel::World;
     use outrigger_sim::SimWorld;
     use std::{future::pending, time::Duration};
@@ -81,24 +81,24 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn only_what_is_ready_and_not_taken_is_given_up() {
+    async fn only_a_ready_but_unread_response_times_out() {
         let world = SimWorld::new(1);
         let clock = world.clone();
-        unless_unread(world.clone(), SECOND, async move {
-            let progress = ReadProgress::of_this_stream().unwrap();
-            // The response takes its time, and so may the caller.
+        with_unread_timeout(world.clone(), SECOND, async move {
+            let progress = ReadProgress::current().unwrap();
+            // A slow response does not time out, nor does a client that reads slowly.
             clock.sleep(SECOND * 5).await;
-            for had_one in [true, true, false] {
-                progress.asked(had_one);
+            for was_ready in [true, true, false] {
+                progress.record_poll(was_ready);
                 clock.sleep(SECOND * 9 / 10).await;
             }
             clock.sleep(SECOND * 5).await;
-            progress.asked(true);
+            progress.record_poll(true);
             pending().await
         })
         .await;
         let took = world.mono().0 / 1_000_000;
         assert!((13_600..13_900).contains(&took), "12.7 s of work, 1 s of nothing: {took} ms");
-        assert!(ReadProgress::of_this_stream().is_none());
+        assert!(ReadProgress::current().is_none());
     }
 }

@@ -1,8 +1,8 @@
 //! The request body of a gRPC call, which is drained before an early refusal.
 //!
 //! A call is often refused while its client still sends the message. HTTP/2 allows the response to come first, but some
-//! clients then fail or wait for ever (curl 7.88 does both). So a short message is read before its call is refused. Clients
-//! that send their whole message with the call, as gRPC libraries do, do not wait for that.
+//! clients then fail or hang (curl 7.88 does both). So a short message is read before its call is refused. Clients that
+//! send their whole message with the call, as gRPC libraries do, are not delayed by that.
 
 use crate::server::body_memory::{BodyMemory, Held};
 use bytes::Bytes;
@@ -18,23 +18,23 @@ use std::{
     time::Duration,
 };
 
-/// How much of an unread body is taken in, and how long that may take: a stream may go on for ever.
+/// The limits in size and time on draining an unread body: a stream may never end.
 const REST_MAX: usize = 64 * 1024;
 const REST_WITHIN: Duration = Duration::from_millis(100);
 
-/// What a client sends with its call.
+/// The request body of a gRPC call.
 pub(crate) struct Arriving {
     /// `None` only while it is dropped.
     body: Option<Incoming>,
     rest: Rest,
-    /// What has come of it, where its reader keeps all of it.
+    /// The memory reservation and the bytes received, if the reader buffers the whole body.
     kept: Option<(Held<Arc<BodyMemory>>, usize)>,
 }
 
 impl Arriving {
-    /// The same for a reader that keeps all of it until it is whole.
-    pub(super) fn kept_in(mut self, memory: &Arc<BodyMemory>) -> Self {
-        self.kept = Some((Held::nothing(Arc::clone(memory)), 0));
+    /// Counts the body against `memory`, for a reader that buffers all of it.
+    pub(super) fn counted_in(mut self, memory: &Arc<BodyMemory>) -> Self {
+        self.kept = Some((Held::empty(Arc::clone(memory)), 0));
         self
     }
 }
@@ -44,18 +44,18 @@ impl Arriving {
 pub(super) struct Rest(Arc<Mutex<Option<Incoming>>>);
 
 impl Rest {
-    /// The body, the rest of which will be found here.
+    /// Wraps `body`; when the wrapper is dropped, its unread rest is stored here.
     pub(super) fn of(&self, body: Incoming) -> Arriving {
         Arriving { body: Some(body), rest: self.clone(), kept: None }
     }
 
-    fn place(&self) -> std::sync::MutexGuard<'_, Option<Incoming>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Incoming>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in what is still to come of a short body.
-    pub(super) async fn take_in(&self, world: &dyn World) {
-        let Some(mut body) = self.place().take() else { return };
+    /// Reads and discards the rest of a short body.
+    pub(super) async fn drain(&self, world: &dyn World) {
+        let Some(mut body) = self.lock().take() else { return };
         let rest = async {
             let mut taken = 0;
             while taken < REST_MAX
@@ -64,7 +64,7 @@ impl Rest {
                 taken += frame.data_ref().map_or(0, Bytes::len);
             }
         };
-        // What is missing then is not waited for.
+        // After the timeout the rest is left unread.
         let _ = within(world, Deadline::after(world, REST_WITHIN), rest).await;
     }
 }
@@ -85,7 +85,7 @@ impl Body for Arriving {
         {
             *bytes += data.len();
             if let Err(fault) = held.grow_to(*bytes) {
-                // The codec answers with a status as it is.
+                // The codec passes a `Status` error on to the client unchanged.
                 return Poll::Ready(Some(Err(Box::new(fault.into_status()))));
             }
         }
@@ -104,7 +104,7 @@ impl Body for Arriving {
 impl Drop for Arriving {
     fn drop(&mut self) {
         if let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) {
-            *self.rest.place() = Some(body);
+            *self.rest.lock() = Some(body);
         }
     }
 }

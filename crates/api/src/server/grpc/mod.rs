@@ -46,30 +46,31 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
-/// What a handler answers. A [`Fault`] becomes a status of ours; other statuses are those of apps.
+/// The result of a handler. A [`Fault`] becomes a status of this runtime; other statuses are those of apps.
 pub(crate) type Answer<A> = Result<tonic::Response<A>, Status>;
 type Serving = BoxFuture<'static, Response<Body>>;
 
 /// A method of the API.
 #[derive(Debug)]
 pub(crate) struct Rpc {
-    /// Its name; that it is not stable yet stands at the end.
+    /// The method's name; an unstable one ends in a suffix such as `Alpha1`.
     name: &'static str,
     /// The API it belongs to, as allow and deny lists name it.
     api: &'static str,
-    /// How many times the size of a request body its message may have.
+    /// The size limit of its message, as a multiple of the limit on request bodies.
     bodies: usize,
     is_light: bool,
     serve: fn(Call, Request<Arriving>) -> Serving,
 }
 
 impl Rpc {
-    /// The same for messages that hold many things, each of which may be as large as a request body.
+    /// Raises the size limit, for messages with many items, each of which may be as large as a request body.
     pub(crate) const fn of_many(self) -> Self {
         Self { bodies: 16, ..self }
     }
 
-    /// The same for a frequent method whose handler only waits for other tasks: it [may share a task](super::streams) with others.
+    /// Marks a frequent method whose handler only waits for other tasks: it [may share a task](super::streams) with
+    /// others.
     pub(crate) const fn light(self) -> Self {
         Self { is_light: true, ..self }
     }
@@ -112,52 +113,52 @@ static METHODS: LazyLock<HashMap<String, &Rpc>> = LazyLock::new(|| {
     api.chain(tasks).map(path).collect()
 });
 
-/// A call under way, as its handler sees it.
+/// The context of a call, for its handler.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) host: Arc<Host>,
     pub(crate) trace: Arc<Trace>,
     pub(crate) deadline: Deadline,
-    /// The same, if the client has named a time.
+    /// The deadline that the client set, if any.
     pub(crate) named_deadline: Option<Deadline>,
     pub(crate) started: Started,
-    /// Ends with the port; what goes on for longer than its call ends with it.
+    /// Cancelled when the server stops; ends work that outlives its call.
     pub(crate) stop: CancellationToken,
     method: Option<(&'static str, &'static Rpc)>,
 }
 
 impl Call {
-    fn new(front: &GrpcRouter, headers: &HeaderMap) -> Self {
-        let host = Arc::clone(&front.host);
+    fn new(router: &GrpcRouter, headers: &HeaderMap) -> Self {
+        let host = Arc::clone(&router.host);
         let world = &*host.world;
         let named = headers.get(&GRPC_TIMEOUT).and_then(parse_timeout);
         let named_deadline = named.map(|budget| Deadline::after(world, budget));
-        let usual = || Deadline::after(world, host.settings.request_timeout);
+        let default_deadline = || Deadline::after(world, host.settings.request_timeout);
         Self {
             trace: Arc::new(Trace::from_headers(world, headers, host.settings.sampling_rate.get())),
-            deadline: named_deadline.unwrap_or_else(usual),
+            deadline: named_deadline.unwrap_or_else(default_deadline),
             named_deadline,
             started: Started::now(world),
-            stop: front.stop.clone(),
+            stop: router.stop.clone(),
             method: None,
             host,
         }
     }
 
-    /// One message in, one out.
+    /// Serves a unary call.
     pub(crate) fn unary<Q, A, F>(
         self,
         request: Request<Arriving>,
-        act: fn(Self, tonic::Request<Q>) -> F,
+        handle: fn(Self, tonic::Request<Q>) -> F,
     ) -> Serving
     where
         Q: Message + Default + 'static,
         A: Message + 'static,
         F: Future<Output = Answer<A>> + Send + 'static,
     {
-        let request = request.map(|body| body.kept_in(&self.host.settings.body_memory));
+        let request = request.map(|body| body.counted_in(&self.host.settings.body_memory));
         Box::pin(async move {
-            let handler = Handler { act, bytes: A::encoded_len, call: self };
+            let handler = Handler { handle, bytes: A::encoded_len, call: self };
             let mut answer = handler.call.codec().unary(handler, request).await;
             match answer.extensions_mut().remove::<Sending>() {
                 None => answer,
@@ -169,11 +170,11 @@ impl Call {
         })
     }
 
-    /// One message in, many out.
+    /// Serves a server-streaming call.
     pub(crate) fn streaming<Q, A, S, F>(
         self,
         request: Request<Arriving>,
-        act: fn(Self, tonic::Request<Q>) -> F,
+        handle: fn(Self, tonic::Request<Q>) -> F,
     ) -> Serving
     where
         Q: Message + Default + 'static,
@@ -182,17 +183,17 @@ impl Call {
         F: Future<Output = Answer<S>> + Send + 'static,
     {
         let serving = async move {
-            let handler = Handler { act, bytes: |_| 0, call: self };
+            let handler = Handler { handle, bytes: |_| 0, call: self };
             handler.call.codec().server_streaming(handler, request).await
         };
         Box::pin(serving)
     }
 
-    /// Many messages in, many out.
+    /// Serves a bidirectional streaming call.
     pub(crate) fn both_streaming<Q, A, S, F>(
         self,
         request: Request<Arriving>,
-        act: fn(Self, tonic::Request<Streaming<Q>>) -> F,
+        handle: fn(Self, tonic::Request<Streaming<Q>>) -> F,
     ) -> Serving
     where
         Q: Message + Default + 'static,
@@ -201,7 +202,7 @@ impl Call {
         F: Future<Output = Answer<S>> + Send + 'static,
     {
         Box::pin(async move {
-            let handler = Handler { act, bytes: |_| 0, call: self };
+            let handler = Handler { handle, bytes: |_| 0, call: self };
             handler.call.codec().streaming(handler, request).await
         })
     }
@@ -218,27 +219,28 @@ impl Call {
             .accept_compressed(CompressionEncoding::Gzip)
     }
 
-    /// Lets the configuration's lists decide, acts, and counts. `bytes` is what the answer will take in memory.
+    /// Checks the API allow and deny lists, runs the handler, and records metrics and logs. `bytes` gives the
+    /// response's size in memory.
     async fn answer<A>(
         self,
-        acting: impl Future<Output = Answer<A>>,
+        handling: impl Future<Output = Answer<A>>,
         bytes: fn(&A) -> usize,
     ) -> Answer<A> {
         let (host, method) = (&self.host, self.method);
-        let Some((path, rpc)) = method else { return acting.await };
+        let Some((path, rpc)) = method else { return handling.await };
         let version = match rpc.name {
             name if name.ends_with("Alpha1") => "v1alpha1",
             name if name.ends_with("Beta1") => "v1beta1",
             _ => "v1",
         };
         let answer = if host.configuration.load().api.permits(rpc.api, version, ApiProtocol::Grpc) {
-            acting.await.and_then(|mut answer| {
+            handling.await.and_then(|mut answer| {
                 let counted = Sending::new(&host.settings.body_memory, bytes(answer.get_ref()))?;
                 counted.map(|sending| answer.extensions_mut().insert(sending));
                 Ok(answer)
             })
         } else {
-            // What they do not let through is as if it were not there.
+            // A method that the lists deny looks unimplemented.
             Err(Status::unimplemented(format!("{} is not served here", rpc.name)))
         };
         let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
@@ -255,10 +257,10 @@ impl Call {
     }
 }
 
-/// The handler of one call, as the codec wants it.
+/// Adapts a handler to the `Service` that tonic's codec expects.
 struct Handler<Q, A, F> {
     call: Call,
-    act: fn(Call, tonic::Request<Q>) -> F,
+    handle: fn(Call, tonic::Request<Q>) -> F,
     bytes: fn(&A) -> usize,
 }
 
@@ -275,8 +277,8 @@ where
     }
 
     fn call(&mut self, request: tonic::Request<Q>) -> Self::Future {
-        let acting = Box::pin((self.act)(self.call.clone(), request));
-        Box::pin(self.call.clone().answer(acting, self.bytes))
+        let handling = Box::pin((self.handle)(self.call.clone(), request));
+        Box::pin(self.call.clone().answer(handling, self.bytes))
     }
 }
 
@@ -296,17 +298,17 @@ impl GrpcRouter {
         Self { host, stop, health }
     }
 
-    /// Answers one call. There always is an answer.
+    /// Serves one call. Errors become a response with a status.
     pub(crate) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let rest = Rest::default();
-        let answer = self.answered(request.map(|body| rest.of(body))).await;
+        let answer = self.route(request.map(|body| rest.of(body))).await;
         if answer.body().is_end_stream() {
-            rest.take_in(&*self.host.world).await;
+            rest.drain(&*self.host.world).await;
         }
         answer
     }
 
-    async fn answered(&self, request: Request<Arriving>) -> Response<Body> {
+    async fn route(&self, request: Request<Arriving>) -> Response<Body> {
         let path = request.uri().path();
         let service = path.strip_prefix('/').and_then(|p| p.split_once('/')).unwrap_or_default().0;
         let is_probe = service == "grpc.health.v1.Health";
@@ -319,7 +321,7 @@ impl GrpcRouter {
         match service {
             "dapr.proto.runtime.v1.Dapr" | TASKS => self.api(request).await,
             "grpc.health.v1.Health" => served(self.health.clone().call(request).await),
-            // A service that is not ours is another app's, if the call says whose.
+            // Any other service is proxied to the app that the call names.
             _ => Box::pin(calls::proxy(Call::new(self, request.headers()), request)).await,
         }
     }
@@ -330,7 +332,7 @@ impl GrpcRouter {
             let mut call = Call::new(self, request.headers());
             call.method = Some((path, rpc));
             let answer = (rpc.serve)(call, request).await;
-            // The codec knows neither our codes nor our remedies.
+            // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code and a remedy.
             if answer.headers().get("grpc-status").is_none_or(|status| status != "11") {
                 return answer;
             }
@@ -353,14 +355,13 @@ fn served(answer: Result<Response<Body>, Infallible>) -> Response<Body> {
     }
 }
 
-/// A version of reflection, whose service has no name to store it under.
+/// A type-erased reflection service, because its concrete type cannot be named.
 type Erased = Box<dyn Fn(Request<Arriving>) -> Serving + Send + Sync>;
 
-/// Reflection, if that is what `service` is. It takes a megabyte, so there is one for the ports of all apps, from when it is first
-/// asked for.
+/// The reflection service called `service`, if it is one. It takes a megabyte, so it is built on first use and shared
+/// by the ports of all apps.
 ///
-/// The descriptors are our own, so that they cannot be read is a mistake in the build; the API is served without reflection
-/// then.
+/// The descriptors are compiled in, so unreadable ones are a build mistake; the API is then served without reflection.
 fn reflection(service: &str) -> Option<&'static Erased> {
     static V1: LazyLock<Option<Erased>> = LazyLock::new(|| {
         let service = descriptors().build_v1().ok()?;

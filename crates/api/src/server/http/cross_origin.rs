@@ -6,8 +6,8 @@
 use super::{Reply, empty};
 use http::{HeaderMap, HeaderValue, Method, header, request::Parts};
 
-/// The answer to a browser that asks whether a script of an allowed origin may call. All other questions go on: to the app,
-/// where it is called.
+/// The response to a preflight request from an allowed origin. `None` for all other requests, which are routed as usual
+/// and may reach an app.
 pub(super) fn preflight(allowed: &[String], parts: &Parts) -> Option<Reply> {
     if parts.method != Method::OPTIONS
         || !parts.headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
@@ -20,13 +20,13 @@ pub(super) fn preflight(allowed: &[String], parts: &Parts) -> Option<Reply> {
     allow_origin(allowed, parts, headers);
     let methods = HeaderValue::from_static("HEAD, GET, POST, PUT, PATCH, DELETE");
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
-    if let Some(asked) = parts.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
-        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, asked.clone());
+    if let Some(requested) = parts.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
     }
     Some(reply)
 }
 
-/// Tells a browser that the script may read the answer, all of its headers included.
+/// Adds the headers that let a script of an allowed origin read the response, all of its headers included.
 pub(super) fn allow_origin(allowed: &[String], parts: &Parts, headers: &mut HeaderMap) {
     if allowed.is_empty() || headers.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
         return;
@@ -54,7 +54,7 @@ mod tests {
     use http::{HeaderMap, Request, header};
 
     #[test]
-    fn what_an_app_says_stays() {
+    fn cors_headers_of_an_app_are_kept() {
         let request = Request::builder().header(header::ORIGIN, "https://a.example");
         let parts = request.body(()).unwrap().into_parts().0;
         let allowed = ["https://a.example".to_owned()];

@@ -7,7 +7,7 @@ use crate::{
 };
 use http::{HeaderValue, StatusCode};
 use outrigger_calls::Body;
-use outrigger_events::envelope::without_mark;
+use outrigger_events::envelope::without_bom;
 use outrigger_resources::spellings::{nearest, text};
 use serde::{
     Deserializer, Serialize,
@@ -16,17 +16,17 @@ use serde::{
 use serde_json::Value;
 use std::{borrow::Cow, collections::BTreeMap, fmt::Display};
 
-/// Declares a struct that is read from a JSON object as the clients out there expect it: field names count whatever their case
-/// (one SDK writes `entryID`, another `entryId`), null is as good as absent, unknown fields are passed over. Types are strict:
-/// a field of the wrong type is an error, and an array is no object. With `besides` and a list of names, only those are passed over
-/// and other unknown fields are errors.
+/// Declares a struct that is read from a JSON object as existing clients expect: field names are case-insensitive (one
+/// SDK writes `entryID`, another `entryId`), null counts as absent, unknown fields are ignored. Types are strict: a
+/// field of the wrong type is an error, and an array is not accepted as an object. With `besides` and a list of names,
+/// only those are ignored and other unknown fields are errors.
 macro_rules! any_case {
-    ($(#[$doc:meta])* $name:ident<$a:lifetime> $(besides [$($passed:literal),*])? { $($(#[$field_doc:meta])* $field:ident: $type:ty = $json:literal,)* }) => {
+    ($(#[$doc:meta])* $name:ident<$a:lifetime> $(besides [$($ignored:literal),*])? { $($(#[$field_doc:meta])* $field:ident: $type:ty = $json:literal,)* }) => {
         $(#[$doc])*
         #[derive(Debug, Default)]
         struct $name<$a> {
             $($(#[$field_doc])* $field: Option<$type>,)*
-            /// Some have nothing borrowed in them.
+            /// Uses the lifetime in structs that borrow nothing.
             borrowed: std::marker::PhantomData<&$a ()>,
         }
 
@@ -51,8 +51,8 @@ macro_rules! any_case {
                                 read.$field = map.next_value()?;
                                 continue;
                             })*
-                            let passed: &[&[&str]] = &[$(&[$($passed),*])?];
-                            $crate::server::http::json::pass(&name, &[$($json),*], passed)
+                            let ignored: &[&[&str]] = &[$(&[$($ignored),*])?];
+                            $crate::server::http::json::check_unknown_field(&name, &[$($json),*], ignored)
                                 .map_err(serde::de::Error::custom)?;
                             map.next_value::<serde::de::IgnoredAny>()?;
                         }
@@ -67,14 +67,19 @@ macro_rules! any_case {
 }
 pub(crate) use any_case;
 
-/// Whether a field may be passed over that is none of `known`: one of those that are `passed`, or any where there is no such list.
-pub(crate) fn pass(name: &str, known: &[&str], passed: &[&[&str]]) -> Result<(), String> {
-    let is_passed = |list: &&[&str]| list.iter().any(|one| one.eq_ignore_ascii_case(name));
-    if passed.is_empty() || passed.iter().any(is_passed) {
+/// Checks that a field which is not in `known` may be ignored: it is in `ignored`, or there is no such list. The error
+/// suggests a known field.
+pub(crate) fn check_unknown_field(
+    name: &str,
+    known: &[&str],
+    ignored: &[&[&str]],
+) -> Result<(), String> {
+    let is_ignored = |list: &&[&str]| list.iter().any(|one| one.eq_ignore_ascii_case(name));
+    if ignored.is_empty() || ignored.iter().any(is_ignored) {
         return Ok(());
     }
     let hint = match nearest(name, known.iter().copied()) {
-        Some(meant) => format!("did you mean {meant:?}?"),
+        Some(suggestion) => format!("did you mean {suggestion:?}?"),
         None if name.eq_ignore_ascii_case(names::TTL_IN_SECONDS) => {
             format!("{name:?} goes into \"metadata\"")
         }
@@ -83,7 +88,7 @@ pub(crate) fn pass(name: &str, known: &[&str], passed: &[&[&str]]) -> Result<(),
     Err(format!("unknown field {name:?}: {hint}"))
 }
 
-/// Metadata: texts by name. Numbers and switches count as the text that they are.
+/// Metadata: strings by name. Numbers and booleans are converted to strings.
 #[derive(Debug, Default)]
 pub(crate) struct Metadata(pub(crate) BTreeMap<String, String>);
 
@@ -103,9 +108,9 @@ impl<'de> Deserialize<'de> for Metadata {
     }
 }
 
-/// Reads a body that is a list.
+/// Parses a body that is a JSON array.
 pub(crate) fn parse_list<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<Vec<T>, Fault> {
-    if without_mark(body).trim_ascii_start().first() == Some(&b'{') {
+    if without_bom(body).trim_ascii_start().first() == Some(&b'{') {
         return Err(malformed(
             "the request body is an object, not a list of them: send a list: [{\u{2026}}]",
         ));
@@ -113,8 +118,8 @@ pub(crate) fn parse_list<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<Vec<T
     parse(body)
 }
 
-/// Why `body` cannot be read: its encoding, where that is not UTF-8, else `error`. A JSON reader stumbles over the encoding
-/// without a name for it.
+/// Why `body` cannot be parsed: its encoding if that is not UTF-8, else `error`. The JSON parser's error would not name
+/// the encoding.
 pub(crate) fn why_unread(body: &[u8], error: &dyn Display) -> String {
     match text(body) {
         Ok(Cow::Borrowed(_)) => error.to_string(),
@@ -123,22 +128,22 @@ pub(crate) fn why_unread(body: &[u8], error: &dyn Display) -> String {
     }
 }
 
-/// Reads a body whatever JSON it is.
+/// Parses a JSON body of any shape.
 pub(crate) fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Fault> {
-    serde_json::from_slice(without_mark(body)).map_err(|error| {
+    serde_json::from_slice(without_bom(body)).map_err(|error| {
         malformed(&format!("could not read the request body: {}", why_unread(body, &error)))
     })
 }
 
-/// Reads a body that is one JSON object, which is to be `what`. Serde would take a list for it, too, as the fields in their
-/// order.
+/// Reads a body that must be a JSON object; `what` names it in errors. Serde alone would also accept an array of the
+/// fields in order.
 pub(crate) async fn object<T: DeserializeOwned>(
     x: &Exchange<'_>,
     body: Body,
     what: &str,
 ) -> Result<T, Fault> {
     let body = x.read(body).await?;
-    let body = without_mark(&body);
+    let body = without_bom(&body);
     let read = match body.trim_ascii_start().first() {
         Some(b'{') => serde_json::from_slice(body),
         _ => Err(serde_json::Error::custom("it is no JSON object")),
@@ -148,14 +153,14 @@ pub(crate) async fn object<T: DeserializeOwned>(
     })
 }
 
-/// An answer in JSON.
-pub(crate) fn json(answer: &impl Serialize) -> Result<Reply, Fault> {
-    json_as(StatusCode::OK, answer)
+/// A JSON response with status 200.
+pub(crate) fn json(value: &impl Serialize) -> Result<Reply, Fault> {
+    json_as(StatusCode::OK, value)
 }
 
-/// The same with another status.
-pub(crate) fn json_as(status: StatusCode, answer: &impl Serialize) -> Result<Reply, Fault> {
-    let body = serde_json::to_vec(answer).map_err(|error| {
+/// A JSON response with this status.
+pub(crate) fn json_as(status: StatusCode, value: &impl Serialize) -> Result<Reply, Fault> {
+    let body = serde_json::to_vec(value).map_err(|error| {
         Fault::new(&catalogue::INTERNAL, format!("could not write the answer: {error}"))
     })?;
     Ok(reply(status, HeaderValue::from_static(names::JSON), body.into()))

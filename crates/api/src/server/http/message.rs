@@ -36,7 +36,7 @@ pub(super) fn clean(path: &str) -> Cow<'_, str> {
     Cow::Owned(format!("/{}", kept.join("/")))
 }
 
-/// A part of a path or a query with its percent-encoding undone.
+/// Percent-decodes a part of a path or query.
 pub(super) fn decode(part: &str) -> Result<Cow<'_, str>, Fault> {
     if !part.contains('%') {
         return Ok(Cow::Borrowed(part));
@@ -86,7 +86,7 @@ fn form_decode(text: &str) -> Option<Cow<'_, str>> {
     decode(text).ok()
 }
 
-/// Reads a whole body of at most `limit` bytes by `deadline`. A client that stops sending is not waited for even so long.
+/// Reads a whole body of at most `limit` bytes by `deadline`. Fails earlier if the client pauses for `PAUSE_MAX`.
 pub(crate) async fn read(
     world: &dyn World,
     mut body: Body,
@@ -130,14 +130,14 @@ pub(crate) async fn read(
     Ok(if rest.is_empty() { first } else { rest.freeze() })
 }
 
-/// An answer on its way out.
+/// An HTTP response.
 pub(crate) type Reply = Response<Body>;
 
-/// The code of the error that an answer is, in its extensions: for metrics and logs.
+/// The error code of a response, in its extensions: for metrics and logs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ErrorCode(pub(crate) &'static str);
 
-/// An answer without a body: 204.
+/// A 204 response.
 pub(crate) fn empty() -> Reply {
     let mut reply = Response::new(body::empty());
     *reply.status_mut() = StatusCode::NO_CONTENT;
@@ -155,14 +155,14 @@ pub(crate) fn reply(status: StatusCode, content_type: HeaderValue, content: Byte
     reply
 }
 
-/// Sets a header whose value may be anything; what cannot be a header value is left out.
+/// Sets a header, unless `value` is not a valid header value.
 pub(crate) fn set_header(reply: &mut Reply, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         reply.headers_mut().insert(name, value);
     }
 }
 
-/// Bytes of a known type; JSON where it is unknown, as clients expect.
+/// A 200 response with this content. The content type defaults to JSON, as clients expect.
 pub(crate) fn data(content: Bytes, content_type: Option<&str>) -> Reply {
     let known = content_type.and_then(|given| HeaderValue::from_str(given).ok());
     reply(StatusCode::OK, known.unwrap_or(HeaderValue::from_static(names::JSON)), content)

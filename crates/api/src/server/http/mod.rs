@@ -49,30 +49,30 @@ pub enum Surface {
     Public,
 }
 
-/// A request under way, as its handler sees it.
+/// The context of a request, for its handler.
 pub(crate) struct Exchange<'a> {
     pub(crate) host: &'a Arc<Host>,
     pub(crate) parts: &'a Parts,
-    /// The path as it came.
+    /// The raw path.
     pub(crate) path: &'a str,
     pub(crate) matched: Matched<'a>,
     pub(crate) query: Query<'a>,
     pub(crate) trace: &'a Trace,
     pub(crate) deadline: Deadline,
-    /// The same, if the client has named a time.
+    /// The deadline that the client set, if any.
     pub(crate) named_deadline: Option<Deadline>,
-    /// What its body takes in memory.
+    /// The memory reservation for the request body.
     pub(crate) held: Held<&'a BodyMemory>,
 }
 
 impl<'a> Exchange<'a> {
-    /// What the placeholders of the route's path stand for; empty where there are fewer.
+    /// The decoded values of the route's placeholders; empty where there are fewer than two.
     pub(crate) fn names(&self) -> Result<[Cow<'a, str>; 2], Fault> {
         let [first, second] = self.matched.names;
         Ok([decode(first)?, decode(second)?])
     }
 
-    /// A name and the key behind it, which is all that follows in the path as it came, but for a slash at its end.
+    /// The first placeholder, and the key after it: the rest of the raw path, without a trailing slash.
     pub(crate) fn name_and_key(&self) -> Result<[Cow<'a, str>; 2], Fault> {
         let [name, cleaned] = self.matched.names;
         let mut parts = self.path.trim_start_matches('/').splitn(4, '/').skip(2);
@@ -88,15 +88,16 @@ impl<'a> Exchange<'a> {
         self.query.prefixed(names::METADATA_PREFIX)
     }
 
-    /// When a request must be answered that says for how long it waits. Its wait comes on top of what others have, unless the
-    /// client names a time for the whole.
+    /// The deadline of a request that may `wait`: the request timeout plus the wait, unless the client set a deadline
+    /// itself.
     pub(crate) fn deadline_after(&self, wait: Option<Duration>) -> Deadline {
         let Some(wait) = wait else { return self.deadline };
         let time = self.host.settings.request_timeout.saturating_add(wait.min(WAIT_MAX));
         self.named_deadline.unwrap_or_else(|| Deadline::after(&*self.host.world, time))
     }
 
-    /// What the client has seen of something that changes (`after`), and for how long it waits for more (`waitInSeconds`).
+    /// The long-poll parameters: the last version that the client has seen (`after`), and how long it waits for a
+    /// change (`waitInSeconds`).
     pub(crate) fn seen(&self) -> Result<(Option<u64>, Option<Duration>), Fault> {
         let after = self.query.get("after").map(|text| text.parse()).transpose();
         let after = after.map_err(|_| malformed("after is no number of an earlier answer"))?;
@@ -108,7 +109,7 @@ impl<'a> Exchange<'a> {
         Ok((after, wait.transpose()?))
     }
 
-    /// The whole body.
+    /// Reads the whole body, within the size limit and the deadline.
     pub(crate) async fn read(&self, body: Body) -> Result<Bytes, Fault> {
         let limit = self.host.settings.max_body_bytes;
         read(&*self.host.world, body, limit, self.deadline, &self.held).await
@@ -137,9 +138,9 @@ pub(super) async fn handle_from(
         return answer;
     }
     let pipeline = host.components.load().http_pipeline.clone();
-    let passed = match pipeline.filter(|_| surface == Surface::Full) {
+    let pipeline_result = match pipeline.filter(|_| surface == Surface::Full) {
         None => Ok(()),
-        Some(pipeline) => Box::pin(through(&host, &pipeline, client, &mut parts)).await,
+        Some(pipeline) => Box::pin(run_pipeline(&host, &pipeline, client, &mut parts)).await,
     };
     let request_bytes = body.size_hint().exact();
     let trace =
@@ -147,7 +148,7 @@ pub(super) async fn handle_from(
     let uri = std::mem::take(&mut parts.uri);
     let cleaned = clean(uri.path());
     let matched = permitted(&host, surface, find(&parts.method, &cleaned));
-    let named = named_timeout(&parts.headers);
+    let named = header_timeout(&parts.headers);
     let exchange = Exchange {
         host: &host,
         parts: &parts,
@@ -157,14 +158,14 @@ pub(super) async fn handle_from(
         trace: &trace,
         deadline: Deadline::after(&*host.world, named.unwrap_or(host.settings.request_timeout)),
         named_deadline: named.map(|named| Deadline::after(&*host.world, named)),
-        held: Held::nothing(&host.settings.body_memory),
+        held: Held::empty(&host.settings.body_memory),
     };
     // The public port needs no token.
-    let free = surface == Surface::Public || matched.is_probe();
-    let mut reply = if !names_one_host(&parts) {
+    let needs_no_token = surface == Surface::Public || matched.is_probe();
+    let mut reply = if !has_one_host(&parts) {
         malformed("the request must have one Host header").into_reply()
-    } else if free || host.settings.admits(&parts.headers) {
-        let answer = match passed {
+    } else if needs_no_token || host.settings.admits(&parts.headers) {
+        let answer = match pipeline_result {
             Ok(()) => (matched.route.handler)(&exchange, body).await,
             Err(fault) => Err(fault),
         };
@@ -204,7 +205,7 @@ pub(super) async fn handle_from(
 }
 
 /// Sends a request through the pipeline. Probes are let through, and a request without the token is refused in any case.
-async fn through(
+async fn run_pipeline(
     host: &Host,
     pipeline: &Pipeline,
     client: Option<IpAddr>,
@@ -218,8 +219,8 @@ async fn through(
     pipeline.pass(&client.unwrap_or_default(), parts).await
 }
 
-/// The route that is served. What this listener or the configuration's lists do not let through is as if it were not there,
-/// which may leave an invocation by header.
+/// The route to serve. One that this listener or the API allow and deny lists exclude counts as unmatched, so the
+/// request may still be an invocation by header.
 fn permitted<'a>(host: &Host, surface: Surface, found: Option<Matched<'a>>) -> Matched<'a> {
     let found = found.unwrap_or_else(|| Matched::without_path(&calls::BY_HEADER));
     if surface == Surface::Public {
@@ -237,14 +238,15 @@ fn permitted<'a>(host: &Host, surface: Surface, found: Option<Matched<'a>>) -> M
     }
 }
 
-/// Whether the request is for one host, as RFC 9112 section 3.2 demands: a proxy in front might have taken it for another.
-fn names_one_host(parts: &Parts) -> bool {
+/// Whether an HTTP/1.1 request has exactly one `Host`, as RFC 9112 section 3.2 demands: a proxy in front might have
+/// used another one.
+fn has_one_host(parts: &Parts) -> bool {
     let count = parts.headers.get_all(header::HOST).iter().count();
     parts.version != Version::HTTP_11 || count == 1
 }
 
-/// What the client gives the request, in seconds. Never more than a day, so that arithmetic on it is safe.
-fn named_timeout(headers: &HeaderMap) -> Option<Duration> {
+/// The timeout that the client set in a header, in seconds. Capped at a day, so that arithmetic on it is safe.
+fn header_timeout(headers: &HeaderMap) -> Option<Duration> {
     ["request-timeout", "x-request-timeout"]
         .into_iter()
         .find_map(|name| headers.get(name)?.to_str().ok()?.trim().parse::<f64>().ok())
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_takes_little_room() {
+    fn the_future_of_a_request_is_small() {
         assert!(
             size(handle_from) <= 3_072,
             "{} bytes, copied for every request",

@@ -12,28 +12,28 @@ use std::sync::LazyLock;
 pub(crate) type Handler = for<'a> fn(&'a Exchange<'a>, Body) -> BoxFuture<'a, Result<Reply, Fault>>;
 
 pub(crate) const GET: &[Method] = &[Method::GET];
-/// What asks how something is, with and without a body.
+/// The methods of health probes.
 pub(crate) const PROBE: &[Method] = &[Method::GET, Method::HEAD];
 pub(crate) const POST: &[Method] = &[Method::POST];
 pub(crate) const PUT: &[Method] = &[Method::PUT];
 pub(crate) const DELETE: &[Method] = &[Method::DELETE];
-/// Clients write with either.
+/// The methods of writes; clients use either.
 pub(crate) const WRITE: &[Method] = &[Method::POST, Method::PUT];
-/// Whatever method it is.
+/// Any method.
 pub(crate) const ANY: &[Method] = &[];
 
 pub(crate) const V1: &[&str] = &["v1.0"];
 pub(crate) const ALPHA1: &[&str] = &["v1.0-alpha1"];
-/// Stable, and still served where clients found it before it was.
+/// A stable route that is still served under its former alpha version.
 pub(crate) const V1_AND_ALPHA1: &[&str] = &["v1.0", "v1.0-alpha1"];
 
 /// A row of the route table.
 #[derive(Debug)]
 pub(crate) struct Route {
     methods: &'static [Method],
-    /// The versions it is served under. Metrics know it by the first.
+    /// The versions it is served under. Metrics use the first.
     versions: &'static [&'static str],
-    /// What follows the version; see [`placeholders`].
+    /// The path after the version; see [`placeholders`].
     path: &'static str,
     /// The operation, as logs and spans name it.
     pub(crate) name: &'static str,
@@ -52,7 +52,7 @@ pub(crate) const fn route(
 }
 
 impl Route {
-    /// The same, where allow and deny lists do not call the API by the first word of the path.
+    /// Sets the API's name in allow and deny lists, if that is not the first segment of the path.
     pub(crate) const fn of(self, api: &'static str) -> Self {
         Self { api: Some(api), ..self }
     }
@@ -104,32 +104,32 @@ impl Row {
     }
 }
 
-/// A route that was asked for.
+/// The route that a request matched.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Matched<'a> {
     pub(crate) route: &'static Route,
     /// The API it belongs to, as allow and deny lists name it.
     pub(crate) api: &'static str,
-    /// The route as a template: what metrics have as `path`.
+    /// The route as a template: the `path` label of metrics.
     pub(crate) template: &'static str,
     /// As allow and deny lists spell it: `v1`, `v1alpha1`.
     pub(crate) version: &'static str,
-    /// What the placeholders stand for, still percent-encoded; empty where there are fewer.
+    /// The values of the placeholders, still percent-encoded; empty where there are fewer than two.
     pub(crate) names: [&'a str; 2],
 }
 
 impl Matched<'_> {
-    /// A route that is found by no path.
+    /// A match for a route that has no path.
     pub(crate) fn without_path(route: &'static Route) -> Self {
         Self { route, api: "invoke", template: "other", version: "v1", names: [""; 2] }
     }
 
-    /// Whether it is a probe, which needs no token and is left out of logs when asked.
+    /// Whether it is a health probe, which needs no token and can be left out of logs.
     pub(crate) fn is_probe(&self) -> bool {
         self.api == "healthz"
     }
 
-    /// Whether the port that is shown to others serves it.
+    /// Whether the public port serves it.
     pub(crate) fn is_public(&self) -> bool {
         self.is_probe() || self.route.name == "GetMetadata"
     }
@@ -156,8 +156,8 @@ pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Option<Matched<'a>> {
     })
 }
 
-/// What the placeholders of `template` stand for in `path`: `{a}` for one segment, `{a?}` for one that may be missing, `{a+}`
-/// for one or more, `{a*}` for all that is left. A cleaned path has no empty segments.
+/// Matches `path` against `template` and returns the values of its placeholders: `{a}` matches one segment, `{a?}` one
+/// or none, `{a+}` one or more, `{a*}` the whole rest. A cleaned path has no empty segments.
 fn placeholders<'a>(mut template: &str, mut path: &'a str) -> Option<[&'a str; 2]> {
     let mut names = [""; 2];
     let mut next_name = names.iter_mut();
@@ -181,12 +181,12 @@ fn placeholders<'a>(mut template: &str, mut path: &'a str) -> Option<[&'a str; 2
     path.is_empty().then_some(names)
 }
 
-/// The first segment, and what follows it.
+/// Splits off the first segment.
 fn cut(path: &str) -> (&str, &str) {
     path.split_once('/').unwrap_or((path, ""))
 }
 
-/// At least one segment, up to the first that is `word`, or all of them where it is empty.
+/// Splits off at least one segment, up to the first that equals `word`; all of them if `word` is empty.
 fn up_to<'a>(path: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
     if word.is_empty() {
         return (!path.is_empty()).then_some((path, ""));
@@ -316,7 +316,7 @@ mod tests {
         );
     }
 
-    /// Lines of a method, a path, the operation's name and what the placeholders stand for.
+    /// Checks lines of a method, a path, the operation's name and the values of the placeholders.
     fn check(table: &str) {
         for line in table.lines() {
             let mut words = line.split_whitespace();
