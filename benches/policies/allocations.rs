@@ -16,12 +16,12 @@ struct Counter;
 
 impl Runner for Counter {
     fn case(&mut self, _: Case, mut work: Box<dyn FnMut(u64) + '_>) {
-        // What is made on the first calls is kept.
+        // Warm up: the first calls allocate state that is kept.
         (0..CALLS).for_each(&mut work);
         let region = Region::new(ALLOCATOR);
         (CALLS..2 * CALLS).for_each(&mut work);
         let count = region.change().allocations as f64 / CALLS as f64;
-        // One in thousands is a table that grows.
+        // Round away the rare allocations of a growing table.
         println!("{}", (count * 100.0).round() / 100.0);
     }
 }

@@ -1,7 +1,7 @@
 //! The cases: each policy of ours as a layer, the same as tower-resilience and tower have it, and limits beside governor.
 //!
-//! Where a group has a case "in the stack", that is what the policy adds there, where the clock is read twice for all parts
-//! together; the layers read it for themselves, as those of the others do.
+//! A case named "in the stack" measures what the policy adds there, where the clock is read twice for all parts
+//! together; the layers each read it themselves, as those of the other crates do.
 
 use governor::{DefaultDirectRateLimiter, RateLimiter as Governor, clock::MonotonicClock};
 use outrigger_kernel::{Deadline, Mono, World};
@@ -48,7 +48,7 @@ use tower_resilience::{
 
 type ByInstant = governor::middleware::NoOpMiddleware<std::time::Instant>;
 
-/// What is measured.
+/// One benchmark case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Case {
     pub(crate) group: &'static str,
@@ -56,7 +56,7 @@ pub(crate) struct Case {
     pub(crate) ours: bool,
 }
 
-/// Who measures.
+/// Measures a case: its time, or its allocations.
 pub(crate) trait Runner {
     fn case(&mut self, case: Case, work: Box<dyn FnMut(u64) + '_>);
 }
@@ -75,11 +75,11 @@ impl fmt::Display for Broken {
 
 impl std::error::Error for Broken {}
 
-/// Answers at once.
+/// A service that responds at once.
 #[derive(Clone)]
-struct Prompt;
+struct Immediate;
 
-impl Service<u64> for Prompt {
+impl Service<u64> for Immediate {
     type Response = u16;
     type Error = Broken;
     type Future = Ready<Result<u16, Broken>>;
@@ -94,7 +94,7 @@ impl Service<u64> for Prompt {
     }
 }
 
-/// Polls what answers at once, or after being polled again.
+/// Polls a future that is ready at once, or after a few polls.
 fn finish<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     for _ in 0..100 {
@@ -153,7 +153,7 @@ impl Bench<'_> {
         let context = |_: &u64, _| CallContext::until(far()).idempotent(Idempotency::Method);
         let class = |_: &Result<u16, Broken>| Class::Success;
         let world = Arc::clone(&self.world);
-        self.our_layer(who, PolicyLayer::new(world, policy, context, class).layer(Prompt));
+        self.our_layer(who, PolicyLayer::new(world, policy, context, class).layer(Immediate));
     }
 }
 
@@ -196,27 +196,27 @@ fn nothing(bench: &mut Bench<'_>) {
 fn timeouts(bench: &mut Bench<'_>) {
     bench.group = "timeout";
     let world = Arc::clone(&bench.world);
-    bench.our_layer("layer", TimeoutLayer::new(world, SECOND).layer(Prompt));
+    bench.our_layer("layer", TimeoutLayer::new(world, SECOND).layer(Immediate));
     bench.stack("in the stack", &Policy { timeout: Some(SECOND), ..Policy::default() });
     let their = TimeLimiterLayer::builder().timeout_duration(SECOND).cancel_running_future(true);
-    bench.their_layer("tower-resilience", their.build().layer(Prompt));
+    bench.their_layer("tower-resilience", their.build().layer(Immediate));
     let their = tower::timeout::TimeoutLayer::new(SECOND);
-    bench.their_layer("tower", their.layer(Prompt));
+    bench.their_layer("tower", their.layer(Immediate));
 }
 
-/// The policy that tower leaves to its users: three attempts, with its own backoff and, if there is one, its budget.
+/// The retry policy that tower leaves to its users: three attempts, with tower's backoff and, optionally, its budget.
 #[derive(Clone)]
-struct Thrice {
+struct ThreeAttempts {
     left: u32,
     backoff: ExponentialBackoff,
     budget: Option<Arc<TpsBudget>>,
 }
 
-impl tower::retry::Policy<u64, u16, Broken> for Thrice {
+impl tower::retry::Policy<u64, u16, Broken> for ThreeAttempts {
     type Future = tokio::time::Sleep;
 
-    fn retry(&mut self, _: &mut u64, answer: &mut Result<u16, Broken>) -> Option<Self::Future> {
-        if answer.is_ok() {
+    fn retry(&mut self, _: &mut u64, result: &mut Result<u16, Broken>) -> Option<Self::Future> {
+        if result.is_ok() {
             self.budget.iter().for_each(|budget| budget.deposit());
             return None;
         }
@@ -233,46 +233,49 @@ impl tower::retry::Policy<u64, u16, Broken> for Thrice {
 fn retries(bench: &mut Bench<'_>) {
     let retry = Retry { max_retries: Some(2), ..Retry::default() };
     let context = |_: &u64| CallContext::until(far()).idempotent(Idempotency::Method);
-    let class = |answer: &Result<u16, Broken>| {
-        if answer.is_ok() { Class::Success } else { Class::Failure }
+    let class = |result: &Result<u16, Broken>| {
+        if result.is_ok() { Class::Success } else { Class::Failure }
     };
     let layer = RetryLayer::new(Arc::clone(&bench.world), retry.clone(), context, class);
     let backoff = ExponentialBackoffMaker::default().make_backoff();
-    let thrice = Thrice { left: 2, backoff, budget: None };
+    let three_attempts = ThreeAttempts { left: 2, backoff, budget: None };
 
     bench.group = "retry";
-    bench.our_layer("layer", layer.clone().layer(Prompt));
+    bench.our_layer("layer", layer.clone().layer(Immediate));
     let policy = Policy { retry: Some(retry), ..Policy::default() };
     bench.stack("in the stack", &policy);
     let their = TheirRetry::<u64, u16, Broken>::builder().max_attempts(3);
-    bench.their_layer("tower-resilience", their.build().layer(Prompt));
-    bench.their_layer("tower", tower::retry::RetryLayer::new(thrice.clone()).layer(Prompt));
+    bench.their_layer("tower-resilience", their.build().layer(Immediate));
+    bench.their_layer(
+        "tower",
+        tower::retry::RetryLayer::new(three_attempts.clone()).layer(Immediate),
+    );
 
     bench.group = "retry with a budget";
     let budget = Arc::new(Budget::new(BudgetSettings::default()));
-    bench.our_layer("layer", layer.within(budget).layer(Prompt));
+    bench.our_layer("layer", layer.within(budget).layer(Immediate));
     bench.stack("in the stack", &Policy { budget: Some(BudgetSettings::default()), ..policy });
     let budget = RetryBudgetBuilder::new().token_bucket().build().expect("a budget");
     let their = TheirRetry::<u64, u16, Broken>::builder().max_attempts(3).budget(budget);
-    bench.their_layer("tower-resilience", their.build().layer(Prompt));
-    let thrice = Thrice { budget: Some(Arc::default()), ..thrice };
-    bench.their_layer("tower", tower::retry::RetryLayer::new(thrice).layer(Prompt));
+    bench.their_layer("tower-resilience", their.build().layer(Immediate));
+    let three_attempts = ThreeAttempts { budget: Some(Arc::default()), ..three_attempts };
+    bench.their_layer("tower", tower::retry::RetryLayer::new(three_attempts).layer(Immediate));
 }
 
 fn breakers(bench: &mut Bench<'_>) {
     let world = Arc::clone(&bench.world);
-    let outcome = |answer: &Result<u16, Broken>| {
-        Some(if answer.is_ok() { Outcome::Success } else { Outcome::FAILURE })
+    let outcome = |result: &Result<u16, Broken>| {
+        Some(if result.is_ok() { Outcome::Success } else { Outcome::FAILURE })
     };
     bench.group = "breaker";
     let breaker = Breaker::new(BreakerSettings::recommended());
-    bench.our_layer("layer", BreakerLayer::new(world, breaker, outcome).layer(Prompt));
+    bench.our_layer("layer", BreakerLayer::new(world, breaker, outcome).layer(Immediate));
     bench.stack(
         "in the stack",
         &Policy { breaker: Some(BreakerSettings::recommended()), ..Policy::default() },
     );
     let their = CircuitBreakerLayer::builder().failure_rate_threshold(0.5).sliding_window_size(100);
-    bench.their_layer("tower-resilience", their.build().expect("a breaker").layer(Prompt));
+    bench.their_layer("tower-resilience", their.build().expect("a breaker").layer(Immediate));
 }
 
 fn limits(bench: &mut Bench<'_>) {
@@ -281,9 +284,9 @@ fn limits(bench: &mut Bench<'_>) {
     bench.group = "rate limit";
     let limiter = RateLimiter::new(Algorithm::Gcra, free);
     let decide = |_: &u64, now| limiter.decide(1, now);
-    bench.our_layer("layer", RateLimitLayer::new(world, decide).layer(Prompt));
+    bench.our_layer("layer", RateLimitLayer::new(world, decide).layer(Immediate));
     let their = RateLimiterLayer::builder().limit_for_period(1 << 40).refresh_period(SECOND);
-    bench.their_layer("tower-resilience", their.build().expect("a limit").layer(Prompt));
+    bench.their_layer("tower-resilience", their.build().expect("a limit").layer(Immediate));
 
     let direct = governor::Quota::per_second(quota(MILLION)).allow_burst(quota(u32::MAX));
     bench.group = "rate limit, the decision, the clock read for it";
@@ -333,14 +336,14 @@ fn bulkheads(bench: &mut Bench<'_>) {
     let ended = |_: &Result<u16, Broken>| Ended::Answered;
     bench.group = "bulkhead";
     let layer = BulkheadLayer::new(Arc::clone(&world), Bulkhead::new(fixed), entrant, ended);
-    bench.our_layer("layer", layer.layer(Prompt));
+    bench.our_layer("layer", layer.layer(Immediate));
     bench.stack("in the stack", &Policy { bulkhead: Some(fixed), ..Policy::default() });
     let their = TheirBulkhead::builder().max_concurrent_calls(100);
-    bench.their_layer("tower-resilience", their.build().expect("a bulkhead").layer(Prompt));
+    bench.their_layer("tower-resilience", their.build().expect("a bulkhead").layer(Immediate));
     bench.group = "adaptive limit";
     let adaptive = Bulkhead::new(BulkheadSettings::default());
     let layer = BulkheadLayer::new(world, adaptive, entrant, ended);
-    bench.our_layer("layer", layer.layer(Prompt));
+    bench.our_layer("layer", layer.layer(Immediate));
     let aimd = Aimd::builder()
         .initial_limit(100)
         .min_limit(10)
@@ -348,7 +351,7 @@ fn bulkheads(bench: &mut Bench<'_>) {
         .latency_threshold(SECOND)
         .build()
         .expect("a limit");
-    bench.their_layer("tower-resilience", AdaptiveLimiterLayer::new(aimd).layer(Prompt));
+    bench.their_layer("tower-resilience", AdaptiveLimiterLayer::new(aimd).layer(Immediate));
 }
 
 fn hedges(bench: &mut Bench<'_>) {
@@ -357,7 +360,7 @@ fn hedges(bench: &mut Bench<'_>) {
     let budget = Some(BudgetSettings::default());
     bench.stack("in the stack, with its budget", &Policy { hedge, budget, ..Policy::default() });
     let their = HedgeLayer::builder().delay(SECOND).max_hedged_attempts(2).build();
-    bench.their_layer("tower-resilience", their.layer(Prompt));
+    bench.their_layer("tower-resilience", their.layer(Immediate));
 }
 
 fn sharing(bench: &mut Bench<'_>) {
@@ -366,9 +369,9 @@ fn sharing(bench: &mut Bench<'_>) {
     let flights: SingleFlight<u64, Result<u16, Broken>> =
         SingleFlight::new(SingleFlightSettings::default());
     let layer = SingleFlightLayer::new(world, flights, |request: &u64| Some(*request & 1_023));
-    bench.our_layer("layer", layer.layer(Prompt));
+    bench.our_layer("layer", layer.layer(Immediate));
     let their = CoalesceLayer::new(|request: &u64| *request & 1_023);
-    bench.their_layer("tower-resilience", their.layer(Prompt));
+    bench.their_layer("tower-resilience", their.layer(Immediate));
 
     bench.group = "cache hit";
     let store: Store<u64, u16> = Store::new(StoreBounds::default());
@@ -382,23 +385,23 @@ fn sharing(bench: &mut Bench<'_>) {
         .key_extractor(|request: &u64| *request % 1_000)
         .build()
         .expect("a cache");
-    bench.their_layer("tower-resilience", cache.layer(Prompt));
+    bench.their_layer("tower-resilience", cache.layer(Immediate));
 }
 
 fn balancing(bench: &mut Bench<'_>) {
     let world = Arc::clone(&bench.world);
     bench.group = "one of ten endpoints, with outlier detection";
     let balancer = Balancer::new(BalanceSettings::default());
-    balancer.update((0..10).map(|at| Endpoint::new(format!("e{at}"), Prompt)), world.mono());
-    let verdict = |answer: &Result<u16, Broken>| {
-        Some(if answer.is_ok() { Verdict::Success } else { Verdict::Failure })
+    balancer.update((0..10).map(|at| Endpoint::new(format!("e{at}"), Immediate)), world.mono());
+    let verdict = |result: &Result<u16, Broken>| {
+        Some(if result.is_ok() { Verdict::Success } else { Verdict::Failure })
     };
     bench.our_layer("layer", Balance::new(world, balancer, |_: &u64| None, verdict));
     let detector = OutlierDetector::new();
     detector.register("e0", 5);
     let their = OutlierDetectionLayer::builder().detector(detector).instance_name("e0");
     let their = their.build().expect("a detector");
-    bench.their_layer("tower-resilience, the detection alone", their.layer(Prompt));
+    bench.their_layer("tower-resilience, the detection alone", their.layer(Immediate));
     bench.their_layer("tower, the choice alone", tower_balance());
 }
 
@@ -408,7 +411,7 @@ fn tower_balance() -> impl Service<u64, Response = u16> {
         discover::ServiceList,
         load::{CompleteOnResponse, PeakEwma},
     };
-    let load = || PeakEwma::new(Prompt, SECOND / 10, 1e6, CompleteOnResponse::default());
+    let load = || PeakEwma::new(Immediate, SECOND / 10, 1e6, CompleteOnResponse::default());
     Balance::<_, u64>::new(ServiceList::new((0..10).map(move |_| load())))
 }
 
@@ -433,8 +436,11 @@ fn stacks(bench: &mut Bench<'_>) {
         .sliding_window_size(100)
         .build()
         .expect("a breaker");
-    let their =
-        ServiceBuilder::new().layer(limiter.build()).layer(bulkhead).layer(breaker).service(Prompt);
+    let their = ServiceBuilder::new()
+        .layer(limiter.build())
+        .layer(bulkhead)
+        .layer(breaker)
+        .service(Immediate);
     bench.their_layer("tower-resilience", their);
 
     bench.group = "the full default stack";

@@ -1,4 +1,4 @@
-//! What a call pays for each policy when everything is well, in nanoseconds, beside the crates people use for it.
+//! The cost of each policy for a successful call, in nanoseconds, compared with the crates commonly used for it.
 //!
 //! Batches of about 30 us, far below a slice of the scheduler, so that one that was interrupted is an outlier; every case gets a
 //! quarter of a second in each of three rounds that alternate through all cases; reported is the median of the rounds' medians.
@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-// The binary's.
+// The same allocator as the binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -26,7 +26,7 @@ const ROUNDS: usize = 3;
 
 #[derive(Default)]
 struct Timer {
-    /// Part of the name of the only policy that is measured, if one is named.
+    /// Only groups whose name contains this are measured; empty for all.
     only: String,
     medians: BTreeMap<usize, (Case, Vec<f64>)>,
     next: usize,
@@ -65,7 +65,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// What `policy_allocations` has written: allocations of each case, in their order.
+/// The output of `policy_allocations`: the allocations of each case, in order.
 fn allocations() -> Vec<String> {
     let path = std::env::var("OUTRIGGER_ALLOCATIONS").unwrap_or_default();
     let text = std::fs::read_to_string(path).unwrap_or_default();

@@ -1,6 +1,6 @@
-//! The least a durable log can do: write into a file that was filled before, and flush it once per batch.
+//! A minimal durable log: writes into a preallocated file, and syncs it once per batch.
 //!
-//! What the disk gives to a program that does nothing else; no engine can be faster on the same path.
+//! It shows the disk's limit for a program that does nothing else; no engine can be faster on the same path.
 
 use anyhow::Result;
 use std::{
@@ -62,20 +62,25 @@ impl BareLog {
         Ok(count as f64 / begun.elapsed().as_secs_f64())
     }
 
-    /// Commits per second, for `time`, of `callers` tasks that each hand over `bytes` and wait until they are flushed. A
-    /// batch is the commits that came while the one before was flushed.
-    pub(crate) async fn asked(self, callers: usize, bytes: usize, time: Duration) -> Result<f64> {
-        let counter = Arc::new(Counter::default());
-        let served = Arc::clone(&counter);
+    /// Commits per second, for `time`, of `callers` tasks that each submit `bytes` and wait until they are flushed. A
+    /// batch is the commits that arrived while the previous one was flushed.
+    pub(crate) async fn rate_with_callers(
+        self,
+        callers: usize,
+        bytes: usize,
+        time: Duration,
+    ) -> Result<f64> {
+        let queue = Arc::new(CommitQueue::default());
+        let served = Arc::clone(&queue);
         let server = thread::Builder::new()
             .name("bare".to_owned())
             .spawn(move || served.serve(&self, bytes))?;
         let (begun, mut tasks) = (Instant::now(), JoinSet::new());
         for _ in 0..callers {
-            let counter = Arc::clone(&counter);
+            let queue = Arc::clone(&queue);
             tasks.spawn(async move {
                 let mut count = 0_u64;
-                while begun.elapsed() < time && counter.ask().await {
+                while begun.elapsed() < time && queue.commit().await {
                     count += 1;
                 }
                 count
@@ -83,15 +88,15 @@ impl BareLog {
         }
         let count: u64 = tasks.join_all().await.into_iter().sum();
         let seconds = begun.elapsed().as_secs_f64();
-        counter.close();
-        let told = server.join().map_err(|_| anyhow::anyhow!("the bare loop panicked"))?;
-        told.map(|()| count as f64 / seconds)
+        queue.close();
+        let result = server.join().map_err(|_| anyhow::anyhow!("the bare loop panicked"))?;
+        result.map(|()| count as f64 / seconds)
     }
 }
 
-/// Where callers wait.
+/// The queue in which callers wait for their flush.
 #[derive(Default)]
-struct Counter {
+struct CommitQueue {
     waiting: Mutex<Waiting>,
     work: Condvar,
 }
@@ -102,8 +107,8 @@ struct Waiting {
     closed: bool,
 }
 
-impl Counter {
-    async fn ask(&self) -> bool {
+impl CommitQueue {
+    async fn commit(&self) -> bool {
         let (answer, answered) = oneshot::channel();
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).callers.push(answer);
         self.work.notify_one();
@@ -131,7 +136,7 @@ impl Counter {
             }
             log.write(bytes * batch.len())?;
             for caller in batch.drain(..) {
-                // One that has gone is no error of a benchmark.
+                // A caller that has gone is not an error here.
                 let _gone: Result<(), ()> = caller.send(());
             }
         }

@@ -1,5 +1,5 @@
-//! The steady figures against committed ranges: memory, threads and size, and what a commit costs in flushes and bytes, do not
-//! depend on the machine's mood, so a change that moves them is noticed when it is made.
+//! Checks the stable figures against committed ranges. Memory, threads, size, and the flushes and bytes of a commit do
+//! not depend on the machine's load, so a change that moves them is noticed when it is made.
 
 use crate::{
     measure::{clear, commits, idle, size},
@@ -43,7 +43,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// What commits cost the engine, counted: with one writer and with 64, values of 256 bytes under keys of 22.
+/// The flushes and bytes per commit, with one writer and with 64, for values of 256 bytes and keys of 22.
 fn engine() -> Result<Vec<(&'static str, u64)>> {
     let (one, many) = (commits::counted(1, 1_000)?, commits::counted(64, 50_000)?);
     let home = Folder::new()?;

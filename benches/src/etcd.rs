@@ -1,6 +1,6 @@
 //! Puts to etcd and reads from it, the way its own clients make them: gRPC over a few connections that many callers share.
 //!
-//! Its JSON gateway is measured too; what counts is whichever is faster.
+//! Its JSON gateway is measured too; the faster of the two counts.
 
 use crate::{
     load::Sample,
@@ -26,9 +26,9 @@ struct Put {
     value: Vec<u8>,
 }
 
-/// `etcdserverpb.PutResponse`; nothing in it is looked at.
+/// `etcdserverpb.PutResponse`; its fields are not used.
 #[derive(Clone, PartialEq, prost::Message)]
-struct PutAnswer {}
+struct PutResponse {}
 
 /// Closed loop of `clients` that call `method` with `value`, for `time`.
 pub(crate) fn closed(
@@ -58,7 +58,7 @@ pub(crate) fn closed(
                     grpc.ready().await?;
                     let request = tonic::Request::new(Put { key, value: value.clone() });
                     let path = PathAndQuery::from_static(method);
-                    let codec = ProstCodec::<Put, PutAnswer>::default();
+                    let codec = ProstCodec::<Put, PutResponse>::default();
                     grpc.unary(request, path, codec).await?;
                     latencies.push(nanoseconds(sent.elapsed()));
                 }

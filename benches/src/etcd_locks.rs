@@ -17,7 +17,7 @@ use tonic_prost::ProstCodec;
 const CONNECTIONS: usize = 4;
 const LEASE_SECONDS: i64 = 300;
 
-/// Which way.
+/// The way to take a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     /// As the client library does it; for locks without contention.
@@ -72,7 +72,7 @@ struct Txn {
     failure: Vec<Operation>,
 }
 
-/// That `key` was created at a revision; 0, so never, when left out.
+/// Compares the creation revision of `key` with 0, the default value: true if the key does not exist.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Compare {
     #[prost(int32, tag = "2")]
@@ -114,7 +114,7 @@ struct Put {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct TxnAnswer {
+struct TxnResponse {
     #[prost(bool, tag = "2")]
     succeeded: bool,
 }
@@ -145,7 +145,7 @@ impl Client {
         Ok(self.grpc.unary(request, PathAndQuery::from_static(path), codec).await?.into_inner())
     }
 
-    /// Takes the lock `name`; answers the key that stands for it.
+    /// Takes the lock `name`; returns the key that represents it.
     async fn lock(&mut self, way: Way, name: &str) -> Result<Vec<u8>> {
         if way == Way::Service {
             let lock = Lock { name: name.as_bytes().to_vec(), lease: self.lease };
@@ -154,7 +154,7 @@ impl Client {
         }
         let key = format!("{name}/{:x}", self.lease).into_bytes();
         let (start, end) = (format!("{name}/").into_bytes(), format!("{name}0").into_bytes());
-        // The first created under the name has the lock.
+        // The key created first under the name holds the lock.
         let first = Range { key: start, end, limit: 1, order: 1, target: 2 };
         let own = Range { key: key.clone(), ..Range::default() };
         let put = Put { key: key.clone(), lease: self.lease };
@@ -164,7 +164,7 @@ impl Client {
             success: vec![Operation { range: None, put: Some(put) }, range(first.clone())],
             failure: vec![range(own), range(first)],
         };
-        let answer: TxnAnswer = self.call("/etcdserverpb.KV/Txn", txn).await?;
+        let answer: TxnResponse = self.call("/etcdserverpb.KV/Txn", txn).await?;
         ensure!(answer.succeeded, "the lock {name} was there already");
         Ok(key)
     }
@@ -179,7 +179,8 @@ impl Client {
     }
 }
 
-/// Closed loop of `clients` that take and release locks for `time`; `name(client, number)` says which. Each pair is one latency.
+/// Closed loop of `clients` that take and release locks for `time`; `name(client, number)` names the lock. Each pair is
+/// one latency.
 pub(crate) fn closed(
     port: u16,
     clients: usize,

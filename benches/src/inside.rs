@@ -1,7 +1,7 @@
-//! A store in a process of its own, which can be looked at from outside and killed: `inside large FOLDER` has the engine
-//! open, `inside share FOLDER` shares the folder with other processes.
+//! A store in its own process, which can be observed from outside and killed: `inside large FOLDER` opens the engine,
+//! `inside share FOLDER` shares the folder with other processes.
 //!
-//! Asked with a line, it answers with a line of JSON. It ends with its standard input.
+//! It reads one command per line and answers with a line of JSON. It exits when its standard input closes.
 
 pub(crate) mod large;
 mod share;
@@ -15,7 +15,7 @@ use std::{
     str::FromStr,
 };
 
-/// The process's side.
+/// The entry point of the child process.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     match arguments {
         [kind, folder] if kind == "large" => large::serve(Path::new(folder)),
@@ -24,17 +24,17 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     }
 }
 
-/// Reads lines and answers each, until there are no more.
+/// Answers each line of standard input until it closes.
 fn answer_lines(mut answer: impl FnMut(&[&str]) -> Result<Value>) -> Result<()> {
     for line in std::io::stdin().lines() {
         let line = line?;
         let words: Vec<&str> = line.split(' ').collect();
-        say(&answer(&words)?)?;
+        print_json(&answer(&words)?)?;
     }
     Ok(())
 }
 
-fn say(value: &Value) -> Result<()> {
+fn print_json(value: &Value) -> Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{value}")?;
     Ok(out.flush()?)
@@ -44,17 +44,17 @@ fn number<T: FromStr>(words: &[&str], at: usize) -> Result<T> {
     words.get(at).and_then(|word| word.parse().ok()).context("a number is missing")
 }
 
-/// The client's side.
+/// The parent's handle to the child process.
 pub(crate) struct Inside {
     child: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
-    /// What it said first.
+    /// The child's first line of output.
     pub(crate) first: Value,
 }
 
 impl Inside {
-    /// Starts it, and waits until it has its store and has read something.
+    /// Starts the child, and waits until it has opened and accessed its store.
     pub(crate) fn start(kind: &str, folder: &Path) -> Result<Self> {
         let mut child = Command::new(std::env::current_exe()?)
             .args(["inside", kind])
@@ -69,21 +69,21 @@ impl Inside {
             output: BufReader::new(output.context("no output")?),
             first: Value::Null,
         };
-        inside.first = inside.hear()?;
+        inside.first = inside.receive()?;
         Ok(inside)
     }
 
     pub(crate) fn ask(&mut self, line: &str) -> Result<Value> {
-        self.tell(line)?;
-        self.hear().with_context(|| format!("asked to {line}"))
+        self.send(line)?;
+        self.receive().with_context(|| format!("asked to {line}"))
     }
 
-    /// Asks, and leaves the answer for later.
-    pub(crate) fn tell(&mut self, line: &str) -> Result<()> {
+    /// Sends a command without waiting for its response.
+    pub(crate) fn send(&mut self, line: &str) -> Result<()> {
         Ok(writeln!(self.input, "{line}")?)
     }
 
-    pub(crate) fn hear(&mut self) -> Result<Value> {
+    pub(crate) fn receive(&mut self) -> Result<Value> {
         let mut line = String::new();
         if self.output.read_line(&mut line)? == 0 {
             bail!("it ended: {:?}", self.child.wait()?);
@@ -105,13 +105,13 @@ impl Inside {
 
 impl Drop for Inside {
     fn drop(&mut self) {
-        // Gone already, or killed by this.
+        // Errors mean that the child has exited already.
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
-/// A number in an answer.
+/// The number `name` in a response.
 pub(crate) fn figure(answer: &Value, name: &str) -> Result<f64> {
     answer[name].as_f64().with_context(|| format!("no {name} in {answer}"))
 }

@@ -1,8 +1,9 @@
 //! Load on blocking connections, one thread each.
 //!
-//! *Closed loop*: every connection sends as soon as it has its answer; measures how much a server can do. *Open loop*:
-//! requests are due at fixed instants whatever the server does, and a late answer makes the next one later still from
-//! its due time, so that a stall is counted for everyone who would have waited in it (no coordinated omission).
+//! *Closed loop*: every connection sends as soon as it has its response; this measures a server's throughput. *Open
+//! loop*: requests are due at fixed instants whatever the server does, and a request delayed by a late response is
+//! timed from its due time, so that a stall counts for every request that would have waited in it (no coordinated
+//! omission).
 
 use crate::wire::{Protocol, Wire};
 use anyhow::{Context, Result, ensure};
@@ -24,7 +25,7 @@ impl Sample {
         Self { latencies, seconds }
     }
 
-    /// Answers per second.
+    /// Responses per second.
     pub(crate) fn rate(&self) -> f64 {
         self.count() as f64 / self.seconds
     }
@@ -41,8 +42,8 @@ impl Sample {
     }
 }
 
-/// Where requests go and what they are. `request(connection, number)` makes the bytes.
-pub(crate) struct Aim<'a> {
+/// A load's target and requests. `request(connection, number)` makes the bytes.
+pub(crate) struct LoadTarget<'a> {
     pub(crate) port: u16,
     pub(crate) protocol: Protocol,
     pub(crate) connections: usize,
@@ -50,7 +51,7 @@ pub(crate) struct Aim<'a> {
     pub(crate) statuses: &'a [u16],
 }
 
-impl Aim<'_> {
+impl LoadTarget<'_> {
     /// As many requests as the server answers in `time`.
     pub(crate) fn closed(&self, time: Duration) -> Result<Sample> {
         let started = Instant::now();
@@ -79,7 +80,8 @@ impl Aim<'_> {
             for number in 0..count {
                 let due = started + offset + interval * number;
                 let bytes = (self.request)(connection, number as usize);
-                // Waking late is this machine's scheduler; sending late is the server's doing.
+                // Waking late is the fault of this machine's scheduler and is not counted; a delay caused by the server
+                // is.
                 let begin = if Instant::now() < due { wait_until(due) } else { due };
                 self.exchange(wire, &bytes)?;
                 latencies.push(nanoseconds(begin.elapsed()));
@@ -94,7 +96,7 @@ impl Aim<'_> {
         ensure!(
             self.statuses.contains(&status),
             "answered {status}: {}",
-            String::from_utf8_lossy(wire.answer())
+            String::from_utf8_lossy(wire.response())
         );
         Ok(())
     }
@@ -119,7 +121,7 @@ impl Aim<'_> {
     }
 }
 
-/// Sleeps, then spins the last stretch: a sleeping thread wakes up too late to be the clock of a microsecond figure.
+/// Sleeps, then spins for the last stretch: a sleeping thread wakes too late for microsecond measurements.
 fn wait_until(due: Instant) -> Instant {
     const SPIN: Duration = Duration::from_micros(80);
     let now = Instant::now();

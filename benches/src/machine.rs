@@ -1,4 +1,4 @@
-//! What the figures were measured on, and the price of its disk.
+//! The machine that the figures were measured on, and the latency of its disk.
 
 use anyhow::Result;
 use std::{
@@ -23,18 +23,18 @@ pub(crate) fn describe() -> String {
     format!("{model}, {cores} cores, {} GiB, Linux {}", memory_kib >> 20, kernel.trim())
 }
 
-/// How much else wants the processor: the mean number of ready tasks over the last minute.
+/// The load average: the mean number of runnable tasks over the last minute.
 pub(crate) fn load_average() -> String {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').next().unwrap_or_default().to_owned()
 }
 
-/// What one `fdatasync` after a 512-byte write costs here, in nanoseconds: the price of a durable answer.
+/// The latency of one `fdatasync` after a 512-byte write, in nanoseconds: the cost of a durable response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SyncPrice {
-    /// To a file that grows with every write, as a naive log does.
+    /// For a file that grows with every write, as a naive log does.
     pub(crate) growing: f64,
-    /// To a file that has its size already, as logs that care do; Outrigger's does.
+    /// For a file that has its size already, like Outrigger's log.
     pub(crate) sized: f64,
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn sync_price() -> Result<SyncPrice> {
     })
 }
 
-/// What a sync costs a program that has done nothing for `pause`, on an idle machine: disk and processor have to wake up.
+/// The latency of a sync after an idle `pause`, on an idle machine: disk and processor have to wake up.
 pub(crate) fn sync_price_after(pause: Duration) -> Result<f64> {
     median_sync(16 << 20, pause)
 }

@@ -40,7 +40,7 @@ mod workflow_app;
 use anyhow::{Context, Result, bail};
 use report::Figure;
 
-// The binary's.
+// The same allocator as the binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -79,7 +79,7 @@ const MEASURES: [(&str, Measure); 30] = [
     ("instances", measure::instances::run),
 ];
 
-/// What `resilience` stands for.
+/// The benchmarks that the name `resilience` selects.
 const RESILIENCE: [&str; 6] = ["metastable", "overload", "chain", "replicas", "neighbour", "herd"];
 
 fn main() -> Result<()> {

@@ -1,6 +1,7 @@
-//! Many requests under way at once on one connection, from one thread: what `swarm` is for many connections.
+//! Many requests in flight on one connection, from one thread; `swarm` does the same for many connections.
 //!
-//! The protocols are spoken as far as that takes, since a whole client would cost the machine more than the server under test.
+//! The protocols are implemented only as far as needed, since a full client would cost the machine more than the server
+//! under test.
 
 use crate::{load::Sample, store::nanoseconds};
 use anyhow::{Context, Result, bail, ensure};
@@ -10,15 +11,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How requests and answers are written.
+/// How a protocol encodes requests and decodes responses.
 pub(crate) trait Dialect {
-    /// What a connection begins with.
+    /// Writes the start of a connection.
     fn open(&mut self, out: &mut Vec<u8>);
-    /// Asks for the `number`th time, from 0.
-    fn ask(&mut self, number: usize, out: &mut Vec<u8>);
-    /// Takes the first piece of what was received: its length, and the number of what it is the answer to, if it is one.
-    /// Nothing, while the piece is not all there.
-    fn hear(
+    /// Writes request `number`, counted from 0.
+    fn write_request(&mut self, number: usize, out: &mut Vec<u8>);
+    /// Parses the first frame of `received`. Returns its length, and the number of the request that it completes, if
+    /// any; `None` while the frame is incomplete.
+    fn parse_frame(
         &mut self,
         received: &[u8],
         out: &mut Vec<u8>,
@@ -40,7 +41,7 @@ pub(crate) fn closed(
     let begun = Instant::now();
     let (mut sent, mut latencies) = (Vec::with_capacity(1 << 18), Vec::with_capacity(1 << 18));
     for number in 0..at_once {
-        dialect.ask(number, &mut out);
+        dialect.write_request(number, &mut out);
         sent.push(begun);
     }
     while latencies.len() < sent.len() {
@@ -50,13 +51,15 @@ pub(crate) fn closed(
         ensure!(read > 0, "the server closed the connection, or an answer is too long");
         filled += read;
         let (now, mut taken) = (Instant::now(), 0);
-        while let Some((length, answered)) = dialect.hear(&buffer[taken..filled], &mut out)? {
+        while let Some((length, answered)) =
+            dialect.parse_frame(&buffer[taken..filled], &mut out)?
+        {
             taken += length;
             let Some(number) = answered else { continue };
-            let asked = sent.get(number).context("an answer to nothing")?;
-            latencies.push(nanoseconds(now.saturating_duration_since(*asked)));
+            let sent_at = sent.get(number).context("an answer to nothing")?;
+            latencies.push(nanoseconds(now.saturating_duration_since(*sent_at)));
             if begun.elapsed() < time {
-                dialect.ask(sent.len(), &mut out);
+                dialect.write_request(sent.len(), &mut out);
                 sent.push(now);
             }
         }
@@ -70,7 +73,7 @@ pub(crate) fn closed(
 pub(crate) struct Grpc {
     path: &'static str,
     message: Vec<u8>,
-    /// Whether a call has had its message; without one it has failed.
+    /// For each call, whether it has received its message; a call that ends without one has failed.
     answered: Vec<bool>,
 }
 
@@ -89,7 +92,7 @@ const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const WINDOW_UPDATE: u8 = 8;
-/// Of settings and pings.
+/// The acknowledgement flag of SETTINGS and PING frames.
 const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
@@ -106,12 +109,12 @@ impl Dialect for Grpc {
     fn open(&mut self, out: &mut Vec<u8>) {
         out.extend(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
         frame(SETTINGS, 0, 0, &[], out);
-        // Room for all answers there will ever be.
+        // A window large enough for all responses.
         frame(WINDOW_UPDATE, 0, 0, &0x3fff_ffff_u32.to_be_bytes(), out);
     }
 
-    fn ask(&mut self, number: usize, out: &mut Vec<u8>) {
-        // POST and http, of the table that every connection begins with.
+    fn write_request(&mut self, number: usize, out: &mut Vec<u8>) {
+        // `:method: POST` and `:scheme: http`, from HPACK's static table.
         let mut head = vec![0x83, 0x86];
         if number == 0 {
             let names: [(u8, &str, &str); 4] = [
@@ -128,7 +131,8 @@ impl Dialect for Grpc {
                 }
             }
         } else {
-            // The four that the first request has put into the table, the last one first.
+            // The four headers that the first request added to HPACK's dynamic table, where the newest has the lowest
+            // index.
             head.extend([0xc1, 0xc0, 0xbf, 0xbe]);
         }
         let stream = number * 2 + 1;
@@ -137,7 +141,7 @@ impl Dialect for Grpc {
         self.answered.push(false);
     }
 
-    fn hear(
+    fn parse_frame(
         &mut self,
         received: &[u8],
         out: &mut Vec<u8>,
@@ -174,14 +178,14 @@ impl Dialect for JetStream {
         out.extend(b"CONNECT {\"verbose\":false}\r\nSUB answer.* 1\r\n");
     }
 
-    fn ask(&mut self, number: usize, out: &mut Vec<u8>) {
+    fn write_request(&mut self, number: usize, out: &mut Vec<u8>) {
         let head = format!("PUB {} answer.{number} {}\r\n", self.subject, self.payload.len());
         out.extend(head.as_bytes());
         out.extend(&self.payload);
         out.extend(b"\r\n");
     }
 
-    fn hear(
+    fn parse_frame(
         &mut self,
         received: &[u8],
         out: &mut Vec<u8>,

@@ -42,13 +42,13 @@ pub(crate) fn scratch() -> Result<PathBuf> {
     Ok(path)
 }
 
-/// `size`, or a part of it where `OUTRIGGER_BENCH_PART` says so: to try a benchmark out, not to measure.
+/// `size`, divided by `OUTRIGGER_BENCH_PART` if that is set: to try a benchmark out, not to measure.
 pub(crate) fn part(size: u64) -> u64 {
     let divisor = std::env::var("OUTRIGGER_BENCH_PART").ok().and_then(|text| text.parse().ok());
     size / divisor.unwrap_or(1).max(1)
 }
 
-/// Removes what runs that were killed have left behind.
+/// Removes the folders that killed runs have left behind.
 pub(crate) fn sweep() -> Result<()> {
     for entry in fs::read_dir(scratch()?)? {
         let path = entry?.path();
@@ -109,7 +109,7 @@ impl Server {
         Ok(Self { child, port, log })
     }
 
-    /// Waits until `GET path` answers with a status below 300; the time since `since` is the answer.
+    /// Waits until `GET path` answers with a status below 300; returns the time since `since`.
     pub(crate) fn wait_http(&mut self, path: &str, since: Instant) -> Result<Duration> {
         let bytes = request("GET", path, &[], b"");
         self.wait(since, |port| {
@@ -129,14 +129,14 @@ impl Server {
                 return Ok(since.elapsed());
             }
             if let Some(status) = self.child.try_wait()? {
-                bail!("ended with {status}: {}", self.said());
+                bail!("ended with {status}: {}", self.log());
             }
             thread::sleep(Duration::from_micros(500));
         }
-        bail!("not ready in time: {}", self.said())
+        bail!("not ready in time: {}", self.log())
     }
 
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
@@ -150,7 +150,7 @@ impl Server {
         cpu(&self.child.id().to_string(), 11)
     }
 
-    /// Ends it politely and waits.
+    /// Sends SIGTERM and waits for the process to exit.
     pub(crate) fn stop(&mut self) -> Result<()> {
         if self.child.try_wait()?.is_some() {
             return Ok(());
@@ -158,7 +158,7 @@ impl Server {
         kill(Pid::from_raw(i32::try_from(self.child.id())?), Signal::SIGTERM)?;
         let started = Instant::now();
         while self.child.try_wait()?.is_none() {
-            ensure!(started.elapsed() < Duration::from_secs(20), "does not end: {}", self.said());
+            ensure!(started.elapsed() < Duration::from_secs(20), "does not end: {}", self.log());
             thread::sleep(Duration::from_millis(2));
         }
         Ok(())
@@ -221,7 +221,7 @@ pub(crate) fn outrigger_timed(home: &Folder, flags: &[&str]) -> Result<(Server, 
     outrigger_from(&binary()?, home.path(), flags)
 }
 
-/// The same of a given binary, which is to keep everything in `home`.
+/// The same for a given binary, with all its data in `home`.
 pub(crate) fn outrigger_from(
     binary: &Path,
     home: &Path,
@@ -230,7 +230,7 @@ pub(crate) fn outrigger_from(
     outrigger_on(port()?, binary, home, flags)
 }
 
-/// Starts the runtime, and tells the port on which it speaks gRPC.
+/// Starts the runtime, and also returns its gRPC port.
 pub(crate) fn outrigger_grpc(home: &Folder, flags: &[&str]) -> Result<(Server, u16)> {
     let grpc = port()?;
     Ok((outrigger_on(grpc, &binary()?, home.path(), flags)?.0, grpc))
@@ -257,7 +257,7 @@ fn outrigger_on(
     Ok((server, ready))
 }
 
-/// A server of ours that does one simple thing, as a process of its own.
+/// Starts one of the minimal servers of `servers.rs` as a child process.
 pub(crate) fn bare(home: &Folder, kind: &str) -> Result<Server> {
     let port = port()?;
     let mut command = Command::new(std::env::current_exe()?);

@@ -1,6 +1,6 @@
-//! How a figure is told: what was asked, what came out, what it is measured against, what was aimed for.
+//! The report's rows: the question, the result, the comparison and the goal.
 
-/// One answer.
+/// One result.
 #[derive(Clone, Debug)]
 pub(crate) struct Figure {
     pub(crate) question: String,
@@ -51,7 +51,7 @@ pub(crate) fn line(name: &str, figure: &Figure) {
     println!("| {name} | {question} | {ours} | {beside} | {goal} | {verdict} |");
 }
 
-/// The middle one.
+/// The median; NaN if there are no values.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)

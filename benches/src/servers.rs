@@ -1,4 +1,4 @@
-//! The simplest servers that could answer: what the runtime is compared with, and the app behind it.
+//! Minimal HTTP servers: the baseline that the runtime is compared with, and the app behind it.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -44,13 +44,14 @@ async fn listen(port: u16, kind: Kind) -> Result<()> {
                 TokioIo::new(stream),
                 service_fn(move |request| answer(request, kind)),
             );
-            // A client that goes away is no error of a benchmark server.
+            // A client that disconnects is not an error here.
             drop(connection.await);
         });
     }
 }
 
-/// Reads what there is, frame by frame, and answers: the length of the body where there was one.
+/// Reads the request body frame by frame, and responds as `kind` says; `Constant` returns the length of a body, if
+/// there was one.
 async fn answer(
     request: Request<Incoming>,
     kind: Kind,

@@ -1,4 +1,4 @@
-//! The engine in this process, on what the binary puts around it: its allocator, its world, two to four threads.
+//! The engine in this process, set up as in the binary: the same allocator and world, and two to four threads.
 //!
 //! Nothing between the caller and the engine: no HTTP, no state store, no socket. Work runs as tasks of the runtime, as
 //! everything in the binary does, and never on the thread that waits for them.
@@ -62,8 +62,8 @@ impl Store {
         self.runtime.block_on(started.0)?
     }
 
-    /// Closed loop: each of `count` writers commits what `next` makes, waits for the answer, and commits again, until
-    /// there is no more.
+    /// Closed loop: each of `count` writers commits what `next` returns and waits for the result, until `next` returns
+    /// `None`.
     pub(crate) fn writers(
         &self,
         count: usize,
@@ -90,7 +90,8 @@ impl Store {
         Ok(Sample::new(all, begun.elapsed().as_secs_f64()))
     }
 
-    /// Waits until what was committed is in the index and the index rests; at most `limit`. How it fares then.
+    /// Waits until all commits are in the index and the index is idle, at most for `limit`; returns the engine's
+    /// figures.
     pub(crate) fn settled(&self, limit: Duration) -> Figures {
         settled(&self.engine, limit)
     }
@@ -104,10 +105,10 @@ impl Store {
     }
 }
 
-/// A task under way.
+/// A running task.
 pub(crate) struct Started<T>(tokio::task::JoinHandle<Result<T>>);
 
-/// Waits until nothing is in memory alone and no more is written for a second; at most `limit`.
+/// Waits until no data is only in memory and the index has not been written for a second; at most for `limit`.
 pub(crate) fn settled(engine: &Local, limit: Duration) -> Figures {
     let begun = Instant::now();
     let mut quiet_since = Instant::now();

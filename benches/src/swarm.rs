@@ -16,10 +16,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What one connection sends, again and again.
+/// The requests that one connection sends, in a loop.
 pub(crate) type Script = Vec<Vec<u8>>;
 
-/// Closed loop on one connection per script, for `time`. Every answer must have one of `statuses`.
+/// Closed loop on one connection per script, for `time`. Every response must have one of `statuses`.
 pub(crate) fn closed(
     port: u16,
     scripts: &[Script],
@@ -27,7 +27,7 @@ pub(crate) fn closed(
     time: Duration,
 ) -> Result<Sample> {
     let mut poll = Poll::new()?;
-    let mut lines = Vec::new();
+    let mut connections = Vec::new();
     for (number, script) in scripts.iter().enumerate() {
         ensure!(!script.is_empty(), "nothing to send");
         let mut stream =
@@ -39,39 +39,45 @@ pub(crate) fn closed(
                 })
                 .with_context(|| format!("nothing listens on {port}"))?;
         poll.registry().register(&mut stream, Token(number), Interest::READABLE)?;
-        lines.push(Line { stream, sent: Instant::now(), next: 0, buffer: [0; 4096], filled: 0 });
+        connections.push(Connection {
+            stream,
+            sent: Instant::now(),
+            next: 0,
+            buffer: [0; 4096],
+            filled: 0,
+        });
     }
     let (begun, mut latencies) = (Instant::now(), Vec::with_capacity(1 << 18));
-    for (line, script) in lines.iter_mut().zip(scripts) {
-        line.send(script)?;
+    for (connection, script) in connections.iter_mut().zip(scripts) {
+        connection.send(script)?;
     }
     let mut events = Events::with_capacity(scripts.len().max(8));
-    let mut under_way = lines.len();
-    while under_way > 0 {
+    let mut in_flight = connections.len();
+    while in_flight > 0 {
         poll.poll(&mut events, Some(Duration::from_secs(30)))?;
         ensure!(!events.is_empty(), "no answer for 30 seconds");
         for event in &events {
             let Token(number) = event.token();
-            let line = &mut lines[number];
-            let Some(status) = line.read()? else { continue };
+            let connection = &mut connections[number];
+            let Some(status) = connection.read()? else { continue };
             if !statuses.contains(&status) {
                 bail!(
                     "answered {status}: {}",
-                    String::from_utf8_lossy(&line.buffer[..line.filled])
+                    String::from_utf8_lossy(&connection.buffer[..connection.filled])
                 );
             }
-            latencies.push(nanoseconds(line.sent.elapsed()));
+            latencies.push(nanoseconds(connection.sent.elapsed()));
             if begun.elapsed() < time {
-                line.send(&scripts[number])?;
+                connection.send(&scripts[number])?;
             } else {
-                under_way -= 1;
+                in_flight -= 1;
             }
         }
     }
     Ok(Sample::new(latencies, begun.elapsed().as_secs_f64()))
 }
 
-struct Line {
+struct Connection {
     stream: TcpStream,
     sent: Instant,
     next: usize,
@@ -79,7 +85,7 @@ struct Line {
     filled: usize,
 }
 
-impl Line {
+impl Connection {
     fn send(&mut self, script: &Script) -> Result<()> {
         let bytes = &script[self.next % script.len()];
         self.next += 1;
@@ -91,23 +97,24 @@ impl Line {
         Ok(())
     }
 
-    /// The status of the answer, once all of it is there. A short read means that nothing is left, so one call does.
+    /// The status of the response, once it is complete. A short read means that the socket is drained, so one call is
+    /// enough.
     fn read(&mut self) -> Result<Option<u16>> {
         loop {
             let room = &mut self.buffer[self.filled..];
             ensure!(!room.is_empty(), "an answer is too long");
-            let (asked, read) = match self.stream.read(room) {
+            let (capacity, read) = match self.stream.read(room) {
                 Ok(0) => bail!("the server closed the connection"),
                 Ok(read) => (room.len(), read),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
                 Err(error) => return Err(error.into()),
             };
             self.filled += read;
-            let answer = &self.buffer[..self.filled];
-            // What is answered to nearly everything, and needs no parsing.
-            let nothing = answer.starts_with(b"HTTP/1.1 204") && answer.ends_with(b"\r\n\r\n");
-            let status = if nothing { Some(204) } else { complete(Protocol::Http, answer)? };
-            if status.is_some() || read < asked {
+            let response = &self.buffer[..self.filled];
+            // Fast path for 204, the usual response, which needs no parsing.
+            let nothing = response.starts_with(b"HTTP/1.1 204") && response.ends_with(b"\r\n\r\n");
+            let status = if nothing { Some(204) } else { complete(Protocol::Http, response)? };
+            if status.is_some() || read < capacity {
                 return Ok(status);
             }
         }

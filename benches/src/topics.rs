@@ -7,21 +7,21 @@ use outrigger_proto::runtime::v1::{
     PublishEventRequest, SubscribeTopicEventsRequestAlpha1,
     SubscribeTopicEventsRequestInitialAlpha1, SubscribeTopicEventsRequestProcessedAlpha1,
     SubscribeTopicEventsResponseAlpha1, dapr_client::DaprClient,
-    subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as Say,
-    subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as Told,
+    subscribe_topic_events_request_alpha1::SubscribeTopicEventsRequestType as RequestType,
+    subscribe_topic_events_response_alpha1::SubscribeTopicEventsResponseType as ResponseType,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Streaming, transport::Channel};
 
-/// Who takes what was published, and acknowledges it.
+/// A consumer that receives and acknowledges messages.
 pub(crate) enum Consumer {
     /// Through a gRPC stream.
     Ours {
-        say: mpsc::Sender<SubscribeTopicEventsRequestAlpha1>,
-        hear: Box<Streaming<SubscribeTopicEventsResponseAlpha1>>,
+        outgoing: mpsc::Sender<SubscribeTopicEventsRequestAlpha1>,
+        incoming: Box<Streaming<SubscribeTopicEventsResponseAlpha1>>,
     },
-    /// Through a pull consumer that remembers its place.
+    /// Through a durable pull consumer.
     JetStream(Box<pull::Stream>),
 }
 
@@ -33,19 +33,19 @@ async fn connect(port: u16) -> Result<DaprClient<Channel>> {
 impl Consumer {
     /// Subscribes to `topic` at our runtime.
     pub(crate) async fn ours(port: u16, topic: &str) -> Result<Self> {
-        let (say, said) = mpsc::channel(1_024);
+        let (outgoing, requests) = mpsc::channel(1_024);
         let initial = SubscribeTopicEventsRequestInitialAlpha1 {
             pubsub_name: "pubsub".to_owned(),
             topic: topic.to_owned(),
             ..SubscribeTopicEventsRequestInitialAlpha1::default()
         };
-        say.send(message(Say::InitialRequest(initial))).await?;
+        outgoing.send(message(RequestType::InitialRequest(initial))).await?;
         let mut client = connect(port).await?;
-        let opened = client.subscribe_topic_events_alpha1(ReceiverStream::new(said)).await?;
-        let mut hear = opened.into_inner();
-        // That the subscription is there.
-        drop(hear.message().await?);
-        Ok(Self::Ours { say, hear: Box::new(hear) })
+        let opened = client.subscribe_topic_events_alpha1(ReceiverStream::new(requests)).await?;
+        let mut incoming = opened.into_inner();
+        // The first message confirms the subscription.
+        drop(incoming.message().await?);
+        Ok(Self::Ours { outgoing, incoming: Box::new(incoming) })
     }
 
     /// Makes a consumer of all messages with `subject`.
@@ -61,24 +61,25 @@ impl Consumer {
         Ok(Self::JetStream(Box::new(consumer.messages().await?)))
     }
 
-    /// Takes the next message, hands it to `look`, and acknowledges it.
-    pub(crate) async fn next(&mut self, look: impl FnOnce(&[u8])) -> Result<()> {
+    /// Receives the next message, passes it to `inspect`, and acknowledges it.
+    pub(crate) async fn next(&mut self, inspect: impl FnOnce(&[u8])) -> Result<()> {
         match self {
-            Self::Ours { say, hear } => {
-                let told = hear.message().await?.context("the stream has ended")?;
-                let Some(Told::EventMessage(event)) = told.subscribe_topic_events_response_type
+            Self::Ours { outgoing, incoming } => {
+                let response = incoming.message().await?.context("the stream has ended")?;
+                let Some(ResponseType::EventMessage(event)) =
+                    response.subscribe_topic_events_response_type
                 else {
                     bail!("not an event");
                 };
-                look(&event.data);
-                // No status stands for success.
+                inspect(&event.data);
+                // An absent status means success.
                 let processed =
                     SubscribeTopicEventsRequestProcessedAlpha1 { id: event.id, status: None };
-                say.send(message(Say::EventProcessed(processed))).await?;
+                outgoing.send(message(RequestType::EventProcessed(processed))).await?;
             }
             Self::JetStream(messages) => {
                 let message = messages.next().await.context("the consumer has ended")??;
-                look(&message.payload);
+                inspect(&message.payload);
                 message.ack().await.map_err(anyhow::Error::msg)?;
             }
         }
@@ -86,11 +87,11 @@ impl Consumer {
     }
 }
 
-fn message(say: Say) -> SubscribeTopicEventsRequestAlpha1 {
-    SubscribeTopicEventsRequestAlpha1 { subscribe_topic_events_request_type: Some(say) }
+fn message(outgoing: RequestType) -> SubscribeTopicEventsRequestAlpha1 {
+    SubscribeTopicEventsRequestAlpha1 { subscribe_topic_events_request_type: Some(outgoing) }
 }
 
-/// Who publishes one message at a time.
+/// A publisher of single messages.
 #[derive(Clone)]
 pub(crate) enum Publisher {
     Ours(DaprClient<Channel>, String),

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-/// Which bytes end an answer.
+/// The protocol, which decides where a response ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     /// HTTP/1.1 with a length, or without a body.
@@ -35,7 +35,7 @@ impl Wire {
         Ok(Self { stream, protocol, buffer: vec![0; 64 * 1024], filled: 0 })
     }
 
-    /// Sends prepared bytes and reads one answer; answers its status (0 for Redis).
+    /// Sends prepared bytes and reads one response; returns its status (0 for Redis).
     pub(crate) fn exchange(&mut self, request: &[u8]) -> Result<u16> {
         self.stream.write_all(request)?;
         self.filled = 0;
@@ -48,19 +48,19 @@ impl Wire {
                 bail!("the server closed the connection");
             }
             self.filled += read;
-            if let Some(status) = complete(self.protocol, self.answer())? {
+            if let Some(status) = complete(self.protocol, self.response())? {
                 return Ok(status);
             }
         }
     }
 
-    /// The last answer's bytes.
-    pub(crate) fn answer(&self) -> &[u8] {
+    /// The bytes of the last response.
+    pub(crate) fn response(&self) -> &[u8] {
         &self.buffer[..self.filled]
     }
 }
 
-/// The status of an answer (0 for Redis), once `bytes` are all of it.
+/// The status of a response (0 for Redis), once `bytes` holds all of it.
 pub(crate) fn complete(protocol: Protocol, bytes: &[u8]) -> Result<Option<u16>> {
     if protocol == Protocol::Line {
         if bytes.first() == Some(&b'-') {

@@ -22,7 +22,7 @@ use tonic::transport::Channel;
 pub(crate) struct WorkflowApp {
     pub(crate) runtime: Runtime,
     pub(crate) server: Server,
-    /// For each timer, how many microseconds after its time the workflow's code went on.
+    /// For each timer, how many microseconds after its due time the workflow's code resumed.
     pub(crate) lateness: Receiver<i64>,
     channel: Channel,
     _home: Folder,
@@ -74,7 +74,7 @@ impl WorkflowApp {
     }
 }
 
-/// Runs a workflow to its end and checks its output; answers how long that took.
+/// Runs a workflow to its end and checks its output; returns how long that took.
 pub(crate) async fn complete(
     client: &mut Client,
     name: &str,

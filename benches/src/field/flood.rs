@@ -1,7 +1,7 @@
-//! A load that does not wait: each call is due at a fixed instant, whatever has become of those before it.
+//! Open-loop load: each call is due at a fixed instant, regardless of the calls before it.
 //!
-//! A call's time is counted from when it was due. What is not answered within the caller's limit is given up, and its
-//! connection closed.
+//! A call's latency is counted from when it was due. A call that is not answered within the caller's limit is
+//! cancelled, and its connection closed.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -17,21 +17,21 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
-/// One call.
+/// The result of one call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shot {
-    /// When it was due, from the beginning.
+pub(crate) struct CallResult {
+    /// When the call was due, since the start.
     pub(crate) due: Duration,
     pub(crate) took: Duration,
-    /// 0 for none.
+    /// The HTTP status; 0 if there was no response.
     pub(crate) status: u16,
 }
 
-/// Calls to one place.
+/// An open-loop load on one URL.
 #[derive(Clone, Debug)]
 pub(crate) struct Flood {
     pub(crate) url: String,
-    /// Calls a second, for how long, one after the other.
+    /// The consecutive phases: calls per second, and duration.
     pub(crate) steps: Vec<(f64, Duration)>,
     pub(crate) limit: Duration,
 }
@@ -47,8 +47,8 @@ impl Flood {
         self
     }
 
-    /// All of them at the same time, and `meanwhile` beside them.
-    pub(crate) fn run_all(floods: Vec<Self>) -> Result<Vec<Shots>> {
+    /// Runs all the loads at the same time.
+    pub(crate) fn run_all(floods: Vec<Self>) -> Result<Vec<CallResults>> {
         Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(async {
             let mut running = Vec::new();
             for flood in floods {
@@ -62,18 +62,18 @@ impl Flood {
         })
     }
 
-    pub(crate) fn run_alone(self) -> Result<Shots> {
+    pub(crate) fn run_alone(self) -> Result<CallResults> {
         Self::run_all(vec![self])?.pop().ok_or_else(|| anyhow::anyhow!("no load"))
     }
 
-    async fn run(self) -> Result<Shots> {
+    async fn run(self) -> Result<CallResults> {
         let client: Client<HttpConnector, Empty<Bytes>> = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(Duration::from_secs(10))
             .build_http();
         let url: http::Uri = self.url.parse()?;
         let (begun, mut tasks) = (Instant::now(), JoinSet::new());
-        let (mut from, mut shots) = (Duration::ZERO, Vec::new());
+        let (mut from, mut results) = (Duration::ZERO, Vec::new());
         for (rate, time) in &self.steps {
             let mut number = 0_u32;
             loop {
@@ -93,30 +93,30 @@ impl Flood {
                         Some(status)
                     });
                     let status = called.await.ok().flatten().unwrap_or(0);
-                    Shot { due, took: begun.elapsed() - due, status }
+                    CallResult { due, took: begun.elapsed() - due, status }
                 });
-                while let Some(shot) = tasks.try_join_next() {
-                    shots.push(shot?);
+                while let Some(result) = tasks.try_join_next() {
+                    results.push(result?);
                 }
             }
             from += *time;
         }
-        while let Some(shot) = tasks.join_next().await {
-            shots.push(shot?);
+        while let Some(result) = tasks.join_next().await {
+            results.push(result?);
         }
-        shots.sort_by_key(|shot| shot.due);
-        Ok(Shots(shots))
+        results.sort_by_key(|result| result.due);
+        Ok(CallResults(results))
     }
 }
 
-/// What became of the calls.
+/// The results of the calls of one load.
 #[derive(Clone, Debug)]
-pub(crate) struct Shots(pub(crate) Vec<Shot>);
+pub(crate) struct CallResults(pub(crate) Vec<CallResult>);
 
-impl Shots {
-    /// Those due in a part of the time.
+impl CallResults {
+    /// The calls that were due in this interval.
     pub(crate) fn between(&self, from: Duration, to: Duration) -> Self {
-        let within = self.0.iter().filter(|shot| shot.due >= from && shot.due < to);
+        let within = self.0.iter().filter(|result| result.due >= from && result.due < to);
         Self(within.copied().collect())
     }
 
@@ -126,34 +126,35 @@ impl Shots {
 
     /// How many were answered with 200.
     pub(crate) fn good(&self) -> f64 {
-        self.0.iter().filter(|shot| shot.status == 200).count() as f64
+        self.0.iter().filter(|result| result.status == 200).count() as f64
     }
 
-    /// Which share of them that is.
+    /// The share of calls that were answered with 200.
     pub(crate) fn goodput(&self) -> f64 {
         self.good() / self.len().max(1.0)
     }
 
-    /// What a share of the good answers took at most, in nanoseconds.
+    /// A latency quantile of the successful calls, in nanoseconds.
     pub(crate) fn quantile(&self, share: f64) -> f64 {
-        let good = self.0.iter().filter(|shot| shot.status == 200);
-        let mut took: Vec<f64> = good.map(|shot| shot.took.as_secs_f64() * 1e9).collect();
+        let good = self.0.iter().filter(|result| result.status == 200);
+        let mut took: Vec<f64> = good.map(|result| result.took.as_secs_f64() * 1e9).collect();
         took.sort_by(f64::total_cmp);
         let at = (took.len() as f64 * share) as usize;
         took.get(at.min(took.len().saturating_sub(1))).copied().unwrap_or(f64::NAN)
     }
 
-    /// After `from`, how long it takes until five seconds follow of which each has this goodput; `None` if that never comes.
+    /// The seconds after `from` until the start of five consecutive seconds with this goodput; `None` if there are
+    /// none.
     pub(crate) fn recovered(&self, from: Duration, until: Duration, goodput: f64) -> Option<u64> {
         let second = Duration::from_secs(1);
         let count = (until - from).as_secs();
-        let well: Vec<bool> = (0..count)
+        let is_good: Vec<bool> = (0..count)
             .map(|at| {
                 let begin = from + second * u32::try_from(at).unwrap_or(u32::MAX);
                 self.between(begin, begin + second).goodput() >= goodput
             })
             .collect();
-        let at = well.windows(5).position(|five| five.iter().all(|well| *well))?;
+        let at = is_good.windows(5).position(|five| five.iter().all(|is_good| *is_good))?;
         u64::try_from(at).ok()
     }
 }

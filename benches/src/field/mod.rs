@@ -1,15 +1,15 @@
-//! The field of the experiments with calls: servers that sleep, proxies of others before them, and a load that does not wait.
+//! The test bed for the experiments with calls: servers that sleep, other proxies in front of them, and open-loop load.
 //!
-//! Capacity is made of sleep and not of work: ten workers that take 50 ms each are 200 calls a second for next to no processor
-//! time, so that servers, proxies and load fit on two cores, and all variants can run at the same time.
+//! Capacity is simulated by sleeping: ten workers that take 50 ms each serve 200 calls a second with almost no
+//! processor time, so that servers, proxies and load fit on two cores, and all variants can run at the same time.
 
 mod flood;
 mod proxies;
 mod servers;
 
-pub(crate) use flood::{Flood, Shots};
+pub(crate) use flood::{CallResults, Flood};
 pub(crate) use proxies::{haproxy, nginx};
-pub(crate) use servers::{Sleepy, listen, relay};
+pub(crate) use servers::{SleepServer, listen, relay};
 
 use crate::process::{Folder, Server, outrigger, part};
 use anyhow::Result;
@@ -19,10 +19,10 @@ use std::time::Duration;
 pub(crate) const WORKERS: u32 = 10;
 /// See [`WORKERS`].
 pub(crate) const WORK: Duration = Duration::from_millis(50);
-/// What such a server manages, in calls a second.
+/// The capacity of such a server, in calls a second.
 pub(crate) const CAPACITY: f64 = 200.0;
 
-/// So many seconds, or a part of them where only a part is wanted.
+/// `count` seconds, scaled down by `OUTRIGGER_BENCH_PART`, and at least two.
 pub(crate) fn seconds(count: u64) -> Duration {
     Duration::from_secs(part(count).max(2))
 }
@@ -43,5 +43,5 @@ pub(crate) fn ours(home: &Folder, port: u16, resources: &str) -> Result<Server> 
     outrigger(home, &["--app-id", "app", "--app-port", &port, "--resources-path", resources])
 }
 
-/// How the app is called through [`ours`].
+/// The path that invokes the app through [`ours`].
 pub(crate) const THROUGH: &str = "/v1.0/invoke/app/method/work";

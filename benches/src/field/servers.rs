@@ -1,4 +1,4 @@
-//! Servers of the field: one that sleeps for its answers, one that always fails, one that asks the next.
+//! Servers for the experiments: one that sleeps before it responds, one that always fails, one that calls the next.
 
 use crate::process::{Folder, Server, port};
 use anyhow::{Context, Result, bail};
@@ -23,20 +23,20 @@ use tokio::{net::TcpListener, runtime::Builder, sync::Semaphore, time::sleep};
 
 type Next = Client<HttpConnector, Empty<Bytes>>;
 
-/// What a callee says on trying again.
+/// The header in which a callee says whether to retry.
 const RETRY: &str = "outrigger-retry";
 const PASSING: &str = "passing";
 
-/// What a server of the field does with a request.
-struct Kind {
-    /// Workers, who take requests in the order in which they came.
+/// The behaviour of a server.
+struct Behaviour {
+    /// The workers, which take requests in FIFO order.
     workers: Option<Semaphore>,
     work: Duration,
-    /// How many times longer work takes, for now.
+    /// The current slowdown factor.
     factor: AtomicU64,
-    /// Whom it asks for its answer.
+    /// The client and URL of the next server, for a relay.
     next: Option<(Next, String)>,
-    /// Whether its caller hears what it was told on trying again.
+    /// Whether a relay forwards the retry header to its caller.
     passes_on: bool,
     seen: AtomicU64,
 }
@@ -52,7 +52,7 @@ pub(crate) fn listen(arguments: &[String]) -> Result<()> {
         _ => bail!("usage: serve sleepy PORT WORKERS MS | serve relay PORT URL [passing]"),
     };
     let port: u16 = arguments.get(1).context("no port")?.parse()?;
-    let kind = Arc::new(Kind {
+    let kind = Arc::new(Behaviour {
         workers: (workers > 0).then(|| Semaphore::new(workers)),
         work: Duration::from_millis(work),
         factor: AtomicU64::new(1),
@@ -69,9 +69,11 @@ pub(crate) fn listen(arguments: &[String]) -> Result<()> {
             tokio::spawn(async move {
                 let service = service_fn(move |request| {
                     let kind = Arc::clone(&kind);
-                    // A worker does not notice that no caller waits for its answer any more.
+                    // A worker does not notice that its caller has gone.
                     let work = tokio::spawn(async move { kind.answer(request).await });
-                    async move { Ok::<_, Infallible>(work.await.unwrap_or_else(|_| said(500, ""))) }
+                    async move {
+                        Ok::<_, Infallible>(work.await.unwrap_or_else(|_| text_response(500, "")))
+                    }
                 });
                 drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
             });
@@ -79,53 +81,53 @@ pub(crate) fn listen(arguments: &[String]) -> Result<()> {
     })
 }
 
-impl Kind {
+impl Behaviour {
     async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let path = request.uri().path();
         if path == "/control/seen" {
-            return said(200, &self.seen.load(Relaxed).to_string());
+            return text_response(200, &self.seen.load(Relaxed).to_string());
         }
         if let Some(factor) = path.strip_prefix("/control/slower/") {
             self.factor.store(factor.parse().unwrap_or(1), Relaxed);
-            return said(200, "");
+            return text_response(200, "");
         }
         self.seen.fetch_add(1, Relaxed);
         match (&self.workers, &self.next) {
             (_, Some((client, url))) => {
-                let Ok(url) = url.parse() else { return said(500, "") };
-                let Ok(answer) = client.get(url).await else { return said(502, "") };
-                let mut response = said(answer.status().as_u16(), "");
-                if let Some(told) = answer.headers().get(RETRY).filter(|_| self.passes_on) {
-                    response.headers_mut().insert(RETRY, told.clone());
+                let Ok(url) = url.parse() else { return text_response(500, "") };
+                let Ok(answer) = client.get(url).await else { return text_response(502, "") };
+                let mut response = text_response(answer.status().as_u16(), "");
+                if let Some(retry) = answer.headers().get(RETRY).filter(|_| self.passes_on) {
+                    response.headers_mut().insert(RETRY, retry.clone());
                 }
                 response
             }
-            (None, None) => said(503, ""),
+            (None, None) => text_response(503, ""),
             (Some(workers), None) => {
                 let _worker = workers.acquire().await;
                 let factor = u32::try_from(self.factor.load(Relaxed)).unwrap_or(1);
                 sleep(self.work * factor).await;
-                said(200, "done")
+                text_response(200, "done")
             }
         }
     }
 }
 
-fn said(status: u16, text: &str) -> Response<Full<Bytes>> {
+fn text_response(status: u16, text: &str) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(text.to_owned())));
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or_default();
-    // For a cache before it.
+    // For a cache in front of the server.
     let fresh = http::HeaderValue::from_static("max-age=1");
     response.headers_mut().insert(http::header::CACHE_CONTROL, fresh);
     response
 }
 
 /// A server that sleeps, in a process of its own.
-pub(crate) struct Sleepy {
+pub(crate) struct SleepServer {
     pub(crate) server: Server,
 }
 
-impl Sleepy {
+impl SleepServer {
     pub(crate) fn start(home: &Folder, workers: u32, work: Duration) -> Result<Self> {
         let words = ["sleepy".to_owned(), workers.to_string(), work.as_millis().to_string()];
         Ok(Self { server: start(home, &words)? })
@@ -140,7 +142,7 @@ impl Sleepy {
         Ok(self.control("seen")?.parse()?)
     }
 
-    /// From now on its work takes so many times longer.
+    /// Makes the server's work take `factor` times longer from now on.
     pub(crate) fn slower(&self, factor: u32) -> Result<()> {
         self.control(&format!("slower/{factor}")).map(drop)
     }
@@ -155,7 +157,7 @@ impl Sleepy {
     }
 }
 
-/// An app that asks `url` for its answer, and may pass on what it is told on trying again.
+/// An app that calls `url` for its response, and may forward the retry header.
 pub(crate) fn relay(home: &Folder, url: &str, passes_on: bool) -> Result<Server> {
     let how = if passes_on { PASSING } else { "" };
     start(home, &["relay".to_owned(), url.to_owned(), how.to_owned()])

@@ -1,6 +1,6 @@
 //! The process that holds a large store.
 
-use super::{answer_lines, number, say};
+use super::{answer_lines, number, print_json};
 use crate::{
     load::Sample,
     store::{Started, Store, nanoseconds, put},
@@ -22,7 +22,7 @@ use std::{
 
 const VALUE_BYTES: usize = 256;
 const KEY_BYTES: usize = 20;
-/// What a key and its value are worth keeping for.
+/// The payload size of a key and its value.
 pub(crate) const LIVE_BYTES: usize = KEY_BYTES + VALUE_BYTES;
 const PER_COMMIT: u64 = 2_000;
 const LOADERS: usize = 2;
@@ -33,7 +33,7 @@ pub(super) fn serve(folder: &Path) -> Result<()> {
     let store = Store::open(folder)?;
     let engine = Arc::clone(&store.engine);
     let found = store.run(async move { found(&engine, 0).await })?;
-    say(&json!({ "found": found }))?;
+    print_json(&json!({ "found": found }))?;
     let mut endless = Vec::new();
     answer_lines(|words| match words[0] {
         "load" => change(&store, number(words, 1)?, number(words, 2)?, true),
@@ -50,9 +50,9 @@ pub(super) fn serve(folder: &Path) -> Result<()> {
     })
 }
 
-/// The key of a number: all different, in no order.
+/// The key for a number: all distinct, in pseudo-random order.
 fn key(number: u64) -> Bytes {
-    // The last step of SplitMix64 (Steele, Lea, Flood 2014), which maps no two numbers to one.
+    // The last step of SplitMix64 (Steele, Lea, Flood 2014), which is a bijection.
     let mut mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -118,10 +118,10 @@ fn gets(store: &Store, seconds: u64, keys: u64, writes: u64) -> Result<Value> {
         let (begun, mut latencies) = (Instant::now(), Vec::with_capacity(1 << 19));
         while begun.elapsed() < time {
             let number = world.random() % keys;
-            let asked = Instant::now();
+            let started = Instant::now();
             ensure!(found(&engine, number).await?, "key {number} is not there");
-            latencies.push(nanoseconds(asked.elapsed()));
-            // As between two requests: others get their turn.
+            latencies.push(nanoseconds(started.elapsed()));
+            // Yield, as a server does between two requests.
             tokio::task::yield_now().await;
         }
         Ok(latencies)
@@ -138,7 +138,7 @@ fn gets(store: &Store, seconds: u64, keys: u64, writes: u64) -> Result<Value> {
     }))
 }
 
-/// A writer that goes on until the process ends.
+/// A writer that runs until the process ends.
 fn writer(store: &Store, keys: u64) -> Started<()> {
     let (engine, world) = (Arc::clone(&store.engine), Arc::clone(&store.world));
     store.start(async move {
@@ -149,7 +149,7 @@ fn writer(store: &Store, keys: u64) -> Started<()> {
     })
 }
 
-/// Waits until the index rests; what the store takes on the disk then.
+/// Waits until the index is idle; returns the store's sizes on disk.
 fn settle(store: &Store, seconds: u64) -> Result<Value> {
     let begun = Instant::now();
     let figures = store.settled(Duration::from_secs(seconds));

@@ -1,6 +1,6 @@
 //! A process that shares a folder with others.
 
-use super::{answer_lines, number, say};
+use super::{answer_lines, number, print_json};
 use crate::{
     load::Sample,
     store::{nanoseconds, put, runtime},
@@ -31,7 +31,7 @@ pub(super) fn serve(folder: &Path) -> Result<()> {
         Shared::open(&opened, world, move || open(&folder, &of_opener)).await
     }))??;
     let run = |work: BoxedWork| runtime.block_on(runtime.spawn(work))?;
-    say(&run(Box::pin(writes(Arc::clone(&shared), 1)))?)?;
+    print_json(&run(Box::pin(writes(Arc::clone(&shared), 1)))?)?;
     answer_lines(|words| match words[0] {
         "holds" => Ok(json!({ "holds": shared.holds() })),
         "read" => run(Box::pin(reads(Arc::clone(&shared), number(words, 1)?))),
@@ -51,10 +51,10 @@ fn open(folder: &Path, world: &Arc<TokioWorld>) -> Result<Opened, Refused> {
             Refused::Failed(Box::new(error))
         }
     })?;
-    let (asked, closed) = (Arc::clone(&local), Arc::clone(&local));
+    let (started, closed) = (Arc::clone(&local), Arc::clone(&local));
     Ok(Opened {
         engine: local,
-        failure: Box::pin(async move { asked.failure().await }),
+        failure: Box::pin(async move { started.failure().await }),
         close: Box::new(move || Box::pin(async move { closed.close().await })),
     })
 }
@@ -62,10 +62,10 @@ fn open(folder: &Path, world: &Arc<TokioWorld>) -> Result<Opened, Refused> {
 async fn reads(shared: Arc<Shared>, count: usize) -> Result<Value> {
     let mut latencies = Vec::with_capacity(count);
     for _ in 0..count {
-        let asked = Instant::now();
+        let started = Instant::now();
         let snapshot = shared.snapshot(Level::Linearizable).await?;
         ensure!(snapshot.get(KEY.as_bytes()).await?.is_some(), "the key is not there");
-        latencies.push(nanoseconds(asked.elapsed()));
+        latencies.push(nanoseconds(started.elapsed()));
     }
     Ok(json!({ "p50": Sample::new(latencies, 1.0).quantile(0.5) }))
 }
@@ -73,20 +73,21 @@ async fn reads(shared: Arc<Shared>, count: usize) -> Result<Value> {
 async fn writes(shared: Arc<Shared>, count: usize) -> Result<Value> {
     let mut latencies = Vec::with_capacity(count);
     for _ in 0..count {
-        let asked = Instant::now();
+        let started = Instant::now();
         shared.commit(put(Bytes::from(KEY), Bytes::from(vec![7; VALUE_BYTES]))).await?;
-        latencies.push(nanoseconds(asked.elapsed()));
+        latencies.push(nanoseconds(started.elapsed()));
     }
     Ok(json!({ "p50": Sample::new(latencies, 1.0).quantile(0.5) }))
 }
 
-/// Writes one after the other for some time; how long the longest took, and whether this process holds the folder at the end.
+/// Writes sequentially for some time; returns the longest latency, and whether this process holds the folder at the
+/// end.
 async fn longest(shared: Arc<Shared>, seconds: u64) -> Result<Value> {
     let (begun, mut longest) = (Instant::now(), 0);
     while begun.elapsed() < Duration::from_secs(seconds) {
-        let asked = Instant::now();
+        let started = Instant::now();
         shared.commit(put(Bytes::from(KEY), Bytes::from(vec![7; VALUE_BYTES]))).await?;
-        longest = longest.max(nanoseconds(asked.elapsed()));
+        longest = longest.max(nanoseconds(started.elapsed()));
     }
     Ok(json!({ "longest": longest, "holds": shared.holds() }))
 }

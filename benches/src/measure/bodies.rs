@@ -1,4 +1,4 @@
-//! Do large bodies pass without being kept?
+//! Do large bodies pass without being buffered?
 
 use crate::{
     process::{Folder, Server, bare, outrigger},
@@ -24,13 +24,13 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let up = upload(&ours)?;
     let down = download(&ours)?;
     let grown = ours.status("VmHWM")?.saturating_sub(before);
-    let told =
+    let times =
         format!("up {}, down {}", time(up.as_secs_f64() * 1e9), time(down.as_secs_f64() * 1e9));
     let figure = Figure::new(
         "100 MB body each way through a call: growth of resident memory at its highest",
         format!("{:.1} MB", grown as f64 / 1024.0),
     );
-    Ok(vec![figure.beside(told).goal("constant memory (under 16 MB)", grown < GROWTH_KIB_MAX)])
+    Ok(vec![figure.beside(times).goal("constant memory (under 16 MB)", grown < GROWTH_KIB_MAX)])
 }
 
 fn upload(server: &Server) -> Result<Duration> {

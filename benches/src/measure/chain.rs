@@ -1,7 +1,7 @@
-//! How often is a dead service asked for each call, when three services before it retry?
+//! How many attempts reach a dead service for each call, when three services in front of it retry?
 
 use crate::{
-    field::{Flood, Sleepy, nginx, relay, resiliency, seconds},
+    field::{Flood, SleepServer, nginx, relay, resiliency, seconds},
     process::{Folder, Server, outrigger},
     report::Figure,
 };
@@ -11,11 +11,11 @@ use std::time::Duration;
 const RATE: f64 = 100.0;
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Three apps in a row before a leaf that fails; each asks the next through what `between` puts there, and may pass on what it
-/// is told on trying again.
-fn asked(
+/// The attempts per call at a failing leaf behind three apps in a row. Each calls the next through the proxy that
+/// `between` starts, and may forward the retry header.
+fn attempts_at_leaf(
     home: &Folder,
-    leaf: &Sleepy,
+    leaf: &SleepServer,
     passes_on: bool,
     mut between: impl FnMut(u16) -> Result<(Server, String)>,
 ) -> Result<f64> {
@@ -28,16 +28,16 @@ fn asked(
     }
     let before = leaf.seen()?;
     let flood = Flood::new(next, "/work", TIME_LIMIT).then(RATE, seconds(10));
-    let shots = flood.run_alone()?;
-    Ok((leaf.seen()? - before) / shots.len())
+    let results = flood.run_alone()?;
+    Ok((leaf.seen()? - before) / results.len())
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
-    let leaf = || Sleepy::start(&home, 0, Duration::ZERO);
+    let leaf = || SleepServer::start(&home, 0, Duration::ZERO);
     let (dead, other) = (leaf()?, leaf()?);
     let mut number = 0;
-    let plain = asked(&home, &dead, false, |next| {
+    let plain = attempts_at_leaf(&home, &dead, false, |next| {
         number += 1;
         let upstream = format!("    server 127.0.0.1:{next} max_fails=0;\n").repeat(3);
         let location = "      proxy_next_upstream error timeout http_502 http_503 http_504;\n      \
@@ -48,7 +48,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     })?;
     let mut folders = Vec::new();
     let mut guarded = |policies: &str, target: &str, passes_on: bool| {
-        asked(&home, &other, passes_on, |next| {
+        attempts_at_leaf(&home, &other, passes_on, |next| {
             let folder = Folder::new()?;
             let resources = resiliency(&folder, policies, target)?;
             let next = next.to_string();
@@ -61,7 +61,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     };
     let retries = "    retries:\n      two: {policy: exponential, jitter: full, maxRetries: 2}\n";
     let budget = guarded(retries, "{retry: two}", false)?;
-    let told = guarded(retries, "{retry: two}", true)?;
+    let with_header = guarded(retries, "{retry: two}", true)?;
     let breaker =
         format!("{retries}    circuitBreakers:\n      rates: {{window: {{time: 10s}}}}\n");
     let both = guarded(&breaker, "{retry: two, circuitBreaker: rates}", false)?;
@@ -71,7 +71,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
             format!("{both:.3}"),
         )
         .beside(format!(
-            "without breakers {budget:.2}, and {told:.2} if the apps pass on `outrigger-retry`; nginx {plain:.2}"
+            "without breakers {budget:.2}, and {with_header:.2} if the apps pass on `outrigger-retry`; nginx {plain:.2}"
         ))
         .goal("at most 1.1", both <= 1.1),
     ])

@@ -1,4 +1,4 @@
-//! What does it cost to remove a great many rows at once, and whom does it hold up?
+//! What does it cost to remove a great many rows at once, and does it delay other writers?
 //!
 //! 100,000 rows are cleared in one commit while 16 writers write. Then, without other writers, what such a commit writes into
 //! the log is counted.
@@ -27,7 +27,7 @@ const ROWS: usize = 100_000;
 const PER_COMMIT: usize = 2_000;
 const ROW_BYTES: usize = 256;
 const WRITERS: usize = 16;
-/// Time before the clear, and from it on, in which the writers are looked at.
+/// How long the writers are observed before the clear, and from its start on.
 const BESIDE: Duration = Duration::from_secs(1);
 
 struct Round {
@@ -105,7 +105,7 @@ fn round(store: &Store) -> Result<Round> {
     let (mut before, mut after) = (Vec::new(), Vec::new());
     for writer in writers {
         for (sent, took) in store.finish(writer)? {
-            // Who was under way when the range was cleared has met it too.
+            // A commit that was in flight during the clear counts as after it.
             let done = sent + Duration::from_nanos(took);
             if done < cleared_at { &mut before } else { &mut after }.push(took);
         }
@@ -114,7 +114,7 @@ fn round(store: &Store) -> Result<Round> {
     Ok(Round { clear, before: Sample::new(before, seconds), after: Sample::new(after, seconds) })
 }
 
-/// A writer that goes on until it is told; when each of its commits was sent, and how long it took.
+/// A writer that runs until `stop`; returns the start time and latency of each commit.
 fn writer(store: &Store, stop: &Arc<AtomicBool>) -> Started<Vec<(Instant, u64)>> {
     let (engine, world, stop) =
         (Arc::clone(&store.engine), Arc::clone(&store.world), Arc::clone(stop));

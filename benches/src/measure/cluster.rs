@@ -62,14 +62,14 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         let ratio = |other| leader.times(other).unwrap_or_default();
         let ours = format!(
             "at the leader {}; at a follower {}",
-            leader.tell_plainly(),
-            follower.tell_plainly()
+            leader.summary_without_cpu(),
+            follower.summary_without_cpu()
         );
         let beside = format!(
             "etcd's leader over gRPC: {}; ratio {:.2}. A single node of ours: {}; ratio {:.2}",
-            theirs.tell_plainly(),
+            theirs.summary_without_cpu(),
             ratio(&theirs),
-            alone.tell_plainly(),
+            alone.summary_without_cpu(),
             ratio(&alone)
         );
         let figure = Figure::new(&format!("three nodes: {what}, {clients} connections"), ours)

@@ -1,10 +1,10 @@
-//! How much of what the disk gives does the engine give? Durable commits in process beside a bare loop.
+//! How close does the engine come to the disk's limit? Durable commits in process, compared with a bare loop.
 //!
-//! Each writer puts 256 bytes under a random key and waits for the answer. The bare loop writes as many bytes as the
-//! engine's log does for one commit of each writer, and flushes them at once. Turn about.
+//! Each writer puts 256 bytes under a random key and waits for the result. The bare loop writes as many bytes as the
+//! engine's log does for one commit of each writer, and flushes them at once. The two alternate.
 //!
-//! Beside it, what the bare loop comes to when it has callers: as many tasks hand it their bytes and wait for the answer. What
-//! lies between the two is what callers cost, with any engine.
+//! The bare loop is also measured with callers: as many tasks submit their bytes and wait for the flush. The difference
+//! between its two rates is the cost of having callers, with any engine.
 
 use crate::{
     bare::BareLog,
@@ -33,7 +33,7 @@ const VALUE_BYTES: usize = 256;
 const KEY_BYTES: usize = 22;
 const PAYLOAD_BYTES: u64 = (VALUE_BYTES + KEY_BYTES) as u64;
 
-/// What the engine did in its turn, and the bare loop in its own.
+/// The results of the engine and of the bare loop in one round.
 struct Round {
     sample: Sample,
     flushes_per_commit: f64,
@@ -41,7 +41,7 @@ struct Round {
     /// Commits per second.
     bare: f64,
     /// The same where each commit has a caller that waits for it.
-    asked: f64,
+    rate_with_callers: f64,
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
@@ -63,23 +63,27 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
                 flushes_per_commit: done.flushes as f64 / commits,
                 log_bytes_per_commit,
                 bare: bare.rate(batch, BARE_TURN)? * writers as f64,
-                asked: store.run(bare.clone().asked(writers, batch / writers, BARE_TURN))?,
+                rate_with_callers: store.run(bare.clone().rate_with_callers(
+                    writers,
+                    batch / writers,
+                    BARE_TURN,
+                ))?,
             });
         }
-        figures.extend(told(writers, &rounds));
+        figures.extend(to_figures(writers, &rounds));
     }
     figures.push(written(&store, io_bytes));
     store.close()?;
     Ok(figures)
 }
 
-/// Some time of `writers` putting random keys; what came of it, and what the engine counted.
+/// Runs `writers` that put random keys for `time`; returns the latencies and the engine's counters.
 fn turn(store: &Store, writers: usize, time: Duration) -> Result<(Sample, Figures)> {
     let begun = Instant::now();
-    while_told(store, writers, move || begun.elapsed() < time)
+    write_while(store, writers, move || begun.elapsed() < time)
 }
 
-fn while_told(
+fn write_while(
     store: &Store,
     writers: usize,
     go_on: impl Fn() -> bool + Send + Sync + 'static,
@@ -93,7 +97,7 @@ fn while_told(
     Ok((sample, since(&before, &store.engine.figures())))
 }
 
-/// What `commits` commits of `writers` cost, counted and not timed.
+/// The cost of commits, counted and not timed.
 pub(crate) struct Counted {
     pub(crate) flushes_per_1000: u64,
     pub(crate) log_bytes_per_commit: u64,
@@ -101,13 +105,13 @@ pub(crate) struct Counted {
     pub(crate) bytes_per_commit: u64,
 }
 
-/// A store of its own, some commits, and what they cost.
+/// Counts the cost of `commits` commits by `writers` in a new store.
 pub(crate) fn counted(writers: usize, commits: u64) -> Result<Counted> {
     let home = Folder::new()?;
     let store = Store::open(&home.path().join("store"))?;
     let left = AtomicU64::new(commits);
     let one_less = move |left: u64| left.checked_sub(1);
-    let (_, done) = while_told(&store, writers, move || {
+    let (_, done) = write_while(&store, writers, move || {
         left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
     })?;
     let figures = store.settled(Duration::from_secs(20));
@@ -120,7 +124,7 @@ pub(crate) fn counted(writers: usize, commits: u64) -> Result<Counted> {
     })
 }
 
-/// `load WRITERS SECONDS`: the engine's turn alone, for a profiler beside it.
+/// `load WRITERS SECONDS`: runs only the engine, for profiling.
 pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     let [writers, seconds] = arguments else { bail!("usage: load WRITERS SECONDS") };
     let home = Folder::new()?;
@@ -132,7 +136,7 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     store.close()
 }
 
-/// What was counted in between.
+/// The difference between two readings of the counters.
 pub(crate) fn since(before: &Figures, after: &Figures) -> Figures {
     Figures {
         commits: after.commits - before.commits,
@@ -145,11 +149,11 @@ pub(crate) fn since(before: &Figures, after: &Figures) -> Figures {
     }
 }
 
-fn told(writers: usize, rounds: &[Round]) -> Vec<Figure> {
+fn to_figures(writers: usize, rounds: &[Round]) -> Vec<Figure> {
     let pick = |of: &dyn Fn(&Round) -> f64| median(rounds.iter().map(of).collect());
     let share = pick(&|round| round.sample.rate() / round.bare);
     let flushes = pick(&|round| round.flushes_per_commit);
-    let tell = format!(
+    let summary = format!(
         "{}, p50 {}, p99 {}",
         rate(pick(&|round| round.sample.rate())),
         time(pick(&|round| round.sample.quantile(0.5))),
@@ -159,8 +163,8 @@ fn told(writers: usize, rounds: &[Round]) -> Vec<Figure> {
         "bare loop, {writers} at a time: {}; ratio {:.0} %; bare loop with {writers} callers: {}; ratio {:.0} %",
         rate(pick(&|round| round.bare)),
         share * 100.0,
-        rate(pick(&|round| round.asked)),
-        pick(&|round| round.sample.rate() / round.asked) * 100.0
+        rate(pick(&|round| round.rate_with_callers)),
+        pick(&|round| round.sample.rate() / round.rate_with_callers) * 100.0
     );
     let question = format!("durable commits of 256 bytes in process, {writers} writers");
     let counted =
@@ -174,10 +178,10 @@ fn told(writers: usize, rounds: &[Round]) -> Vec<Figure> {
         64 => counted.goal("at most 0.1", flushes <= 0.1),
         _ => counted,
     };
-    vec![Figure::new(&question, tell).beside(bare).goal("70 % or more", share >= 0.7), counted]
+    vec![Figure::new(&question, summary).beside(bare).goal("70 % or more", share >= 0.7), counted]
 }
 
-/// Everything written for all of the above, once it is in the index.
+/// The write amplification of all rounds, once their data is in the index.
 fn written(store: &Store, io_bytes: u64) -> Figure {
     let figures = store.settled(Duration::from_secs(20));
     let payload = (figures.commits * PAYLOAD_BYTES) as f64;

@@ -1,7 +1,7 @@
 //! What does a connector cost beside the plain client that it is made of?
 //!
-//! Both do the same in one process, in turns, on the same kind of connection: one that all clients share, and a pool of 8 for
-//! writes to PostgreSQL. What a connector takes of memory is asked of a process that does nothing else.
+//! Both do the same work in one process, alternately, on the same kind of connection: one that all clients share, and a
+//! pool of 8 for writes to PostgreSQL. A connector's memory is measured in a process that does nothing else.
 
 use crate::{
     load::Sample,
@@ -44,7 +44,7 @@ const POOL: usize = 8;
 const PARTITIONS: i32 = 3;
 const TOPIC: &str = "measured.topic";
 
-/// Does one thing with the key of that number.
+/// One operation on the given key.
 type Operation = Box<dyn Fn(String) -> BoxFuture<'static, Result<()>> + Send + Sync>;
 
 fn operation<F: Future<Output = Result<()>> + Send + 'static>(
@@ -105,10 +105,10 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         ("state.redis", "redisHost", redis.address()),
         ("state.postgresql", "connectionString", url),
     ] {
-        let asked =
+        let output =
             Command::new(std::env::current_exe()?).args(["pool", kind, entry, &value]).output()?;
-        let told = String::from_utf8(asked.stdout)?;
-        let kib: f64 = told.trim().parse().context(String::from_utf8(asked.stderr)?)?;
+        let text = String::from_utf8(output.stdout)?;
+        let kib: f64 = text.trim().parse().context(String::from_utf8(output.stderr)?)?;
         let question = format!("{kind}: memory that it takes while {CLIENTS} clients use it");
         figures.push(
             Figure::new(&question, format!("{:.1} MB", kib / 1024.0))
@@ -149,7 +149,7 @@ fn component<T>(
         return Err(anyhow!("this is no component: {text}"));
     };
     let values = BTreeMap::from([(entry.to_owned(), value.to_owned())]);
-    let means = ConnectorContext {
+    let context = ConnectorContext {
         world: Arc::<TokioWorld>::clone(world),
         component: "measured".into(),
         version: "v2".into(),
@@ -157,7 +157,7 @@ fn component<T>(
         app_id: "measured".into(),
         plugged: None,
     };
-    let opened = open(&Settings::new(&component, &values), &means);
+    let opened = open(&Settings::new(&component, &values), &context);
     opened.map_err(|issue| anyhow!("{issue}"))?.context("no connector serves it")
 }
 
@@ -167,7 +167,7 @@ fn open_state(
     entry: &str,
     value: &str,
 ) -> Result<Arc<dyn ExternalStore>> {
-    component(world, kind, (entry, value), |settings, means| state::open(kind, settings, means))
+    component(world, kind, (entry, value), |settings, context| state::open(kind, settings, context))
 }
 
 fn writes(world: &Arc<TokioWorld>, store: &Arc<dyn ExternalStore>) -> Arc<Operation> {
@@ -195,8 +195,8 @@ fn publishes(
     entry: &str,
     address: &str,
 ) -> Result<Arc<Operation>> {
-    let broker = component(world, kind, (entry, address), |settings, means| {
-        pubsub::open(kind, settings, means)
+    let broker = component(world, kind, (entry, address), |settings, context| {
+        pubsub::open(kind, settings, context)
     })?;
     let world = Arc::clone(world);
     Ok(operation(move |_| {
@@ -290,7 +290,8 @@ fn nats_publishes(client: async_nats::Client) -> Arc<Operation> {
     })
 }
 
-/// To the partitions in turns, as the connector does. By default the client would fill one partition at a time.
+/// Sends to the partitions round-robin, as the connector does. By default the client would fill one partition at a
+/// time.
 fn kafka_sends(producer: Producer) -> Arc<Operation> {
     let producer = Arc::new(producer);
     let turn = AtomicI32::new(0);
@@ -304,7 +305,7 @@ fn kafka_sends(producer: Producer) -> Arc<Operation> {
     })
 }
 
-/// As much as `clients` do in a round, one thing after the other each.
+/// One round of a closed loop of `clients`.
 async fn round(clients: usize, work: &Arc<Operation>) -> Result<Sample> {
     let begun = Instant::now();
     let client = |number: usize| {
@@ -313,9 +314,9 @@ async fn round(clients: usize, work: &Arc<Operation>) -> Result<Sample> {
             let mut latencies = Vec::new();
             while begun.elapsed() < ROUND {
                 let key = format!("key-{}", (number * 16 + latencies.len()) % KEYS);
-                let asked = Instant::now();
+                let started = Instant::now();
                 work(key).await?;
-                latencies.push(nanoseconds(asked.elapsed()));
+                latencies.push(nanoseconds(started.elapsed()));
             }
             Ok::<_, anyhow::Error>(latencies)
         })
@@ -334,20 +335,20 @@ fn compared(
     plain: &Arc<Operation>,
 ) -> Result<[Figure; 2]> {
     let measure = |clients| {
-        let (mut rounds, mut told) = (Vec::new(), [Vec::new(), Vec::new()]);
+        let (mut rounds, mut summaries) = (Vec::new(), [Vec::new(), Vec::new()]);
         for _ in 0..ROUNDS {
             let [ours, plain] = [ours, plain].map(|work| runtime.block_on(round(clients, work)));
             let (ours, plain) = (ours?, plain?);
-            told[0].push((ours.rate(), ours.quantile(0.5)));
-            told[1].push((plain.rate(), plain.quantile(0.5)));
+            summaries[0].push((ours.rate(), ours.quantile(0.5)));
+            summaries[1].push((plain.rate(), plain.quantile(0.5)));
             rounds.push((ours.rate() / plain.rate(), ours.quantile(0.5) - plain.quantile(0.5)));
         }
-        let told = told.map(|all| {
+        let summaries = summaries.map(|all| {
             let (rates, medians) = all.into_iter().unzip();
             format!("{}, p50 {}", rate(median(rates)), time(median(medians)))
         });
         let (ratios, added) = rounds.into_iter().unzip();
-        Ok::<_, anyhow::Error>((median(ratios), median(added), told))
+        Ok::<_, anyhow::Error>((median(ratios), median(added), summaries))
     };
     let (ratio, _, [many, plainly]) = measure(CLIENTS)?;
     let many = Figure::new(&format!("{what}, {CLIENTS} clients"), many)

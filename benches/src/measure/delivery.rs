@@ -44,7 +44,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     }
     let (delivered, answered) = (Sample::new(delivered, 1.0), Sample::new(answered, 1.0));
     let p50 = delivered.quantile(0.5);
-    let told = format!(
+    let details = format!(
         "p99 {}; answered p50 {}; one sync here {}, after such a pause {}",
         time(delivered.quantile(0.99)),
         time(answered.quantile(0.5)),
@@ -53,7 +53,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     );
     Ok(vec![
         Figure::new("publish to delivery, durable, idle: p50", time(p50))
-            .beside(told)
+            .beside(details)
             .goal("one sync plus 1 ms", p50 < price + 1e6),
     ])
 }

@@ -38,7 +38,7 @@ impl Sink {
         let (sender, arrivals) = sync_channel(MESSAGES);
         let subscribed = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&subscribed);
-        // Ends with the process; each benchmark has one.
+        // The thread ends with the process; each benchmark has one.
         drop(thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (sender, flag) = (sender.clone(), Arc::clone(&flag));
@@ -150,12 +150,12 @@ fn read(reader: &mut BufReader<TcpStream>) -> Result<(String, Vec<u8>)> {
     Ok((path, body))
 }
 
-/// Queues everything while no subscriber runs, then lets it go; messages per second from the first arrival.
+/// Queues all messages while no subscriber runs, then starts it; returns messages per second from the first arrival.
 fn round() -> Result<f64> {
     let home = Folder::new()?;
     let sink = Sink::start(true)?;
     let app_port = sink.port.to_string();
-    // The subscription must exist before it can miss anything.
+    // The subscription must exist before messages can queue up for it.
     let mut once = outrigger(&home, &["--app-id", "drain", "--app-port", &app_port])?;
     sink.wait_subscribed()?;
     once.stop()?;
@@ -169,7 +169,7 @@ fn round() -> Result<f64> {
         let (at, count) = sink
             .arrivals
             .recv_timeout(limit)
-            .with_context(|| format!("{total} arrived: {}", ours.said()))?;
+            .with_context(|| format!("{total} arrived: {}", ours.log()))?;
         // Messages of the first batch were on their way before the clock started.
         if first.is_none() {
             first = Some((at, count));
@@ -203,7 +203,7 @@ fn fill(port: u16) -> Result<()> {
         ensure!(
             status == 204,
             "bulk publish answered {status}: {}",
-            String::from_utf8_lossy(wire.answer())
+            String::from_utf8_lossy(wire.response())
         );
     }
     Ok(())

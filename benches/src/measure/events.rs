@@ -1,7 +1,7 @@
 //! What do durable topics manage beside JetStream with its storage in files?
 //!
-//! JetStream is asked twice: with a sync for every message, which is what our answer to a publish stands for, and as it comes,
-//! which syncs every two minutes. Publishers are as lean as can be on both sides, consumers the usual clients.
+//! JetStream is measured twice: with a sync for every message, which is what our response to a publish guarantees, and
+//! with its default, a sync every two minutes. Publishers are minimal on both sides; consumers are the usual clients.
 
 use crate::{
     load::Sample,
@@ -23,16 +23,16 @@ use std::time::{Duration, Instant};
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_millis(1_500);
 const STREAM: &str = "bench";
-/// What `delivered` publishes in a second.
+/// The publish rate of `delivered`, per second.
 const STEADY: u32 = 1_000;
 
-/// Who takes part.
-struct Field {
+/// The servers under test.
+struct Servers {
     ours: Server,
     grpc: u16,
     /// Syncs every message.
     durable: Nats,
-    /// Syncs now and then.
+    /// Syncs every two minutes.
     usual: Nats,
 }
 
@@ -44,15 +44,15 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let usual = Nats::start(&[])?;
     durable.make_stream(STREAM)?;
     usual.make_stream(STREAM)?;
-    let field = Field { ours, grpc, durable, usual };
-    let mut figures = field.published()?;
-    figures.push(field.consumed()?);
-    figures.push(field.delivered()?);
+    let servers = Servers { ours, grpc, durable, usual };
+    let mut figures = servers.published()?;
+    figures.push(servers.consumed()?);
+    figures.push(servers.delivered()?);
     Ok(figures)
 }
 
-/// `emit publish|consume|deliver PORT..`: by turns at runtimes that run already and speak gRPC there, to tell one build from another,
-/// or an empty store from a full one.
+/// `emit publish|consume|deliver PORT..`: alternates between running runtimes with these gRPC ports, to compare two
+/// builds, or an empty store with a full one.
 pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     let [what, ports @ ..] = arguments else { bail!("emit publish|consume|deliver PORT..") };
     let ports = ports.iter().map(|port| port.parse()).collect::<Result<Vec<u16>, _>>()?;
@@ -60,9 +60,9 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     if what == "deliver" {
         return runtime.block_on(steadily(&ports));
     }
-    let mut told = vec![[Vec::new(), Vec::new(), Vec::new()]; ports.len()];
+    let mut results = vec![[Vec::new(), Vec::new(), Vec::new()]; ports.len()];
     for round in 0..ROUNDS * 2 {
-        for (port, told) in ports.iter().zip(&mut told) {
+        for (port, results) in ports.iter().zip(&mut results) {
             let topic = format!("emit-{}-{round}", std::process::id());
             let sample = pipe::closed(*port, &mut publish_event(&topic), 64, ROUND)?;
             let rate = if what == "consume" {
@@ -73,10 +73,10 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
                 sample.rate()
             };
             let figures = [rate, sample.quantile(0.5), sample.count() as f64];
-            told.iter_mut().zip(figures).for_each(|(all, figure)| all.push(figure));
+            results.iter_mut().zip(figures).for_each(|(all, figure)| all.push(figure));
         }
     }
-    for (port, [rates, medians, counts]) in ports.iter().zip(told) {
+    for (port, [rates, medians, counts]) in ports.iter().zip(results) {
         let count: f64 = counts.iter().sum();
         let (rate, p50) = (rate(median(rates)), time(median(medians)));
         println!("{port}: {what} {rate}, publishing p50 {p50}, {count} events");
@@ -84,19 +84,19 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// How long events take from publisher to consumer, at a rate far below what can be done.
+/// The latency from publisher to consumer, at a rate far below capacity.
 async fn steadily(ports: &[u16]) -> Result<()> {
-    let mut told = vec![[Vec::new(), Vec::new()]; ports.len()];
+    let mut results = vec![[Vec::new(), Vec::new()]; ports.len()];
     for round in 0..ROUNDS * 2 {
-        for (port, told) in ports.iter().zip(&mut told) {
+        for (port, results) in ports.iter().zip(&mut results) {
             let topic = format!("emit-{}-{round}", std::process::id());
             let consumer = Consumer::ours(*port, &topic).await?;
             let sample = steady(consumer, Publisher::ours(*port, &topic).await?).await?;
             let quantiles = [0.5, 0.99].map(|share| sample.quantile(share));
-            told.iter_mut().zip(quantiles).for_each(|(all, quantile)| all.push(quantile));
+            results.iter_mut().zip(quantiles).for_each(|(all, quantile)| all.push(quantile));
         }
     }
-    for (port, quantiles) in ports.iter().zip(told) {
+    for (port, quantiles) in ports.iter().zip(results) {
         let [p50, p99] = quantiles.map(|all| time(median(all)));
         println!("{port}: from publish to consumer p50 {p50}, p99 {p99}");
     }
@@ -123,7 +123,7 @@ fn jet_stream(topic: &str) -> JetStream {
     JetStream { subject: format!("{STREAM}.{topic}"), payload: payload() }
 }
 
-impl Field {
+impl Servers {
     fn turn(&self, sample: impl FnOnce() -> Result<Sample>) -> Result<Turn> {
         let (theirs, mine) = (self.ours.cpu()?, own_cpu()?);
         let sample = sample()?;
@@ -164,8 +164,8 @@ impl Field {
         let tail = median(tails);
         let against = |how: &str, ours: &Side, what: &str, theirs: &Side, goal: f64| {
             let ratio = ours.times(theirs).unwrap_or(f64::NAN);
-            let rival = theirs.tell_plainly();
-            Figure::new(&format!("durable publishes of 100 bytes, {how}"), ours.tell())
+            let rival = theirs.summary_without_cpu();
+            Figure::new(&format!("durable publishes of 100 bytes, {how}"), ours.summary())
                 .beside(format!("JetStream, 64 in flight, {what}: {rival}; ratio {ratio:.2}"))
                 .goal(&format!("{goal:.1}x or more"), ratio >= goal)
         };
@@ -176,12 +176,12 @@ impl Field {
             against("gRPC, 256 in flight on one connection", &many, always, &durable, 20.0),
             against("HTTP, 64 connections", &http, always, &durable, 8.0),
             Figure::new("p99 to p50 of a publish, HTTP, 64 connections", format!("{tail:.1}"))
-                .beside(format!("state writes in the same rounds: {}", state.tell()))
+                .beside(format!("state writes in the same rounds: {}", state.summary()))
                 .goal("at most 4", tail <= 4.0),
         ])
     }
 
-    /// What was published before there was a consumer, one by one.
+    /// Consumes a backlog, one message at a time.
     fn consumed(&self) -> Result<Figure> {
         let runtime = runtime()?;
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
@@ -204,7 +204,7 @@ impl Field {
             .goal("1.0x or more", ratio >= 1.0))
     }
 
-    /// Publishes at fixed times, whatever becomes of them.
+    /// Measures the delivery latency under an open-loop load.
     fn delivered(&self) -> Result<Figure> {
         let runtime = runtime()?;
         let limit = 5e6 + sync_price()?.sized;
@@ -224,11 +224,11 @@ impl Field {
         let quantile = |rounds: &[Sample], share| {
             median(rounds.iter().map(|round| round.quantile(share)).collect())
         };
-        let tell = |rounds: &[Sample]| {
+        let summary = |rounds: &[Sample]| {
             format!("p99 {}, p50 {}", time(quantile(rounds, 0.99)), time(quantile(rounds, 0.5)))
         };
-        Ok(Figure::new("from publish to consumer, durable, at 1,000/s", tell(&ours))
-            .beside(format!("JetStream, a sync for each: {}", tell(&theirs)))
+        Ok(Figure::new("from publish to consumer, durable, at 1,000/s", summary(&ours))
+            .beside(format!("JetStream, a sync for each: {}", summary(&theirs)))
             .goal("99 % within 5 ms and one sync", quantile(&ours, 0.99) <= limit))
     }
 }
@@ -251,7 +251,7 @@ async fn steady(mut consumer: Consumer, publisher: Publisher) -> Result<Sample> 
             let due = begun + Duration::from_secs(1) * number / STEADY;
             tokio::time::sleep_until(due.into()).await;
             let (publisher, sent) = (publisher.clone(), nanoseconds(begun.elapsed()));
-            // One that fails is missed at the other end.
+            // A failed publish shows as a missing message at the consumer.
             drop(tokio::spawn(async move { publisher.publish(sent.to_string()).await }));
         }
     });

@@ -1,7 +1,7 @@
-//! How often is the backend asked when all callers want the same entry, which has just expired?
+//! How often is the backend called when all callers want the same entry, which has just expired?
 
 use crate::{
-    field::{Flood, Shots, Sleepy, nginx},
+    field::{CallResults, Flood, SleepServer, nginx},
     process::Folder,
     report::{Figure, time},
     store,
@@ -26,7 +26,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 type Cache = ReadThrough<&'static str, u64, &'static str>;
 
-/// All of them at once in this process: calls of the backend, and how long the last one waited.
+/// All readers at once in this process. Returns the calls of the backend, and how long the last reader waited.
 async fn inside() -> (u64, Duration) {
     let world: Arc<dyn World> = TokioWorld::new();
     let (cache, calls) = (Cache::new(ReadThroughSettings::default()), Arc::new(AtomicU64::new(0)));
@@ -62,22 +62,22 @@ async fn inside() -> (u64, Duration) {
     (calls.load(Relaxed) - before, begun.elapsed())
 }
 
-/// The same as requests to a proxy: calls of the backend, and the answers.
-fn through(port: u16, path: &str, backend: &Sleepy) -> Result<(f64, Shots)> {
+/// The same through a proxy. Returns the calls of the backend, and the results of the requests.
+fn through(port: u16, path: &str, backend: &SleepServer) -> Result<(f64, CallResults)> {
     let flood = || Flood::new(port, path, TIME_LIMIT);
     flood().then(10.0, Duration::from_millis(100)).run_alone()?;
     thread::sleep(FRESH * 3 / 2);
     let before = backend.seen()?;
     let at_once = Duration::from_nanos(READERS.into());
-    let shots = flood().then(1e9, at_once).run_alone()?;
-    Ok((backend.seen()? - before, shots))
+    let results = flood().then(1e9, at_once).run_alone()?;
+    Ok((backend.seen()? - before, results))
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
     let (calls, took) = store::runtime()?.block_on(async { tokio::spawn(inside()).await })?;
-    let proxied = |name: &str, lock: &str| -> Result<(f64, Shots)> {
-        let backend = Sleepy::start(&home, READERS, LOAD)?;
+    let proxied = |name: &str, lock: &str| -> Result<(f64, CallResults)> {
+        let backend = SleepServer::start(&home, READERS, LOAD)?;
         let upstream = format!("    server 127.0.0.1:{};\n", backend.port());
         let location = format!("      proxy_cache kept;\n{lock}");
         let proxy = nginx(&home, name, &upstream, &location)?;
@@ -86,9 +86,9 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let locked = proxied("locked", "      proxy_cache_lock on;\n")?;
     let stale = "      proxy_cache_lock on;\n      proxy_cache_use_stale updating;\n";
     let stale = proxied("stale", stale)?;
-    let tell = |(calls, shots): &(f64, Shots)| {
-        let good = shots.good();
-        format!("{calls} calls, {good} answered, p50 {}", time(shots.quantile(0.5)))
+    let summary = |(calls, results): &(f64, CallResults)| {
+        let good = results.good();
+        format!("{calls} calls, {good} answered, p50 {}", time(results.quantile(0.5)))
     };
     Ok(vec![
         Figure::new(
@@ -97,8 +97,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         )
         .beside(format!(
             "nginx with proxy_cache_lock: {}; with use_stale updating as well, which answers with the old entry: {}",
-            tell(&locked),
-            tell(&stale)
+            summary(&locked),
+            summary(&stale)
         ))
         .goal("1", calls == 1),
     ])

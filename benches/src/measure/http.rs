@@ -23,7 +23,7 @@ pub(crate) const VALUE_BYTES: usize = 128;
 pub(crate) const KEYS: usize = 200;
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
-/// One side in one round.
+/// The result of one server in one round.
 #[derive(Clone, Copy)]
 pub(crate) struct Turn {
     rate: f64,
@@ -56,15 +56,15 @@ impl Side {
         median(self.0.iter().map(of).collect())
     }
 
-    /// The median of each round's ratio to another side; nothing where that one is not there.
+    /// The median of each round's rate ratio to another side; `None` if that side was not measured.
     pub(crate) fn times(&self, other: &Self) -> Option<f64> {
         let ratios: Vec<f64> =
             self.0.iter().zip(&other.0).map(|(ours, theirs)| ours.rate / theirs.rate).collect();
         (!ratios.is_empty()).then(|| median(ratios))
     }
 
-    /// The same without what it cost.
-    pub(crate) fn tell_plainly(&self) -> String {
+    /// The summary without processor time.
+    pub(crate) fn summary_without_cpu(&self) -> String {
         format!(
             "{}, p50 {}, p99 {}",
             rate(self.median(|turn| turn.rate)),
@@ -73,13 +73,13 @@ impl Side {
         )
     }
 
-    pub(crate) fn tell(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         if self.0.is_empty() {
             return "not installed".to_owned();
         }
         format!(
             "{}, processor {:.1} us + {:.1} us",
-            self.tell_plainly(),
+            self.summary_without_cpu(),
             self.median(|turn| turn.server_cpu) * 1e6,
             self.median(|turn| turn.client_cpu) * 1e6
         )
@@ -103,7 +103,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for clients in CLIENTS {
         let mut sides = Sides::default();
-        // So many as take about one round; the first is a guess.
+        // Sizes Redis's run to about one round; the first value is a guess.
         let mut redis_rate = 1_000.0;
         for _ in 0..ROUNDS {
             sides.ours.0.push(over_http(&ours, &state_writes(clients), &[204])?);
@@ -119,13 +119,13 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
                 sides.grpc.0.push(over_grpc(etcd, clients)?);
             }
         }
-        figures.extend(told(clients, &sides));
+        figures.extend(to_figures(clients, &sides));
     }
     Ok(figures)
 }
 
-/// `ask CLIENTS SECONDS [BINARY..]`: our turn alone, five times, for a profiler beside it; with several binaries by turns, to tell
-/// one build from another.
+/// `ask CLIENTS SECONDS [BINARY..]`: runs only Outrigger, five times, for profiling; several binaries alternate, to
+/// compare builds.
 pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     let [clients, seconds, binaries @ ..] = arguments else {
         bail!("ask CLIENTS SECONDS [BINARY..]")
@@ -148,7 +148,7 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
         }
     }
     for (binary, (_, side)) in binaries.iter().zip(&servers) {
-        println!("{}: {}", binary.display(), side.tell());
+        println!("{}: {}", binary.display(), side.summary());
     }
     Ok(())
 }
@@ -197,7 +197,7 @@ fn over_grpc(server: &Server, clients: usize) -> Result<Turn> {
     Ok(Turn::of(&sample, server.cpu()? - theirs, own_cpu()? - mine))
 }
 
-/// `redis-benchmark`, as it comes, for `count` SETs.
+/// Runs `redis-benchmark`, otherwise with its defaults, for `count` SETs.
 fn redis_benchmark(server: &Server, clients: usize, count: usize) -> Result<Turn> {
     let (theirs, mine) = (server.cpu()?, ended_cpu()?);
     let mut command = Command::new("redis-benchmark");
@@ -228,15 +228,15 @@ fn csv(text: &str, line: usize) -> Result<Vec<String>> {
     Ok(line.split(',').map(|field| field.trim_matches('"').to_owned()).collect())
 }
 
-fn told(clients: usize, sides: &Sides) -> Vec<Figure> {
+fn to_figures(clients: usize, sides: &Sides) -> Vec<Figure> {
     let Sides { ours, nothing, redis, gateway, grpc } = sides;
     let question = |what: &str| {
         format!("durable state writes of 128 bytes over HTTP, {clients} connections: {what}")
     };
     let against = |what: &str, side: &Side, goal: Option<f64>| {
-        let figure = Figure::new(&question(what), ours.tell()).beside(side.tell());
+        let figure = Figure::new(&question(what), ours.summary()).beside(side.summary());
         let Some(times) = ours.times(side) else { return figure };
-        let figure = figure.beside(format!("{}; ratio {times:.2}", side.tell()));
+        let figure = figure.beside(format!("{}; ratio {times:.2}", side.summary()));
         match goal {
             Some(goal) => figure.goal(&format!("{goal:.1}x or more"), times >= goal),
             None => figure,
@@ -245,8 +245,8 @@ fn told(clients: usize, sides: &Sides) -> Vec<Figure> {
     let floor = |side: &Side| {
         nothing.times(side).map_or(String::new(), |times| format!("; {times:.2}x Redis"))
     };
-    let possible = Figure::new(&question("a server that does nothing"), ours.tell())
-        .beside(format!("{}{}", nothing.tell(), floor(redis)));
+    let possible = Figure::new(&question("a server that does nothing"), ours.summary())
+        .beside(format!("{}{}", nothing.summary(), floor(redis)));
     let faster = if grpc.median(|turn| turn.rate) > gateway.median(|turn| turn.rate) {
         ("etcd over gRPC", grpc)
     } else {

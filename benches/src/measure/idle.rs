@@ -18,8 +18,8 @@ const WATCH: Duration = Duration::from_secs(20);
 /// What `/proc` says about the idle runtime.
 pub(crate) struct Idle {
     pub(crate) rss_kib: u64,
-    /// Without pages of the binary, of which the kernel maps more or fewer as they lie in its cache: 4 MB more right after
-    /// the file was written.
+    /// Without pages of the binary, of which the kernel maps more or fewer depending on its page cache: 4 MB more right
+    /// after the file was written.
     pub(crate) own_kib: u64,
     pub(crate) threads: u64,
     pub(crate) cpu_share: f64,

@@ -45,7 +45,8 @@ fn timed(question: &str, took: Duration, goal: Duration) -> Figure {
     Figure::new(question, format!("{took:.2?}")).goal(&format!("within {goal:?}"), took <= goal)
 }
 
-/// Instances with `each` timers, due evenly over a minute: how late these are, and the runtime's megabytes while they wait.
+/// Starts instances with `each` timers, due evenly over a minute. Returns the timers' lateness, and the runtime's
+/// memory in MB while they wait.
 fn timers(app: &WorkflowApp, instances: u64, each: u64) -> Result<(Figure, u64)> {
     let window_us = part(60_000_000);
     let start = |count: u64, first_us: i64| {
@@ -59,7 +60,7 @@ fn timers(app: &WorkflowApp, instances: u64, each: u64) -> Result<(Figure, u64)>
         app.runtime
             .block_on(stream::iter(0..count).map(one).buffer_unordered(64).try_collect::<()>())
     };
-    // A twentieth that is due tomorrow shows how long starting all will take; twice that is allowed for.
+    // Start a twentieth, due tomorrow, to estimate how long starting all will take; allow twice that.
     let begun = now_us();
     start(instances / 20, begun + 86_400_000_000)?;
     let lead_us = (now_us() - begun) * 40 + 2_000_000;

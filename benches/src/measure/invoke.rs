@@ -4,7 +4,7 @@
 
 use crate::{
     field::nginx,
-    load::{Aim, Sample},
+    load::{LoadTarget, Sample},
     measure::http::{Side, over_http_for},
     process::{Folder, Server, bare, binary, outrigger_from},
     report::{Figure, median, time},
@@ -44,26 +44,27 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let added = |share: f64| {
         let without = pick(&direct, share);
         let (ours, plain) = (pick(&through, share) - without, pick(&proxied, share) - without);
-        let told = format!("nginx {}; {:.1}x; direct {}", time(plain), ours / plain, time(without));
-        (ours, ours / plain, told)
+        let comparison =
+            format!("nginx {}; {:.1}x; direct {}", time(plain), ours / plain, time(without));
+        (ours, ours / plain, comparison)
     };
-    let ((p50, times, p50_told), (p99, _, p99_told)) = (added(0.5), added(0.99));
+    let ((p50, times, p50_comparison), (p99, _, p99_comparison)) = (added(0.5), added(0.99));
     let share = full.times(&plain_full).unwrap_or(f64::NAN);
     Ok(vec![
         Figure::new("invocation at 1,000/s: added p50", time(p50))
-            .beside(p50_told)
+            .beside(p50_comparison)
             .goal("at most 2x nginx", times <= 2.0),
         Figure::new("invocation at 1,000/s: added p99", time(p99))
-            .beside(p99_told)
+            .beside(p99_comparison)
             .goal("under 1 ms", p99 < 1e6),
-        Figure::new(&format!("invocation, {FULL_LOAD} connections"), full.tell())
-            .beside(format!("nginx {}; ratio {share:.2}", plain_full.tell()))
+        Figure::new(&format!("invocation, {FULL_LOAD} connections"), full.summary())
+            .beside(format!("nginx {}; ratio {share:.2}", plain_full.summary()))
             .goal("0.7 of nginx or more", share >= 0.7),
     ])
 }
 
-/// `call CONNECTIONS SECONDS [BINARY..]`: the full load alone, five times, for a profiler beside it; with several binaries by
-/// turns, to tell one build from another.
+/// `call CONNECTIONS SECONDS [BINARY..]`: runs only the full load, five times, for profiling; several binaries
+/// alternate, to compare builds.
 pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     let [connections, seconds, binaries @ ..] = arguments else {
         bail!("call CONNECTIONS SECONDS [BINARY..]")
@@ -86,7 +87,7 @@ pub(crate) fn alone(arguments: &[String]) -> Result<()> {
         }
     }
     for (name, .., side) in &servers {
-        println!("{name}: {}", side.tell());
+        println!("{name}: {}", side.summary());
     }
     Ok(())
 }
@@ -108,12 +109,12 @@ fn script(path: &str, connections: usize) -> Vec<Script> {
 fn steady(server: &Server, path: &str) -> Result<Sample> {
     let bytes = request("GET", path, &[], b"");
     let make = |_, _| bytes.clone();
-    let aim = Aim {
+    let target = LoadTarget {
         port: server.port,
         protocol: Protocol::Http,
         connections: CONNECTIONS,
         request: &make,
         statuses: &[200],
     };
-    aim.open(RATE, ROUND)
+    target.open(RATE, ROUND)
 }

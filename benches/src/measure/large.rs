@@ -1,4 +1,4 @@
-//! Is a store that is far larger than what the engine keeps in memory still quick, small and soon there again?
+//! Is a store that is far larger than the engine's memory still fast, compact and quick to restart?
 //!
 //! Five million keys with values of 256 bytes, in a process of its own: filled in bulk, read at random while 2,000 durable
 //! commits a second go on, killed under load and started again; then half of it is written anew, then nine tenths are deleted.

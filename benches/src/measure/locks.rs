@@ -1,7 +1,8 @@
-//! What do locks cost beside etcd's, and how fast does one pass through a line?
+//! What do locks cost beside etcd's, and how fast does a lock pass through a queue of waiters?
 //!
-//! Both sides flush before they answer, to the same file system. etcd is asked through gRPC, by the recipe of its client library and by
-//! its lock service, of which the faster counts; with one lock that many want, by the service, which waits in the server.
+//! Both sides flush before they respond, to the same file system. etcd is called over gRPC, with the recipe of its
+//! client library and with its lock service, and the faster counts; for a contended lock only the service is used,
+//! which waits in the server.
 
 use crate::{
     etcd_locks::{self, Way},
@@ -43,7 +44,7 @@ impl Side {
         self.p50s.push(p50);
     }
 
-    fn tell(&self) -> String {
+    fn summary(&self) -> String {
         format!("{}, p50 {}", rate(median(self.rates.clone())), time(median(self.p50s.clone())))
     }
 
@@ -78,7 +79,7 @@ fn release(resource: &str, owner: usize) -> Vec<u8> {
     request("POST", RELEASE, &JSON, body.as_bytes())
 }
 
-/// The token of a lock that was to be had.
+/// Tries to take a lock; returns its fencing token if it was free.
 fn taken(server: &Server, resource: &str, owner: usize) -> Result<Option<u64>> {
     let mut wire = Wire::open(server.port, Protocol::Http)?;
     let status = wire.exchange(&take(resource, owner, 0))?;
@@ -87,7 +88,7 @@ fn taken(server: &Server, resource: &str, owner: usize) -> Result<Option<u64>> {
 }
 
 fn body(wire: &Wire) -> Result<Value> {
-    let answer = wire.answer();
+    let answer = wire.response();
     let head = answer.windows(4).position(|window| window == b"\r\n\r\n").context("no head")?;
     serde_json::from_slice(&answer[head + 4..]).context("no JSON")
 }
@@ -116,7 +117,7 @@ fn distinct(ours: &Server, etcd: Option<&Server>, clients: usize, goal: f64) -> 
         }
     }
     let question = format!("a lock taken and released, durable, {clients} clients, each its own");
-    let figure = Figure::new(&question, own.tell());
+    let figure = Figure::new(&question, own.summary());
     if etcd.is_none() {
         return Ok(figure.beside("etcd is not installed"));
     }
@@ -124,8 +125,8 @@ fn distinct(ours: &Server, etcd: Option<&Server>, clients: usize, goal: f64) -> 
     let times = own.times(best);
     let beside = format!(
         "etcd, recipe of its client: {}; its lock service: {}; ratio {times:.2}",
-        recipe.tell(),
-        service.tell()
+        recipe.summary(),
+        service.summary()
     );
     Ok(figure.beside(beside).goal(&format!("{goal:.1}x or more"), times >= goal))
 }
@@ -133,7 +134,7 @@ fn distinct(ours: &Server, etcd: Option<&Server>, clients: usize, goal: f64) -> 
 fn contended(ours: &Server, etcd: Option<&Server>) -> Result<Figure> {
     let (mut own, mut theirs) = <(Side, Side)>::default();
     for _ in 0..ROUNDS {
-        let sample = passed_on(ours)?;
+        let sample = contend_for_one_lock(ours)?;
         own.push(sample.rate(), sample.quantile(0.5));
         if let Some(etcd) = etcd {
             let one = |_, _| "one".to_owned();
@@ -152,8 +153,8 @@ fn contended(ours: &Server, etcd: Option<&Server>) -> Result<Figure> {
     Ok(figure.beside(beside).goal("10x or more", times >= 10.0))
 }
 
-/// One lock, from hand to hand: a thread for each who wants it, since who stops must not keep it.
-fn passed_on(server: &Server) -> Result<Sample> {
+/// Contends for one lock, with a thread for each client, since a client that stops must release it first.
+fn contend_for_one_lock(server: &Server) -> Result<Sample> {
     let begun = Instant::now();
     thread::scope(|scope| {
         let contend = |client| {
@@ -181,7 +182,7 @@ fn passed_on(server: &Server) -> Result<Sample> {
     })
 }
 
-/// A thousand stand in line for a lock that is released once.
+/// A thousand clients queue for a lock that is then released.
 fn long_queue(ours: &Server) -> Result<Figure> {
     ensure!(taken(ours, "queued", QUEUED)?.is_some(), "the lock was not free");
     let waiting = || -> Result<Vec<String>> {
@@ -219,12 +220,15 @@ fn long_queue(ours: &Server) -> Result<Figure> {
     // Tokens are revisions of the store: nothing else was committed if they follow each other.
     let commits = served.last().map_or(0, |last| last.0 - served[0].0) + 1;
     let per_change = commits as f64 / QUEUED as f64;
-    let told = format!(
+    let summary = format!(
         "{} {}, {per_change:.2} commits each",
         rate(QUEUED as f64 / took.as_secs_f64()),
         if in_order { "in order" } else { "out of order" },
     );
     let reached = in_order && per_change < 1.01;
-    Ok(Figure::new(&format!("{QUEUED} in the queue of one lock, released at once by each"), told)
-        .goal("in order, one commit each", reached))
+    Ok(Figure::new(
+        &format!("{QUEUED} in the queue of one lock, released at once by each"),
+        summary,
+    )
+    .goal("in order, one commit each", reached))
 }

@@ -56,8 +56,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         Figure::new(&format!("{what}: start"), time(start)).goal("2 s", start <= 2e9),
         Figure::new(&format!("{what}: highest resident memory"), format!("{megabytes:.0} MB"))
             .goal("under 300 MB", megabytes < 300.0),
-        Figure::new(&format!("{what}: publishing to another, 64 connections"), ours.tell())
-            .beside(format!("with an empty store: {}; {slower:.2}x the time", beside.tell()))
+        Figure::new(&format!("{what}: publishing to another, 64 connections"), ours.summary())
+            .beside(format!("with an empty store: {}; {slower:.2}x the time", beside.summary()))
             .goal("at most 1.1x", slower <= 1.1),
     ])
 }
@@ -72,13 +72,13 @@ pub(crate) fn subscriptions() -> String {
 fn ensure_subscribed(server: &Server) -> Result<()> {
     let mut wire = Wire::open(server.port, Protocol::Http)?;
     wire.exchange(&request("GET", "/v1.0/metadata", &[], b""))?;
-    let answer = String::from_utf8_lossy(wire.answer());
+    let answer = String::from_utf8_lossy(wire.response());
     let served = answer.matches("subscribed-").count() - answer.matches("notServed").count();
     ensure!(served as u64 == part(SUBSCRIPTIONS), "only {served} subscriptions are served");
     Ok(())
 }
 
-/// Every topic from `first` on that falls to this connection.
+/// Fills this connection's share of the topics, starting at `first`.
 fn fill(port: u16, first: u64, topics: u64) -> Result<()> {
     let event = format!(r#""contentType":"application/json","event":"{}""#, "x".repeat(98));
     let entry = |number: usize| format!(r#"{{"entryId":"{number}",{event}}}"#);
@@ -87,7 +87,7 @@ fn fill(port: u16, first: u64, topics: u64) -> Result<()> {
     for topic in (first..topics).step_by(CONNECTIONS as usize) {
         let path = format!("/v1.0/publish/bulk/pubsub/topic-{topic}");
         let status = wire.exchange(&request("POST", &path, &JSON, bulk.as_bytes()))?;
-        ensure!(status == 204, "{}", String::from_utf8_lossy(wire.answer()));
+        ensure!(status == 204, "{}", String::from_utf8_lossy(wire.response()));
     }
     Ok(())
 }

@@ -2,7 +2,8 @@
 
 use crate::{
     field::{
-        self, CAPACITY, Flood, Shots, Sleepy, THROUGH, WORK, WORKERS, haproxy, nginx, seconds,
+        self, CAPACITY, CallResults, Flood, SleepServer, THROUGH, WORK, WORKERS, haproxy, nginx,
+        seconds,
     },
     process::{Folder, Server},
     report::Figure,
@@ -12,15 +13,15 @@ use std::time::Duration;
 
 const USUAL: f64 = 0.7 * CAPACITY;
 const TWICE: f64 = 2.0 * CAPACITY;
-/// A caller that waits longer has gone.
+/// The callers' timeout.
 const TIME_LIMIT: Duration = Duration::from_secs(4);
 
-/// A server each for nginx with retries, `HAProxy` with retries, `HAProxy` that is told the capacity, and ours.
-fn variants(home: &Folder) -> Result<(Vec<Sleepy>, [Server; 4])> {
-    let servers: Vec<Sleepy> =
-        (0..4).map(|_| Sleepy::start(home, WORKERS, WORK)).collect::<Result<_>>()?;
-    let [plain, other, told, guarded] = [0, 1, 2, 3].map(|index| servers[index].port());
-    // Each attempt may take a second, and there are three more.
+/// A server each for nginx with retries, `HAProxy` with retries, `HAProxy` configured with the capacity, and Outrigger.
+fn variants(home: &Folder) -> Result<(Vec<SleepServer>, [Server; 4])> {
+    let servers: Vec<SleepServer> =
+        (0..4).map(|_| SleepServer::start(home, WORKERS, WORK)).collect::<Result<_>>()?;
+    let [plain, other, limited, guarded] = [0, 1, 2, 3].map(|index| servers[index].port());
+    // Each attempt may take a second, and there are three retries.
     let same = format!("    server 127.0.0.1:{plain} max_fails=0;\n").repeat(4);
     let plain = nginx(
         home,
@@ -34,11 +35,11 @@ fn variants(home: &Folder) -> Result<(Vec<Sleepy>, [Server; 4])> {
         "other",
         &format!("  retries 3\n  retry-on all-retryable-errors\n  server app 127.0.0.1:{other}\n"),
     )?;
-    let told = haproxy(
+    let limited = haproxy(
         home,
         "told",
         &format!(
-            "  retries 3\n  retry-on all-retryable-errors\n  timeout queue 100ms\n  server app 127.0.0.1:{told} maxconn 10\n"
+            "  retries 3\n  retry-on all-retryable-errors\n  timeout queue 100ms\n  server app 127.0.0.1:{limited} maxconn 10\n"
         ),
     )?;
     let policies = "    timeouts:\n      each: {attempt: 1s, overall: 4s}\n    \
@@ -49,12 +50,12 @@ fn variants(home: &Folder) -> Result<(Vec<Sleepy>, [Server; 4])> {
         "{timeout: each, retry: three, circuitBreaker: rates, bulkhead: found, throttle: held}";
     let resources = field::resiliency(home, policies, target)?;
     let ours = field::ours(home, guarded, &resources)?;
-    Ok((servers, [plain, other, told, ours]))
+    Ok((servers, [plain, other, limited, ours]))
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
-    let (servers, [plain, other, told, ours]) = variants(&home)?;
+    let (servers, [plain, other, limited, ours]) = variants(&home)?;
     let (before, trigger, after) = (seconds(4), seconds(30), seconds(20));
     let flood = |port, path| {
         let flood = Flood::new(port, path, TIME_LIMIT).then(USUAL, before);
@@ -63,35 +64,36 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let floods = vec![
         flood(plain.port, "/work"),
         flood(other.port, "/work"),
-        flood(told.port, "/work"),
+        flood(limited.port, "/work"),
         flood(ours.port, THROUGH),
     ];
-    let shots = Flood::run_all(floods)?;
+    let results = Flood::run_all(floods)?;
     let (end, until) = (before + trigger, before + trigger + after);
-    let back = |shots: &Shots| shots.recovered(end, until, 0.95);
+    let back = |results: &CallResults| results.recovered(end, until, 0.95);
     let word = |back: Option<u64>| match back {
         Some(0) => "at once".to_owned(),
         Some(after) => format!("after {after} s"),
         None => format!("not within {} s", after.as_secs()),
     };
-    let tell = |shots: &Shots, server: &Sleepy| -> Result<String> {
-        let goodput = 100.0 * shots.between(end, until).goodput();
-        let during = 100.0 * shots.between(before, end).good() / (CAPACITY * trigger.as_secs_f64());
-        let attempts = server.seen()? / shots.len();
+    let summary = |results: &CallResults, server: &SleepServer| -> Result<String> {
+        let goodput = 100.0 * results.between(end, until).goodput();
+        let during =
+            100.0 * results.between(before, end).good() / (CAPACITY * trigger.as_secs_f64());
+        let attempts = server.seen()? / results.len();
         Ok(format!(
             "{}; {goodput:.0} % answered in the {} s after it, {during:.0} % of what is possible during it, {attempts:.2} attempts a call",
-            word(back(shots)),
+            word(back(results)),
             after.as_secs()
         ))
     };
-    let own = tell(&shots[3], &servers[3])?;
+    let own = summary(&results[3], &servers[3])?;
     let beside = format!(
         "nginx with retries: {}. HAProxy with retries: {}. HAProxy told the server's capacity: {}",
-        tell(&shots[0], &servers[0])?,
-        tell(&shots[1], &servers[1])?,
-        tell(&shots[2], &servers[2])?
+        summary(&results[0], &servers[0])?,
+        summary(&results[1], &servers[1])?,
+        summary(&results[2], &servers[2])?
     );
-    let reached = back(&shots[3]).is_some_and(|after| after <= 10);
+    let reached = back(&results[3]).is_some_and(|after| after <= 10);
     let question = "30 s of twice what the server manages, then 70 % of it: 95 % answered again";
     Ok(vec![
         Figure::new(question, own)

@@ -1,4 +1,4 @@
-//! What do two hundred callers notice of one whose calls hang? In this process: the bulkhead, in front of sleep.
+//! How are two hundred callers affected by one whose calls hang? In process: the bulkhead in front of a sleep.
 
 use crate::{field::seconds, report::Figure, store};
 use anyhow::Result;
@@ -21,7 +21,7 @@ const HANGS: Duration = Duration::from_secs(30);
 /// Each quiet tenant calls that often.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Which share of the others' calls was refused or found no seat in time.
+/// The share of the other callers' calls that was not admitted at once.
 async fn lost(cells: CellBulkhead, time: Duration) -> f64 {
     let (cells, world) = (Arc::new(cells), TokioWorld::new());
     let counts = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
@@ -30,7 +30,7 @@ async fn lost(cells: CellBulkhead, time: Duration) -> f64 {
         let (cells, world, counts) = (Arc::clone(&cells), Arc::clone(&world), Arc::clone(&counts));
         tenants.push(tokio::spawn(async move {
             let hand = cells.hand(&tenant.to_be_bytes());
-            // The noisy one a thousand times a second, the others not all at once.
+            // The noisy caller calls a thousand times a second; the others are staggered.
             let (pause, work) =
                 if tenant == 0 { (Duration::from_millis(1), HANGS) } else { (PAUSE, USUAL) };
             let mut due = begun + pause * tenant / TENANTS;

@@ -1,8 +1,9 @@
-//! How much is still done, and how promptly, when ten times more is asked for than the server manages?
+//! What are goodput and latency under ten times the server's capacity?
 
 use crate::{
     field::{
-        self, CAPACITY, Flood, Shots, Sleepy, THROUGH, WORK, WORKERS, haproxy, nginx, seconds,
+        self, CAPACITY, CallResults, Flood, SleepServer, THROUGH, WORK, WORKERS, haproxy, nginx,
+        seconds,
     },
     process::Folder,
     report::{Figure, time},
@@ -15,19 +16,19 @@ const TIMES: f64 = 10.0;
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let home = Folder::new()?;
-    let server = || Sleepy::start(&home, WORKERS, WORK);
-    let (behind_plain, behind_told, behind_ours) = (server()?, server()?, server()?);
+    let server = || SleepServer::start(&home, WORKERS, WORK);
+    let (behind_plain, behind_limited, behind_ours) = (server()?, server()?, server()?);
     let upstream = format!("    server 127.0.0.1:{};\n", behind_plain.port());
     let plain = nginx(&home, "plain", &upstream, "      proxy_read_timeout 1s;\n")?;
-    let told = haproxy(
+    let limited = haproxy(
         &home,
         "told",
         &format!(
             "  timeout queue 50ms\n  server app 127.0.0.1:{} maxconn 10\n",
-            behind_told.port()
+            behind_limited.port()
         ),
     )?;
-    // No number of seats: how many the server manages is found.
+    // No fixed limit: the bulkhead finds the server's capacity.
     let resources =
         field::resiliency(&home, "    bulkheads:\n      found: {}\n", "{bulkhead: found}")?;
     let ours = field::ours(&home, behind_ours.port(), &resources)?;
@@ -38,16 +39,16 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let unloaded = calm(ours.port, THROUGH)?.quantile(0.99);
     let (warm, loaded) = (seconds(3), seconds(10));
     // One after the other: a load of 2,000 a second is enough for two cores.
-    let storm = |port, path| -> Result<Shots> {
+    let storm = |port, path| -> Result<CallResults> {
         let flood = Flood::new(port, path, TIME_LIMIT).then(CAPACITY * TIMES, warm + loaded);
         Ok(flood.run_alone()?.between(warm, warm + loaded))
     };
-    let (own, told, plain) =
-        (storm(ours.port, THROUGH)?, storm(told.port, "/work")?, storm(plain.port, "/work")?);
-    let share = |shots: &Shots| shots.good() / (CAPACITY * loaded.as_secs_f64());
-    let tell = |shots: &Shots| match share(shots) {
+    let (own, limited, plain) =
+        (storm(ours.port, THROUGH)?, storm(limited.port, "/work")?, storm(plain.port, "/work")?);
+    let share = |results: &CallResults| results.good() / (CAPACITY * loaded.as_secs_f64());
+    let summary = |results: &CallResults| match share(results) {
         share if share < 0.005 => "0 %".to_owned(),
-        share => format!("{:.0} %, p99 {}", 100.0 * share, time(shots.quantile(0.99))),
+        share => format!("{:.0} %, p99 {}", 100.0 * share, time(results.quantile(0.99))),
     };
     let times = own.quantile(0.99) / unloaded;
     Ok(vec![
@@ -57,8 +58,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         )
         .beside(format!(
             "nginx without a limit: {}; HAProxy told the server's capacity: {}",
-            tell(&plain),
-            tell(&told)
+            summary(&plain),
+            summary(&limited)
         ))
         .goal("90 % or more", share(&own) >= 0.9),
         Figure::new(

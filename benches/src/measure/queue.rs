@@ -1,9 +1,9 @@
 //! Does a queue stay as fast as it begins? A million rows of 1 KB are appended, read in order and deleted.
 //!
-//! One appender writes 100 stamped rows per commit; one reader takes the first 100 rows and deletes them in a commit, until
-//! nothing is left. It finds the head in two ways, by turns: by seeking behind the last row it deleted, and by scanning from
-//! the beginning of the queue, where all the dead lie. The bare loop writes as many bytes as the engine's log did, in as many
-//! batches, each flushed; it has nothing to read.
+//! One appender writes 100 stamped rows per commit; one reader takes the first 100 rows and deletes them in a commit,
+//! until nothing is left. It finds the head in two ways, alternately: by seeking past the last row it deleted, and by
+//! scanning from the beginning of the queue, where all the deleted rows were. The bare loop writes as many bytes as the
+//! engine's log did, in as many batches, each flushed; it has nothing to read.
 
 use crate::{
     bare::BareLog,
@@ -31,7 +31,7 @@ fn commits_per_piece() -> usize {
     usize::try_from(part(ALL_ROWS)).unwrap_or(usize::MAX) / PIECES / PER_COMMIT
 }
 
-/// Time that the engine and the bare loop took for the same.
+/// The time that the engine and the bare loop took for the same writes.
 #[derive(Clone, Copy, Default)]
 struct Took {
     engine: Duration,
@@ -63,10 +63,10 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     }
     ensure!(empty(&store)?, "rows are left");
     store.close()?;
-    Ok(told(append, drain, reads))
+    Ok(to_figures(append, drain, reads))
 }
 
-/// One piece by the engine, then the bytes of its log by the bare loop.
+/// Runs one piece on the engine, then writes as many log bytes with the bare loop.
 fn piece<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
     store: &Store,
     bare: &BareLog,
@@ -133,7 +133,7 @@ fn empty(store: &Store) -> Result<bool> {
     })
 }
 
-fn told(append: Took, drain: Took, reads: Vec<Reads>) -> Vec<Figure> {
+fn to_figures(append: Took, drain: Took, reads: Vec<Reads>) -> Vec<Figure> {
     let share =
         (append.bare + drain.bare).as_secs_f64() / (append.engine + drain.engine).as_secs_f64();
     let per_second = |time: Duration| rate(part(ALL_ROWS) as f64 / time.as_secs_f64());
@@ -166,14 +166,14 @@ fn flat(how: &str, pieces: &[Vec<u64>]) -> Figure {
     let parts = [part(0), part(PIECES / 2 - tenth / 2), part(PIECES - tenth)];
     let [first, .., last] = &parts;
     let grown = last.quantile(0.5) / first.quantile(0.5);
-    let tell = |sample: &Sample| {
+    let summary = |sample: &Sample| {
         format!("{} / {}", time(sample.quantile(0.5)), time(sample.quantile(0.99)))
     };
-    let told: Vec<String> = parts.iter().map(tell).collect();
+    let summaries: Vec<String> = parts.iter().map(summary).collect();
     let question = format!(
         "reading its first 100 rows, {how}: p50 / p99 at the beginning, in the middle, at the end"
     );
-    Figure::new(&question, told.join(", "))
+    Figure::new(&question, summaries.join(", "))
         .beside(format!("median at the end {grown:.2}x of that at the beginning"))
         .goal("flat (at most 1.5x)", grown <= 1.5)
 }

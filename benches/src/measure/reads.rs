@@ -1,7 +1,7 @@
 //! What does a state read cost beside the least an HTTP server can do?
 
 use crate::{
-    load::{Aim, Sample},
+    load::{LoadTarget, Sample},
     process::{Folder, Server, bare, outrigger},
     report::{Figure, median, rate, time},
     wire::{Protocol, Wire, request},
@@ -21,7 +21,7 @@ struct Round {
 fn round(server: &Server, path: &str) -> Result<Round> {
     let bytes = request("GET", path, &[], b"");
     let make = |_, _| bytes.clone();
-    let aim = Aim {
+    let target = LoadTarget {
         port: server.port,
         protocol: Protocol::Http,
         connections: CONNECTIONS,
@@ -29,7 +29,7 @@ fn round(server: &Server, path: &str) -> Result<Round> {
         statuses: &[200],
     };
     let before = server.cpu()?;
-    let sample = aim.closed(ROUND)?;
+    let sample = target.closed(ROUND)?;
     let cpu_per_request = (server.cpu()? - before) * 1e9 / sample.count() as f64;
     Ok(Round { sample, cpu_per_request })
 }

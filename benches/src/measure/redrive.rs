@@ -20,7 +20,7 @@ use std::{
 
 const LETTERS: u64 = 100_000;
 const BULK: u64 = 1_000;
-/// Redriven in a second.
+/// The redrive rate, per second.
 const RATE: f64 = 2_000.0;
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
@@ -56,7 +56,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
 fn post(port: u16, path: &str, body: &Value) -> Result<Value> {
     let mut wire = Wire::open(port, Protocol::Http)?;
     let status = wire.exchange(&request("POST", path, &[], body.to_string().as_bytes()))?;
-    let answer = String::from_utf8_lossy(wire.answer());
+    let answer = String::from_utf8_lossy(wire.response());
     ensure!(status < 300, "{answer}");
     Ok(answer
         .find('{')
@@ -88,8 +88,9 @@ fn redrive(port: u16) -> Result<()> {
     let (begun, mut moved, mut after) = (Instant::now(), 0.0, Value::Null);
     loop {
         let delay = f64::max(moved / RATE - begun.elapsed().as_secs_f64(), 0.0);
-        let asked = json!({ "all": true, "rate": RATE, "delayInSeconds": delay, "after": after });
-        let mut done = post(port, "/v1.0-alpha1/dead-letters/pubsub/dead/redrive", &asked)?;
+        let page_request =
+            json!({ "all": true, "rate": RATE, "delayInSeconds": delay, "after": after });
+        let mut done = post(port, "/v1.0-alpha1/dead-letters/pubsub/dead/redrive", &page_request)?;
         moved += done["redriven"].as_f64().context("no count")?;
         after = done["next"].take();
         if after.is_null() {

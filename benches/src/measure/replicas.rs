@@ -1,7 +1,7 @@
 //! What do callers notice of one slow instance among five, and what does that cost the others?
 
 use crate::{
-    field::{Flood, Shots, Sleepy, haproxy, nginx, resiliency, seconds},
+    field::{CallResults, Flood, SleepServer, haproxy, nginx, resiliency, seconds},
     process::{Folder, Server, outrigger},
     report::{Figure, time},
 };
@@ -9,47 +9,47 @@ use anyhow::Result;
 use std::time::Duration;
 
 const INSTANCES: usize = 5;
-/// A quarter of what the healthy ones manage.
+/// A quarter of the capacity of the healthy instances.
 const RATE: f64 = 300.0;
 const SLOWER: u32 = 10;
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Five instances with something in front of them.
+/// Five instances behind a proxy.
 struct Fleet {
-    servers: Vec<Sleepy>,
+    servers: Vec<SleepServer>,
     port: u16,
     path: &'static str,
     running: Vec<Server>,
 }
 
-/// Healthy, then with one slow: how the calls did, and attempts per call with the slow one.
-struct Told {
-    healthy: Shots,
-    slow: Shots,
+/// The calls with all instances healthy, then with one slow, and the attempts per call with the slow one.
+struct Measurement {
+    healthy: CallResults,
+    slow: CallResults,
     attempts: f64,
 }
 
 impl Fleet {
-    fn measured(&self) -> Result<Told> {
+    fn measured(&self) -> Result<Measurement> {
         let flood = || Flood::new(self.port, self.path, TIME_LIMIT);
         let (warm, time) = (seconds(3), seconds(8));
         let healthy = flood().then(RATE, warm + time).run_alone()?.between(warm, warm + time);
         self.servers[2].slower(SLOWER)?;
-        let seen = || self.servers.iter().map(Sleepy::seen).sum::<Result<f64>>();
+        let seen = || self.servers.iter().map(SleepServer::seen).sum::<Result<f64>>();
         let before = seen()?;
-        let shots = flood().then(RATE, warm + time).run_alone()?;
-        let attempts = (seen()? - before) / shots.len();
+        let results = flood().then(RATE, warm + time).run_alone()?;
+        let attempts = (seen()? - before) / results.len();
         self.servers[2].slower(1)?;
-        Ok(Told { healthy, slow: shots.between(warm, warm + time), attempts })
+        Ok(Measurement { healthy, slow: results.between(warm, warm + time), attempts })
     }
 }
 
-fn servers(home: &Folder) -> Result<Vec<Sleepy>> {
-    (0..INSTANCES).map(|_| Sleepy::start(home, 4, Duration::from_millis(10))).collect()
+fn servers(home: &Folder) -> Result<Vec<SleepServer>> {
+    (0..INSTANCES).map(|_| SleepServer::start(home, 4, Duration::from_millis(10))).collect()
 }
 
-fn ports(servers: &[Sleepy]) -> impl Iterator<Item = u16> + '_ {
-    servers.iter().map(Sleepy::port)
+fn ports(servers: &[SleepServer]) -> impl Iterator<Item = u16> + '_ {
+    servers.iter().map(SleepServer::port)
 }
 
 fn behind_nginx(home: &Folder) -> Result<Fleet> {
@@ -85,11 +85,11 @@ fn behind_ours(home: &Folder, policies: &str, target: &str) -> Result<Fleet> {
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let near = "    loadBalancers:\n      near: {strategy: peakEwma}\n";
     let hedge = "    hedges:\n      tail: {maxExtraPercent: 5}\n";
-    let measured = |fleet: Result<Fleet>| -> Result<Told> {
+    let measured = |fleet: Result<Fleet>| -> Result<Measurement> {
         let fleet = fleet?;
-        let told = fleet.measured()?;
+        let measurement = fleet.measured()?;
         drop(fleet.running);
-        Ok(told)
+        Ok(measurement)
     };
     let folders: Vec<Folder> = (0..4).map(|_| Folder::new()).collect::<Result<_>>()?;
     let both = measured(behind_ours(
@@ -100,26 +100,28 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let chosen = measured(behind_ours(&folders[1], near, "{loadBalancer: near}"))?;
     let turns = measured(behind_nginx(&folders[2]))?;
     let least = measured(behind_haproxy(&folders[3]))?;
-    let times = |told: &Told| told.slow.quantile(0.99) / told.healthy.quantile(0.99);
-    let tell = |told: &Told| {
+    let times = |measurement: &Measurement| {
+        measurement.slow.quantile(0.99) / measurement.healthy.quantile(0.99)
+    };
+    let summary = |measurement: &Measurement| {
         format!(
             "{:.2}x ({} of {})",
-            times(told),
-            time(told.slow.quantile(0.99)),
-            time(told.healthy.quantile(0.99))
+            times(measurement),
+            time(measurement.slow.quantile(0.99)),
+            time(measurement.healthy.quantile(0.99))
         )
     };
     let extra = 100.0 * (both.attempts - 1.0);
     Ok(vec![
         Figure::new(
             "one instance of five ten times slower: p99 by that of a healthy fleet",
-            tell(&both),
+            summary(&both),
         )
         .beside(format!(
             "without hedges {}; nginx in turns {}; HAProxy leastconn {}",
-            tell(&chosen),
-            tell(&turns),
-            tell(&least)
+            summary(&chosen),
+            summary(&turns),
+            summary(&least)
         ))
         .goal("at most 1.5x", times(&both) <= 1.5),
         Figure::new(

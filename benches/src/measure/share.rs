@@ -1,7 +1,7 @@
 //! What does it cost a process to reach the store through another, and how long is it without one when that one dies?
 //!
-//! Two processes share a folder. Each times the same operations by turns, without other load; what the follower's take
-//! longer at the median is what it adds. Then the holder is killed while the follower writes.
+//! Two processes share a folder. They time the same operations alternately, without other load; the overhead is the
+//! difference of the medians. Then the holder is killed while the follower writes.
 
 use crate::{
     inside::{Inside, figure},
@@ -32,10 +32,10 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     }
     let mut waits = Vec::new();
     for _ in 0..KILLS {
-        follower.tell("last 2")?;
+        follower.send("last 2")?;
         thread::sleep(Duration::from_millis(300));
         holder.kill()?;
-        let answer = follower.hear()?;
+        let answer = follower.receive()?;
         ensure!(answer["holds"] == true, "no process took over: {answer}");
         waits.push(figure(&answer, "longest")?);
         holder = follower;

@@ -1,7 +1,7 @@
 //! Do small durable writes stay prompt while others write in bulk?
 //!
-//! First the bulk writers alone, as fast as they can: that is the bandwidth. Then 16 small writers, with the bulk writers
-//! held to half of it. What is asked is how far the slowest hundredth is from the median.
+//! First the bulk writers run alone, as fast as they can: that is the bandwidth. Then 16 small writers run, with the
+//! bulk writers limited to half of it. The result is the ratio of p99 to the median.
 
 use crate::{
     load::Sample,
@@ -28,7 +28,7 @@ const SMALL_WRITERS: usize = 16;
 const SMALL_BYTES: usize = 256;
 const BULK_WRITERS: usize = 4;
 const BULK_BYTES: usize = 128 * 1024;
-/// Bulk goes round in 64 MiB.
+/// The bulk writers cycle through 64 MiB of keys.
 const BULK_KEYS: u64 = 512;
 
 struct Round {
@@ -47,14 +47,14 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         let bandwidth = finish(&store, bulk(&store, None, stop_after(ALONE)))?;
         let quiet = small(&store, ALONE)?;
         let stop = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&stop);
-        let beside = bulk(&store, Some(bandwidth / 2.0), move || told.load(Ordering::Relaxed));
+        let stopped = Arc::clone(&stop);
+        let beside = bulk(&store, Some(bandwidth / 2.0), move || stopped.load(Ordering::Relaxed));
         let together = small(&store, TOGETHER)?;
         stop.store(true, Ordering::Relaxed);
         rounds.push(Round { bandwidth, taken: finish(&store, beside)?, quiet, small: together });
     }
     store.close()?;
-    Ok(vec![told(&rounds)])
+    Ok(vec![to_figure(&rounds)])
 }
 
 fn stop_after(time: Duration) -> impl Fn() -> bool + Clone + Send + 'static {
@@ -62,7 +62,7 @@ fn stop_after(time: Duration) -> impl Fn() -> bool + Clone + Send + 'static {
     move || begun.elapsed() >= time
 }
 
-/// Bulk writers that stop when told; each answers its bytes per second. With `rate`, all together keep to it.
+/// Starts bulk writers that run until `stop`; each returns its bytes per second. `rate` limits their total.
 fn bulk(
     store: &Store,
     rate: Option<f64>,
@@ -108,7 +108,7 @@ fn small(store: &Store, time: Duration) -> Result<Sample> {
     })
 }
 
-fn told(rounds: &[Round]) -> Figure {
+fn to_figure(rounds: &[Round]) -> Figure {
     let pick = |of: &dyn Fn(&Round) -> f64| median(rounds.iter().map(of).collect());
     let spread = |sample: &Sample| sample.quantile(0.99) / sample.quantile(0.5);
     let ratio = pick(&|round| spread(&round.small));

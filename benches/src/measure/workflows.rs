@@ -29,8 +29,8 @@ struct Side {
 
 impl Side {
     fn push(&mut self, load: &mut Command) -> Result<()> {
-        let said = load.stderr(Stdio::inherit()).output()?;
-        let text = String::from_utf8(said.stdout)?;
+        let output = load.stderr(Stdio::inherit()).output()?;
+        let text = String::from_utf8(output.stdout)?;
         let mut numbers = text.split_whitespace().flat_map(str::parse::<f64>);
         let (Some(rate), Some(p50)) = (numbers.next(), numbers.next()) else {
             bail!("{load:?} said {text:?}")
@@ -40,12 +40,12 @@ impl Side {
         Ok(())
     }
 
-    fn tell(&self) -> String {
+    fn summary(&self) -> String {
         format!("{}, p50 {}", rate(median(self.rates.clone())), time(median(self.p50s.clone())))
     }
 }
 
-/// The median of what each round's values have for a ratio.
+/// The median of the per-round ratios.
 fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
     median(ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect())
 }
@@ -57,7 +57,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         let [mut own, mut usual, mut one, mut temporal] = <[Side; 4]>::default();
         for _ in 0..ROUNDS {
             let sample = ours.load(at_once.parse()?, Duration::from_secs(SECONDS.parse()?));
-            let sample = sample.with_context(|| ours.server.said())?;
+            let sample = sample.with_context(|| ours.server.log())?;
             own.rates.push(sample.rate());
             own.p50s.push(sample.quantile(0.5));
             on_temporal(&mut temporal, at_once)?;
@@ -66,7 +66,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
                 let mut load = node("load.mjs")?;
                 let port = restate.server.port.to_string();
                 side.push(load.args([&port, at_once, SECONDS])).with_context(|| {
-                    format!("{}{}", restate.server.said(), restate.service.said())
+                    format!("{}{}", restate.server.log(), restate.service.log())
                 })?;
             }
         }
@@ -74,12 +74,12 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
             format!("workflows of three activities, each step flushed, {at_once} at a time");
         let peers = [&usual, &one, &temporal];
         let beside = |ratio: f64| {
-            let [usual, one, temporal] = peers.map(Side::tell);
+            let [usual, one, temporal] = peers.map(Side::summary);
             format!(
                 "Restate, each step flushed: {usual}; with one partition: {one}; Temporal's dev server, each step committed to a SQLite file: {temporal}; ratio to the best {ratio:.2}"
             )
         };
-        let figure = Figure::new(&question, own.tell());
+        let figure = Figure::new(&question, own.summary());
         figures.push(if at_once == "1" {
             let ratio = peers.iter().map(|peer| ratio(&own.p50s, &peer.p50s)).fold(0.0, f64::max);
             figure.beside(beside(ratio)).goal("a third of its median", ratio <= 1.0 / 3.0)
@@ -92,7 +92,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// `flow AT-ONCE SECONDS`: our side alone, for a profiler.
+/// `flow AT-ONCE SECONDS`: runs only Outrigger, for profiling.
 pub(crate) fn alone(arguments: &[String]) -> Result<()> {
     let [at_once, seconds] = arguments else { bail!("usage: flow AT-ONCE SECONDS") };
     let app = WorkflowApp::start()?;
@@ -118,7 +118,7 @@ fn on_temporal(side: &mut Side, at_once: &str) -> Result<()> {
     let mut server = Server::start(command, http, home.path())?;
     server.wait_open()?;
     let mut load = Command::new(tools.join("temporal-load/load"));
-    side.push(load.args([&grpc, at_once, SECONDS])).with_context(|| server.said())
+    side.push(load.args([&grpc, at_once, SECONDS])).with_context(|| server.log())
 }
 
 /// A Restate with the workflow.
@@ -152,7 +152,7 @@ impl Restate {
         let begun = Instant::now();
         while !register(admin, own)? {
             if begun.elapsed() > Duration::from_secs(30) {
-                bail!("Restate does not take the workflow: {}", server.said());
+                bail!("Restate does not take the workflow: {}", server.log());
             }
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -173,7 +173,7 @@ fn packages() -> Result<PathBuf> {
     Ok(env::var_os("RESTATE_PACKAGES").context("`cargo xtask bench` installs Restate")?.into())
 }
 
-/// The path on which Node is.
+/// A `PATH` that includes Node.
 fn path() -> Result<String> {
     let usual = env::var("PATH").unwrap_or_default();
     Ok(env::var("NODE_FOLDER").map_or(usual.clone(), |folder| format!("{folder}:{usual}")))

@@ -1,10 +1,10 @@
 //! How fast are durable writes beside systems that people trust with them?
 //!
-//! Everything writes to the same file system and answers after its sync. etcd is asked through its JSON gateway, which
-//! costs it something over its native gRPC.
+//! All write to the same file system and respond after their sync. etcd is called through its JSON gateway, which is
+//! somewhat slower than its native gRPC.
 
 use crate::{
-    load::Aim,
+    load::LoadTarget,
     machine::sync_price,
     process::{Folder, Server, outrigger, port},
     report::{Figure, median, rate, time},
@@ -76,7 +76,7 @@ fn etcd<'a>(home: &Folder, value: &'a str) -> Result<Rival<'a>> {
     Ok(rival("etcd", server.ok(), Protocol::Http, Box::new(make)))
 }
 
-/// etcd on its own, as it comes.
+/// A single etcd node with its defaults.
 pub(crate) fn etcd_server(home: &Folder) -> Result<Server> {
     let (client, peer) = (port()?, port()?);
     let (client_url, peer_url) =
@@ -104,25 +104,25 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         for _ in 0..ROUNDS {
             for rival in &mut rivals {
                 let Some(server) = &rival.server else { continue };
-                let aim = Aim {
+                let target = LoadTarget {
                     port: server.port,
                     protocol: rival.protocol,
                     connections,
                     request: &rival.request,
                     statuses: &[0, 200, 204],
                 };
-                let sample = aim.closed(ROUND)?;
+                let sample = target.closed(ROUND)?;
                 rival.rates.push(sample.rate());
                 rival.p50s.push(sample.quantile(0.5));
             }
         }
-        figures.push(told(connections, &rivals));
+        figures.push(to_figure(connections, &rivals));
     }
     Ok(figures)
 }
 
-fn told(connections: usize, rivals: &[Rival<'_>]) -> Figure {
-    let tell = |rival: &Rival<'_>| match rival.server {
+fn to_figure(connections: usize, rivals: &[Rival<'_>]) -> Figure {
+    let summary = |rival: &Rival<'_>| match rival.server {
         Some(_) => format!(
             "{}, p50 {}",
             rate(median(rival.rates.clone())),
@@ -133,8 +133,8 @@ fn told(connections: usize, rivals: &[Rival<'_>]) -> Figure {
     let [ours, others @ ..] = rivals else { return Figure::new("durable writes", "") };
     let question = format!("durable writes of 100 bytes, {connections} connections");
     let beside: Vec<String> =
-        others.iter().map(|rival| format!("{}: {}", rival.name, tell(rival))).collect();
-    Figure::new(&question, tell(ours)).beside(beside.join("; "))
+        others.iter().map(|rival| format!("{}: {}", rival.name, summary(rival))).collect();
+    Figure::new(&question, summary(ours)).beside(beside.join("; "))
 }
 
 /// Standard base64; etcd's gateway wants bytes in it.
