@@ -3,7 +3,7 @@
 //! ```text
 //!   join(key) --- no flight ---> a new one, this caller drives it
 //!       |                                   |  its load is polled by one waiter, the driver
-//!       +--- under way ---> waits           v
+//!       +--- in flight ---> waits           v
 //!                           woken once <-- done: every waiter has a clone
 //!
 //!   driver goes away ---> the next waiter is woken and drives;   last waiter goes away ---> the load is dropped
@@ -79,7 +79,7 @@ pub struct Lost;
 /// # runtime.block_on(async {
 /// let flights = SingleFlight::new(SingleFlightSettings::default());
 /// let first = flights.join("answer", Mono(0), || async { 42 })?;
-/// let second = flights.join("answer", Mono(0), || async { unreachable!("it is under way") })?;
+/// let second = flights.join("answer", Mono(0), || async { unreachable!("it is in flight") })?;
 /// assert!(first.is_first() && !second.is_first());
 /// drop(first);
 /// assert_eq!(second.await?, 42);

@@ -116,7 +116,7 @@ pub enum Missed<E> {
     Crowded(#[from] crate::Crowded),
 }
 
-type Outcome<V, E> = Result<Served<V>, Missed<E>>;
+type LoadResult<V, E> = Result<Served<V>, Missed<E>>;
 
 enum CacheEntry<V, E> {
     Value(CachedValue<V>),
@@ -141,7 +141,7 @@ pub struct ReadThrough<K, V, E>(Arc<ReadThroughInner<K, V, E>>);
 struct ReadThroughInner<K, V, E> {
     settings: ReadThroughSettings,
     store: Store<K, Arc<CacheEntry<V, E>>>,
-    flights: SingleFlight<K, Outcome<V, E>>,
+    flights: SingleFlight<K, LoadResult<V, E>>,
     /// Removal counters, by hash of the key. A load is not stored if its counter changed while it ran.
     removal_counters: [AtomicU64; REMOVAL_COUNTERS],
     hasher: RandomState,
@@ -173,7 +173,7 @@ where
     ///
     /// # Errors
     /// [`Missed`] if the load fails or cannot be joined and no cached value may be served instead.
-    pub async fn get<F, L>(&self, world: &Arc<dyn World>, key: K, load: L) -> Outcome<V, E>
+    pub async fn get<F, L>(&self, world: &Arc<dyn World>, key: K, load: L) -> LoadResult<V, E>
     where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
@@ -216,7 +216,7 @@ where
         world: &Arc<dyn World>,
         key: K,
         load: L,
-    ) -> Result<crate::Joined<K, Outcome<V, E>>, crate::Crowded>
+    ) -> Result<crate::Joined<K, LoadResult<V, E>>, crate::Crowded>
     where
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<Loaded<V>, E>> + Send + 'static,
@@ -253,7 +253,7 @@ where
         entry: &CacheEntry<V, E>,
         now: Mono,
         random: u64,
-    ) -> Option<(Outcome<V, E>, bool)> {
+    ) -> Option<(LoadResult<V, E>, bool)> {
         match entry {
             CacheEntry::Value(CachedValue { value, lifetime, .. }) => {
                 let standing = lifetime.standing(now, self.settings.early, random);
@@ -280,7 +280,7 @@ where
         &self.removal_counters[self.hasher.hash_one(key) as usize % REMOVAL_COUNTERS]
     }
 
-    async fn load<F, L>(&self, world: &dyn World, key: K, load: L) -> Outcome<V, E>
+    async fn load<F, L>(&self, world: &dyn World, key: K, load: L) -> LoadResult<V, E>
     where
         L: FnOnce() -> F,
         F: Future<Output = Result<Loaded<V>, E>>,

@@ -21,7 +21,7 @@
 //! Source: max-min sharing of leased capacity as in Google's Doorman; the sum that never exceeds the limit as in escrow
 //! (O'Neil 1986).
 //!
-//! It is for rates. A hard quota (money, licences) needs counted tokens, each spent once.
+//! The mechanism limits rates only. A hard quota (money, licences) needs counted tokens, each spent once.
 
 use super::{Decision, Quota, TokenBucket};
 use outrigger_kernel::{Mono, Wall};

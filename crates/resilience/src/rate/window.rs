@@ -75,7 +75,7 @@ impl Counters {
     }
 
     fn weighted_previous(&self, quota: Quota, passed: u64) -> u64 {
-        share(self.before, quota.per_ns - passed, quota.per_ns)
+        share_of(self.before.into(), quota.per_ns - passed, quota.per_ns)
     }
 
     /// The nanoseconds until the weighted count has fallen to `room`.
@@ -94,10 +94,7 @@ impl Counters {
     }
 }
 
-fn share(count: u32, part: u64, all: u64) -> u64 {
-    u64::try_from(u128::from(count) * u128::from(part) / u128::from(all.max(1))).unwrap_or(u64::MAX)
-}
-
+/// `part * whole / all`, without overflow in the product.
 fn share_of(part: u64, whole: u64, all: u64) -> u64 {
     u64::try_from(u128::from(part) * u128::from(whole) / u128::from(all.max(1))).unwrap_or(u64::MAX)
 }

@@ -45,7 +45,7 @@ pub(super) struct Hedged<'a, T: Target, Fut> {
     pub(super) held: RunningAttempt<'a, T>,
 }
 
-/// What a call waits for.
+/// The stage of a call.
 enum Stage {
     Queued(Waiter),
     Running,

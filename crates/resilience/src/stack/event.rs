@@ -24,7 +24,7 @@ pub(super) enum Event {
     Ended(Which),
     /// An attempt has timed out.
     TimedOut(Which, Mono),
-    /// It is time for a hedge.
+    /// The hedge is due.
     Hedge(Mono),
 }
 
