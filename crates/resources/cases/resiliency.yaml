@@ -53,9 +53,9 @@ spec:
 #= 36:57 error OUTR-0116 spec.policies.retries.a.maxRetries must be between -1 and 2147483647, not -2 -> Use one of the values that the message names.
 #= 37:42 note OUTR-0135 spec.policies.retries.b.duration has no effect: the policy is exponential -> Remove it.
 #= 37:46 warning OUTR-0113 spec.policies.retries.b.maxIntervall is not known and has no effect -> Did you mean maxInterval?
-#= 38:39 error OUTR-0133 spec.policies.retries.c.matching.httpStatusCodes: "500-400" is no code or range between 100 and 599 -> Write something like 429,500-599 (HTTP, 100 to 599) or 4,14 (gRPC, 0 to 16).
-#= 38:67 error OUTR-0133 spec.policies.retries.c.matching.gRPCStatusCodes: "17" is no code or range between 0 and 16 -> Write something like 429,500-599 (HTTP, 100 to 599) or 4,14 (gRPC, 0 to 16).
-#= 39:39 error OUTR-0133 spec.policies.retries.d.matching.httpStatusCodes: "5xx" is no code or range between 100 and 599 -> Write something like 429,500-599 (HTTP, 100 to 599) or 4,14 (gRPC, 0 to 16).
+#= 38:39 error OUTR-0133 spec.policies.retries.c.matching.httpStatusCodes: "500-400" is not a code or range between 100 and 599 -> Write something like 429,500-599 (HTTP, 100 to 599) or 4,14 (gRPC, 0 to 16).
+#= 38:67 error OUTR-0133 spec.policies.retries.c.matching.gRPCStatusCodes: "17" is not a code or range between 0 and 16 -> Write something like 429,500-599 (HTTP, 100 to 599) or 4,14 (gRPC, 0 to 16).
+#= 39:39 error OUTR-0133 spec.policies.retries.d.matching.httpStatusCodes: "5xx" is not a code or range between 100 and 599 -> Write something like 429,500-599 (HTTP, 100 to 599) or 4,14 (gRPC, 0 to 16).
 #= 41:24 error OUTR-0114 spec.policies.circuitBreakers.a.maxRequests needs a whole number, not "many" -> Write a value of the type that the message names.
 #= 41:39 error OUTR-0117 spec.policies.circuitBreakers.a.timeout: "1y" is not a duration: the unit is not one of d, h, m, s, ms, us, ns -> Write a number and a unit, such as 500ms, 5s or 1h30m, or the ISO form, such as PT5S.
 #= 43:11 error OUTR-0114 spec.targets.apps needs a mapping, not a list -> Write a value of the type that the message names.

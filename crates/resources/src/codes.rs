@@ -1,19 +1,19 @@
 //! The diagnostic codes of resource files, each with its cause and its remedy.
 //!
-//! Codes are a promise: people search for them and scripts compare them. One is never reused for another meaning; one
-//! that is no longer reported keeps its line. The table below is the only source: `outrigger explain`, the reference page
-//! and the remedies printed with an issue all come from it.
+//! Codes are stable: people search for them and scripts compare them. A code is never reused for another meaning, and a
+//! code that is no longer reported keeps its line. The table below is the only source: `outrigger explain`, the
+//! reference page and the remedies printed with an issue all come from it.
 
 /// One code, as `outrigger explain` and the reference page show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Code {
     /// `OUTR-nnnn`.
     pub id: &'static str,
-    /// A few words.
+    /// A short title.
     pub title: &'static str,
-    /// How one gets here.
+    /// The cause of the diagnostic.
     pub cause: &'static str,
-    /// What to do.
+    /// How to fix it.
     pub remedy: &'static str,
 }
 
@@ -88,7 +88,7 @@ codes! {
     UNKNOWN_BLOCK "OUTR-0120" "Component type names no known block"
         "The first part of a component's `spec.type` is not one of state, pubsub, bindings, secretstores, configuration, lock, crypto, conversation, middleware, nameresolution, workflow."
         "Correct the type."
-    UNKNOWN_TYPE "OUTR-0121" "Component type is very like a known one"
+    UNKNOWN_TYPE "OUTR-0121" "Component type resembles a known one"
         "A component's `spec.type` is not known, but one letter or two away from one that is."
         "Correct the type, unless it is a component of your own."
     DUPLICATE_ENTRY "OUTR-0122" "Metadata entry given twice"
@@ -160,13 +160,13 @@ codes! {
     HIDDEN_CHARACTER "OUTR-0145" "Character that only looks like a blank"
         "A no-break space or another invisible character stands where a blank has to; text copied from web pages and chats has them."
         "Delete the character and type an ordinary blank."
-    PROTECTION_LOST "OUTR-0146" "Misspelt key of something that protects"
-        "A key is not known, but stands among those that restrict access, or is very like one. Without it the app would be open, so the document is refused."
+    PROTECTION_LOST "OUTR-0146" "Misspelt key in an access restriction"
+        "A key is not known, but stands among those that restrict access, or resembles one. Without it the app would be open, so the document is refused."
         "Correct the name, or remove the field."
-    PASSED_OVER "OUTR-0147" "File is passed over"
+    PASSED_OVER "OUTR-0147" "File is skipped"
         "A file in a resources folder looks like a resource file with another ending, such as `.yaml.txt`."
         "Rename it so that it ends in .yaml, .yml or .json."
-    UNKNOWN_TARGET "OUTR-0148" "Names nothing that is known"
+    UNKNOWN_TARGET "OUTR-0148" "Unknown app or component"
         "`scopes` or the targets of a policy name an app or a component that is not there, so they have no effect."
         "Correct the name."
     NO_UNIT "OUTR-0149" "Number without a unit"

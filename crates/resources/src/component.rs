@@ -10,7 +10,7 @@ use crate::{
 };
 use std::time::Duration;
 
-/// How long a component may take to start unless the file says otherwise.
+/// The default of `spec.initTimeout`: how long a component may take to start.
 pub const INIT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
 /// A component as written; its secret and environment references are not resolved yet (see [`crate::resolve()`]).
@@ -107,9 +107,9 @@ fn check_type(report: &mut Report, spec: &Fields<'_>, type_name: &str) {
         let message = format!("the component type {type_name} belongs to no known block");
         let issue = Issue::error(codes::UNKNOWN_BLOCK, report.origin(position), message);
         let near = nearest(block, Block::ALL.iter().map(|block| block.prefix()));
-        report.push(issue.meant(near.map(|near| format!("{near}.{rest}")).as_deref()));
+        report.push(issue.did_you_mean(near.map(|near| format!("{near}.{rest}")).as_deref()));
     } else if type_catalog::find(type_name).is_none() {
-        // Types of one's own are welcome; only those that look like a slip are spoken of.
+        // Custom types are allowed; only a type that looks like a typo gets a warning.
         let siblings = type_catalog::ALL.iter().map(|known| known.name);
         let siblings = siblings.filter(|name| name.split('.').next() == Some(block));
         let near = nearest(rest, siblings.filter_map(|name| name.split_once('.').map(|s| s.1)));

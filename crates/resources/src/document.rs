@@ -17,7 +17,7 @@ use crate::{
 
 const GROUP: &str = "dapr.io/";
 
-/// Kinds that exist in the reference and mean nothing here yet.
+/// Kinds that exist in Dapr and are not served yet.
 const NOT_SERVED: [&str; 2] = ["MCPServer", "WorkflowAccessPolicy"];
 
 /// Kinds and the versions in which they exist.
@@ -31,8 +31,9 @@ const KINDS: [(&str, &[&str]); 7] = [
     (NOT_SERVED[1], &["v1alpha1"]),
 ];
 
-/// Reads a document, a configuration over `under`. `None` when it is of no use, which has been reported.
-pub(crate) fn read(report: &mut Report, root: &Node, under: &Configuration) -> Option<Resource> {
+/// Reads a document; a configuration is merged into `base`. Returns `None` if the document is unusable, after reporting
+/// why.
+pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Option<Resource> {
     let errors = report.errors();
     let Value::Map(_) = &root.value else {
         let message = format!("a resource is a mapping, not {}", root.describe());
@@ -50,7 +51,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, under: &Configuration) -> O
             Some(Body::Component(Box::new(Component::read(report, &mut fields, head))))
         }
         "Configuration" => {
-            let read = under.clone().read(report, &mut fields, head);
+            let read = base.clone().read(report, &mut fields, head);
             Some(Body::Configuration(Box::new(read)))
         }
         "Subscription" => {
@@ -73,7 +74,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, under: &Configuration) -> O
             report.note(codes::NOT_SERVED, fields.position_of("kind"), message);
             let document = root.to_json();
             let other = Other { kind: kind.to_owned(), head, document };
-            // Nothing in it was asked for, so there is nothing to say about its fields.
+            // No field was read, so skip the check for unknown fields.
             return Some(Resource { origin, body: Body::Other(Box::new(other)) });
         }
     };
@@ -82,16 +83,16 @@ pub(crate) fn read(report: &mut Report, root: &Node, under: &Configuration) -> O
     body.filter(|_| report.errors() == errors).map(|body| Resource { origin, body })
 }
 
-/// The kind and version of a document, if they are ones we know.
+/// The kind and version of a document, if both are known.
 fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'static str, &'n str)> {
     let api_version = fields.text(report, "apiVersion");
     let kind = fields.text(report, "kind");
     let (Some(api_version), Some(kind)) = (api_version, kind) else {
-        let lacking = if api_version.is_none() { "apiVersion" } else { "kind" };
-        let message = format!("the document has no {lacking}");
+        let missing = if api_version.is_none() { "apiVersion" } else { "kind" };
+        let message = format!("the document has no {missing}");
         let origin = report.origin(fields.position());
         let issue = Issue::new(Severity::Warning, codes::NOT_A_RESOURCE, origin, message);
-        report.push(fields.perhaps_misspelt(issue, lacking));
+        report.push(fields.suggest_misspelt_key(issue, missing));
         return None;
     };
     let Some(version) = api_version.strip_prefix(GROUP) else {
@@ -101,7 +102,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
         let message = format!("there is no kind {kind} in {api_version}");
         let origin = report.origin(fields.position_of("kind"));
         let issue = Issue::new(Severity::Warning, codes::UNKNOWN_KIND, origin, message);
-        report.push(issue.meant(nearest(kind, KINDS.iter().map(|(known, _)| *known))));
+        report.push(issue.did_you_mean(nearest(kind, KINDS.iter().map(|(known, _)| *known))));
         return None;
     };
     if !versions.contains(&version) {
@@ -131,7 +132,7 @@ fn foreign<T>(
             report.push(issue.remedy(format!("Did you mean {near}/v1alpha1?")));
         }
         None => {
-            let message = format!("{kind} of {api_version} is none of ours and left out");
+            let message = format!("{kind} of {api_version} belongs to another API and is skipped");
             report.note(codes::FOREIGN, position, message);
         }
     }

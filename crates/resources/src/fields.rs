@@ -6,7 +6,7 @@
 pub(crate) use crate::report::Report;
 use crate::{
     codes,
-    issue::{Issue, Severity, presentable},
+    issue::{Issue, Severity, printable},
     spellings::{self, nearest},
     yaml::{Node, Position, Scalar, Value},
 };
@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, fmt::Display, ops::RangeInclusive, sync::Arc, t
 
 #[cfg(test)]
 thread_local! {
-    /// Every field that a reader has asked for, with the path of its mapping: what files can say.
+    /// Every field that a reader has asked for, with the path of its mapping: all fields that a file can have.
     pub(crate) static ASKED: std::cell::RefCell<std::collections::BTreeSet<(String, &'static str)>> =
         std::cell::RefCell::default();
 }
@@ -22,14 +22,14 @@ thread_local! {
 /// A mapping being read.
 pub(crate) struct Fields<'n> {
     node: &'n Node,
-    /// How one gets here from the top, for messages: `spec.metadata[0]`.
+    /// The path from the document's root, for messages: `spec.metadata[0]`.
     path: String,
     asked: Vec<&'static str>,
     used: Vec<bool>,
 }
 
 impl<'n> Fields<'n> {
-    /// Opens a mapping. Anything else is reported; nothing at all counts as an empty mapping.
+    /// Opens a mapping. Null counts as an empty mapping; any other type is reported.
     pub(crate) fn open(report: &mut Report, node: &'n Node, path: String) -> Option<Self> {
         let used = match &node.value {
             Value::Map(entries) => vec![false; entries.len()],
@@ -47,17 +47,17 @@ impl<'n> Fields<'n> {
         self.node.position
     }
 
-    /// How the mapping is called in messages.
+    /// The mapping's path, for messages.
     pub(crate) fn path(&self) -> &str {
         &self.path
     }
 
-    /// How `name` in this mapping is called in messages.
+    /// The path of the field `name`, for messages.
     pub(crate) fn path_of(&self, name: &str) -> String {
         if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) }
     }
 
-    /// Where the value of `name` stands; the mapping's own place when it is absent.
+    /// The position of the value of `name`, or of the mapping if the field is absent.
     pub(crate) fn position_of(&self, name: &str) -> Position {
         self.index(name).map_or(self.node.position, |(_, node)| node.position)
     }
@@ -72,18 +72,18 @@ impl<'n> Fields<'n> {
         (!node.is_null()).then_some(node)
     }
 
-    /// Whether `name` is written at all, be it as null.
+    /// Whether the field `name` is present, even as null.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.index(name).is_some()
     }
 
-    /// Whether `name` is a text, number or switch, and no mapping or list.
+    /// Whether `name` is a scalar other than null.
     pub(crate) fn is_text(&self, name: &str) -> bool {
         let node = self.index(name).map(|(_, node)| node);
         node.is_some_and(|node| !node.is_null() && matches!(node.value, Value::Scalar(_)))
     }
 
-    /// The reference matches field names without regard to case, so we do; an exact match goes first.
+    /// Finds a field, ignoring case as Dapr does; an exact match takes precedence.
     fn index(&self, name: &str) -> Option<(usize, &'n Node)> {
         let Value::Map(entries) = &self.node.value else { return None };
         let exact = entries.iter().position(|entry| entry.key == name);
@@ -108,7 +108,7 @@ impl<'n> Fields<'n> {
         }
     }
 
-    /// A text; numbers and switches count as their text, an empty text as absent.
+    /// Reads a string. Numbers and booleans count as their text, an empty string as absent.
     pub(crate) fn text(&mut self, report: &mut Report, name: &'static str) -> Option<&'n str> {
         let (scalar, _) = self.scalar(report, name, "a text")?;
         Some(scalar.text.as_str()).filter(|text| !text.is_empty())
@@ -119,7 +119,7 @@ impl<'n> Fields<'n> {
         self.text(report, name).map(str::to_owned)
     }
 
-    /// A text that must be there. When it is not, that is reported and the answer is empty.
+    /// Reads a required string. If it is missing, reports that and returns an empty string.
     pub(crate) fn required(&mut self, report: &mut Report, name: &'static str) -> String {
         let errors = report.errors();
         let text = self.string(report, name);
@@ -134,22 +134,22 @@ impl<'n> Fields<'n> {
         let message = format!("{} is missing", self.path_of(name));
         let issue =
             Issue::error(codes::MISSING_FIELD, report.origin(self.position_of(name)), message);
-        report.push(self.perhaps_misspelt(issue, name));
+        report.push(self.suggest_misspelt_key(issue, name));
     }
 
-    /// `issue` is that `name` is not there. Where a key that is unknown looks like it, that is the position and the cause.
-    pub(crate) fn perhaps_misspelt(&self, mut issue: Issue, name: &str) -> Issue {
+    /// If an unread key resembles the missing field `name`, points `issue` at that key and names it as the cause.
+    pub(crate) fn suggest_misspelt_key(&self, mut issue: Issue, name: &str) -> Issue {
         let Value::Map(entries) = &self.node.value else { return issue };
         let unread = entries.iter().zip(&self.used).filter(|(_, used)| !**used);
-        let mut like = unread.filter(|(entry, _)| nearest(&entry.key, [name]).is_some());
-        let Some((entry, _)) = like.next() else { return issue };
+        let mut similar = unread.filter(|(entry, _)| nearest(&entry.key, [name]).is_some());
+        let Some((entry, _)) = similar.next() else { return issue };
         (issue.origin.line, issue.origin.column) =
             (entry.key_position.line, entry.key_position.column);
-        issue.message += &presentable(format!(", but there is {}", self.path_of(&entry.key)));
-        issue.meant(Some(name))
+        issue.message += &printable(format!(", but there is {}", self.path_of(&entry.key)));
+        issue.did_you_mean(Some(name))
     }
 
-    /// A switch.
+    /// Reads a boolean.
     pub(crate) fn switch(&mut self, report: &mut Report, name: &'static str) -> Option<bool> {
         let (scalar, position) = self.scalar(report, name, "true or false")?;
         let switch = spellings::switch(&scalar.text).ok();
@@ -161,7 +161,7 @@ impl<'n> Fields<'n> {
         switch
     }
 
-    /// A whole number within `range`.
+    /// Reads an integer within `range`.
     pub(crate) fn integer<N>(
         &mut self,
         report: &mut Report,
@@ -187,7 +187,7 @@ impl<'n> Fields<'n> {
         fitting
     }
 
-    /// A number.
+    /// Reads a number.
     pub(crate) fn number(&mut self, report: &mut Report, name: &'static str) -> Option<f64> {
         let (scalar, position) = self.scalar(report, name, "a number")?;
         let number = scalar.as_number();
@@ -198,19 +198,19 @@ impl<'n> Fields<'n> {
         number
     }
 
-    /// A share in percent, with or without its sign. One below 1 is warned about, unless such shares are `usual` there.
+    /// Reads a percentage, with or without `%`. A bare value below 1 gets a warning, unless `small_is_usual`.
     pub(crate) fn percent(
         &mut self,
         report: &mut Report,
         name: &'static str,
-        usual: bool,
+        small_is_usual: bool,
     ) -> Option<f64> {
         let (scalar, position) = self.scalar(report, name, "a share in percent")?;
         let path = self.path_of(name);
         let percent = spellings::percent(&scalar.text)
             .map_err(|bad| report.error(codes::WRONG_TYPE, position, format!("{path}: {bad}")))
             .ok()?;
-        if !usual && percent > 0.0 && percent < 1.0 && !scalar.text.contains('%') {
+        if !small_is_usual && percent > 0.0 && percent < 1.0 && !scalar.text.contains('%') {
             let message = format!("{path} is {percent} %, less than one in a hundred");
             let issue =
                 Issue::new(Severity::Warning, codes::NO_UNIT, report.origin(position), message);
@@ -222,7 +222,7 @@ impl<'n> Fields<'n> {
         Some(percent)
     }
 
-    /// A duration; a bare number counts in `unit`, or is refused when there is none.
+    /// Reads a duration; a bare number counts in `unit`, or is an error if there is none.
     pub(crate) fn duration(
         &mut self,
         report: &mut Report,
@@ -233,7 +233,7 @@ impl<'n> Fields<'n> {
         read_duration(report, scalar, position, &self.path_of(name), unit)
     }
 
-    /// The keys of a mapping below this one, with where each stands.
+    /// The keys of the nested mapping `name`, with their positions.
     pub(crate) fn key_positions(&self, name: &str) -> Vec<(&'n str, Position)> {
         match self.index(name).map(|(_, node)| &node.value) {
             Some(Value::Map(entries)) => {
@@ -243,7 +243,7 @@ impl<'n> Fields<'n> {
         }
     }
 
-    /// One of a list of words, in any case.
+    /// Reads one of the words in `choices`, ignoring case.
     pub(crate) fn choice<T: Copy>(
         &mut self,
         report: &mut Report,
@@ -258,11 +258,11 @@ impl<'n> Fields<'n> {
         let (path, choices_text) = (self.path_of(name), alternatives(&words));
         let message = format!("{path} must be {choices_text}, not \"{text}\"");
         let issue = Issue::error(codes::BAD_VALUE, report.origin(self.position_of(name)), message);
-        report.push(issue.meant(nearest(text, words)));
+        report.push(issue.did_you_mean(nearest(text, words)));
         None
     }
 
-    /// A list of texts. A single text counts as a list of one.
+    /// Reads a list of strings. A single string counts as a list of one.
     pub(crate) fn texts(&mut self, report: &mut Report, name: &'static str) -> Option<Vec<String>> {
         let node = self.get(name)?;
         let items = match &node.value {
@@ -283,7 +283,7 @@ impl<'n> Fields<'n> {
         Some(texts)
     }
 
-    /// A mapping of texts.
+    /// Reads a mapping of strings.
     pub(crate) fn text_map(
         &mut self,
         report: &mut Report,
@@ -304,7 +304,7 @@ impl<'n> Fields<'n> {
         Some(texts)
     }
 
-    /// The keys and values of a mapping whose keys are not fields but names, with their paths.
+    /// The keys, values and paths of a mapping whose keys are user-chosen names.
     pub(crate) fn entries(
         &mut self,
         report: &mut Report,
@@ -322,13 +322,13 @@ impl<'n> Fields<'n> {
         Some(with_path.collect())
     }
 
-    /// A mapping below this one.
+    /// Opens a nested mapping.
     pub(crate) fn object(&mut self, report: &mut Report, name: &'static str) -> Option<Fields<'n>> {
         let node = self.get(name)?;
         Fields::open(report, node, self.path_of(name))
     }
 
-    /// A list of mappings below this one.
+    /// Opens a list of nested mappings.
     pub(crate) fn objects(
         &mut self,
         report: &mut Report,
@@ -345,7 +345,7 @@ impl<'n> Fields<'n> {
         Some(items.iter().enumerate().filter_map(open).collect())
     }
 
-    /// As [`Self::finish`], for a `spec`: says so when a field of the document's top level slipped into it.
+    /// Like [`Self::finish`] for a `spec`; also reports top-level fields that were misplaced in it.
     pub(crate) fn finish_spec(mut self, report: &mut Report) {
         for name in ["scopes", "auth"] {
             let Some((index, node)) = self.index(name) else { continue };
@@ -358,8 +358,11 @@ impl<'n> Fields<'n> {
         self.finish(report);
     }
 
-    /// The first field not read whose key passes `test`, for a word of its own about it.
-    pub(crate) fn stray(&mut self, test: impl Fn(&str) -> bool) -> Option<(&'n str, Position)> {
+    /// Marks the first unread field whose key passes `test` as read and returns it, so that the caller can report it.
+    pub(crate) fn take_unread(
+        &mut self,
+        test: impl Fn(&str) -> bool,
+    ) -> Option<(&'n str, Position)> {
         let Value::Map(entries) = &self.node.value else { return None };
         let (entry, used) =
             entries.iter().zip(&mut self.used).find(|(entry, used)| !**used && test(&entry.key))?;
@@ -374,14 +377,14 @@ impl<'n> Fields<'n> {
             let path = self.path_of(&entry.key);
             let near = nearest(&entry.key, self.asked.iter().copied());
             let origin = report.origin(entry.key_position);
-            let issue = if report.opens(&path, near) {
+            let issue = if report.weakens_restriction(&path, near) {
                 let message = format!("{path} is not known, and would restrict nothing");
                 Issue::error(codes::PROTECTION_LOST, origin, message)
             } else {
                 let message = format!("{path} is not known and has no effect");
                 Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, origin, message)
             };
-            report.push(issue.meant(near));
+            report.push(issue.did_you_mean(near));
         }
     }
 }
@@ -409,7 +412,7 @@ pub(crate) fn read_duration(
         Some(unit) => spellings::duration_or(text, unit),
         None => spellings::duration(text),
     };
-    // Elsewhere a bare number has one unit by tradition; in policies people take it for seconds.
+    // Elsewhere a bare number has a traditional unit; in policies people mistake it for seconds.
     let bare = text != "0" && text.bytes().all(|byte| byte.is_ascii_digit());
     if bare && parsed.is_ok() && path.starts_with("spec.policies.") {
         let message = format!("{path}: {text} has no unit and counts as {text}ms");

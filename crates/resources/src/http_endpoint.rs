@@ -1,4 +1,4 @@
-//! Kind `HTTPEndpoint`: an HTTP service outside, callable by name.
+//! Kind `HTTPEndpoint`: an external HTTP service, callable by name.
 
 use crate::{
     codes,
@@ -9,19 +9,19 @@ use crate::{
 };
 use std::time::Duration;
 
-/// An outside HTTP service.
+/// An external HTTP service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpEndpoint {
     /// Name, namespace, labels and scopes.
     pub head: Head,
     /// `spec.baseUrl`: absolute, `http` or `https`.
     pub base_url: String,
-    /// `spec.addresses`, a field of ours: where it is, if not where the name in the URL leads. Each is `host:port`, with
-    /// `weight=N` behind it if wanted.
+    /// `spec.addresses`, an Outrigger extension: addresses to use in place of resolving the URL's host. Each is
+    /// `host:port`, optionally followed by `weight=N`.
     pub addresses: Vec<String>,
-    /// `spec.records` and `spec.name`, fields of ours: which records of DNS say where it is.
+    /// `spec.records` and `spec.name`, Outrigger extensions: the DNS records that locate the service.
     pub records: EndpointRecords,
-    /// `spec.connections`, a field of ours: bounds of the connections to each address.
+    /// `spec.connections`, an Outrigger extension: the limits on the connections to each address.
     pub connections: Option<ConnectionLimits>,
     /// `spec.headers`: added to every call.
     pub headers: Vec<NamedValue>,
@@ -33,7 +33,7 @@ pub struct HttpEndpoint {
     pub origin: Origin,
 }
 
-/// Which records of DNS say where a service is.
+/// The DNS records that locate a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum EndpointRecords {
     /// `address`: A and AAAA, of the host in the URL.
@@ -43,16 +43,16 @@ pub enum EndpointRecords {
     Srv(Option<String>),
 }
 
-/// Bounds of the connections to one address; what is left out is as everywhere.
+/// The limits on the connections to one address; `None` uses the general default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// `max`: how many at once.
+    /// `max`: the maximum number of open connections.
     pub max: Option<u32>,
-    /// `perSecond`: how many are made in a second.
+    /// `perSecond`: the maximum number of new connections per second.
     pub per_second: Option<u32>,
-    /// `maxAge`: after how long one is replaced.
+    /// `maxAge`: the age at which a connection is replaced.
     pub max_age: Option<Duration>,
-    /// `idleFor`: for how long one is kept unused.
+    /// `idleFor`: how long an unused connection is kept.
     pub idle_for: Option<Duration>,
 }
 
@@ -63,7 +63,7 @@ pub struct ClientTls {
     pub root_ca: Option<ValueSource>,
     /// `certificate` of the client.
     pub certificate: Option<ValueSource>,
-    /// `privateKey` that belongs to it.
+    /// `privateKey` of the client's certificate.
     pub private_key: Option<ValueSource>,
     /// `renegotiation`.
     pub renegotiation: Renegotiation,
@@ -136,7 +136,7 @@ fn read_records(report: &mut Report, spec: &mut Fields<'_>) -> EndpointRecords {
     }
     if spec.has("addresses") {
         let message = format!(
-            "{} cannot stand beside records: srv: both say where it is",
+            "{} cannot stand beside records: srv: both locate the service",
             spec.path_of("addresses")
         );
         report.error(codes::BAD_VALUE, spec.position_of("addresses"), message);
@@ -148,7 +148,7 @@ fn read_limits(report: &mut Report, mut fields: Fields<'_>) -> ConnectionLimits 
     let mut span = |report: &mut Report, name: &'static str| {
         let time = fields.duration(report, name, None)?;
         if time.is_zero() {
-            let message = format!("{} must be longer than nothing", fields.path_of(name));
+            let message = format!("{} must be longer than zero", fields.path_of(name));
             report.error(codes::BAD_VALUE, fields.position_of(name), message);
         }
         Some(time)
@@ -175,8 +175,8 @@ fn read_tls(report: &mut Report, mut fields: Fields<'_>) -> ClientTls {
     let certificate = part(report, "certificate");
     let private_key = part(report, "privateKey");
     if certificate.is_some() != private_key.is_some() {
-        let lacking = if certificate.is_some() { "privateKey" } else { "certificate" };
-        fields.missing(report, lacking);
+        let missing = if certificate.is_some() { "privateKey" } else { "certificate" };
+        fields.missing(report, missing);
     }
     let choices = [
         ("RenegotiateNever", Renegotiation::Never),

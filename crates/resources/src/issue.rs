@@ -1,13 +1,13 @@
 //! Diagnostics: what is wrong with a file, where, and what to do about it.
 //!
 //! Reading never stops at the first mistake: every reader takes what it can and reports the rest as [`Issue`]s, so that
-//! one run shows everything there is to fix. An issue of [`Severity::Error`] means that the document it stands in was
-//! dropped; anything milder means that the document is in use.
+//! one run shows everything there is to fix. An issue of [`Severity::Error`] means that its document was dropped;
+//! anything milder means that the document is in use.
 
 use crate::codes::Code;
 use std::{fmt, path::Path, sync::Arc};
 
-/// How bad an [`Issue`] is.
+/// The severity of an [`Issue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
     /// Worth knowing; nothing is lost.
@@ -47,18 +47,18 @@ impl fmt::Display for Origin {
     }
 }
 
-/// One thing wrong with a file.
+/// One diagnostic about a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issue {
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
     /// Stable code, `OUTR-nnnn`; [`crate::codes::ALL`] explains it.
     pub code: &'static str,
-    /// Where.
+    /// The position in the file.
     pub origin: Origin,
-    /// What is wrong, naming the thing that is.
+    /// A description of the problem that names the field or value.
     pub message: String,
-    /// What to do about it.
+    /// How to fix the problem.
     pub remedy: String,
 }
 
@@ -71,12 +71,12 @@ impl Issue {
         message: impl Into<String>,
     ) -> Self {
         let (code, remedy) = (code.id, code.remedy.into());
-        Self { severity, code, origin, message: presentable(message.into()), remedy }
+        Self { severity, code, origin, message: printable(message.into()), remedy }
     }
 
-    /// The same, with the known name that may have been meant as its remedy.
+    /// Sets the remedy to "Did you mean ...?", if there is a similar known name.
     #[must_use]
-    pub(crate) fn meant(self, near: Option<&str>) -> Self {
+    pub(crate) fn did_you_mean(self, near: Option<&str>) -> Self {
         match near {
             Some(near) => self.remedy(format!("Did you mean {near}?")),
             None => self,
@@ -96,9 +96,8 @@ impl Issue {
     }
 }
 
-/// Messages quote what a file says, and a file can say anything: control characters that would move the cursor become
-/// blanks, and a quotation without end is cut.
-pub(crate) fn presentable(message: String) -> String {
+/// Makes a message that quotes a file safe to print: replaces control characters with blanks and truncates long text.
+pub(crate) fn printable(message: String) -> String {
     const CHARACTERS_MAX: usize = 400;
     if message.len() <= CHARACTERS_MAX && !message.contains(char::is_control) {
         return message;

@@ -9,18 +9,18 @@ use crate::{
 };
 use std::path::Path;
 
-/// A value, or a list of them, below its keys.
+/// A scalar or a list of scalars, with its full key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
-    /// The keys that lead to it, with dots between them.
+    /// The path of keys, joined by dots.
     pub key: String,
     /// The values as they were typed.
     pub values: Vec<String>,
-    /// Where its last key stands.
+    /// The position of the last key.
     pub origin: Origin,
 }
 
-/// The values of a file, in its order; of several documents the first counts. What is empty says nothing.
+/// The values of a file's first document, in file order. Null values are skipped.
 #[must_use]
 pub fn leaves(file: &Path, source: &[u8]) -> (Vec<Leaf>, Vec<Issue>) {
     let mut report = Report::new(file);

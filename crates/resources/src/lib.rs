@@ -34,8 +34,8 @@
 //! alias budgets are checked while reading); one bad document never hides another; every issue says where, what and
 //! what to do.
 //!
-//! What it is not: a validator of foreign systems' settings. A setting that only a component's driver understands is
-//! kept as text.
+//! The crate does not validate the settings of external systems. A setting that only a component's driver understands
+//! is kept as text.
 #![forbid(unsafe_code)]
 
 pub mod codes;
@@ -93,17 +93,17 @@ pub use value::{Head, NamedValue, ValueSource};
 #[cfg(test)]
 mod tests;
 
-/// A text in YAML, or in JSON, as a value; of several documents the first.
+/// Parses the first document of a YAML or JSON text into a value.
 ///
 /// # Errors
-/// What is wrong with it, and where.
+/// The first syntax error with its position, or that the text is empty.
 pub fn plain_value(text: &str) -> Result<serde_json::Value, String> {
     let document = yaml::documents(text, &mut |_, _| None).into_iter().next();
     let document = document.ok_or_else(|| "it is empty".to_owned())?;
-    if let Some(fault) = document.syntax_errors.first() {
+    if let Some(error) = document.syntax_errors.first() {
         return Err(format!(
             "{} at {}:{}",
-            fault.message, fault.position.line, fault.position.column
+            error.message, error.position.line, error.position.column
         ));
     }
     document.root.map(|root| root.to_json()).ok_or_else(|| "it is empty".to_owned())

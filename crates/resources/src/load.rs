@@ -27,17 +27,17 @@ mod together;
 
 pub use together::check_together;
 
-/// Bytes in one file.
+/// The maximum size of a file in bytes.
 pub(crate) const FILE_BYTES_MAX: usize = 1024 * 1024;
-/// Resource files in one folder.
+/// The maximum number of resource files in one folder.
 const FOLDER_FILES_MAX: usize = 4096;
 
 /// One document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resource {
-    /// Where it begins.
+    /// Where the document begins.
     pub origin: Origin,
-    /// What it is.
+    /// The document's content.
     pub body: Body,
 }
 
@@ -99,14 +99,14 @@ pub struct Other {
 }
 
 /// Reads every resource in `paths`: files as they are, folders one level deep in name order (`.yaml`, `.yml`, `.json`).
-/// What cannot be read, or contradicts something read before, is left out and reported.
+/// A resource that cannot be read, or conflicts with an earlier one, is skipped and reported.
 #[must_use]
 pub fn load(paths: &[PathBuf]) -> (Vec<Resource>, Vec<Issue>) {
     let (mut resources, mut issues) = (Vec::new(), Vec::new());
     for path in paths {
         let files = match files_in(path) {
-            Ok((files, passed_over)) => {
-                issues.extend(passed_over);
+            Ok((files, skipped)) => {
+                issues.extend(skipped);
                 files
             }
             Err(issue) => {
@@ -117,7 +117,8 @@ pub fn load(paths: &[PathBuf]) -> (Vec<Resource>, Vec<Issue>) {
         for file in files {
             match read_file(&file) {
                 // A folder often holds data in JSON too, such as the file of a local secret store.
-                Ok(source) if has_ending(&file, &["json"]) && !mentions_api_version(&source) => {}
+                Ok(source) if has_extension(&file, &["json"]) && !mentions_api_version(&source) => {
+                }
                 Ok(source) => {
                     let (more, problems) = parse(&file, &source);
                     resources.extend(more);
@@ -137,13 +138,13 @@ pub fn load(paths: &[PathBuf]) -> (Vec<Resource>, Vec<Issue>) {
 pub fn parse(file: &Path, source: &[u8]) -> (Vec<Resource>, Vec<Issue>) {
     let mut report = Report::new(file);
     let trees = trees(&mut report, source, None);
-    let under = Configuration::default();
-    let resources = trees.iter().filter_map(|tree| tree.read(&mut report, &under)).collect();
+    let base = Configuration::default();
+    let resources = trees.iter().filter_map(|tree| tree.read(&mut report, &base)).collect();
     (resources, report.into_issues())
 }
 
-/// Reads configuration files, each over the ones before it. `$NAME` and `${NAME}` in their values
-/// are replaced from the environment, as the reference does for this kind alone.
+/// Reads configuration files, each overriding the earlier ones. `$NAME` and `${NAME}` in their values are replaced from
+/// the environment, as Dapr does for this kind alone.
 #[must_use]
 pub fn load_configuration(paths: &[PathBuf], env: &EnvReader<'_>) -> (Configuration, Vec<Issue>) {
     let (mut configuration, mut issues) = (Configuration::default(), Vec::new());
@@ -157,7 +158,7 @@ pub fn load_configuration(paths: &[PathBuf], env: &EnvReader<'_>) -> (Configurat
 }
 
 impl Configuration {
-    /// Reads a file that is in memory already over this configuration, as [`load_configuration`] does.
+    /// Merges a file that is already in memory into this configuration, as [`load_configuration`] does.
     pub fn read_file(&mut self, file: &Path, source: &[u8], env: &EnvReader<'_>) -> Vec<Issue> {
         let mut report = Report::new(file);
         let mut found = false;
@@ -186,18 +187,18 @@ impl Configuration {
 /// A document that could be read as a tree.
 pub(crate) struct Tree {
     pub(crate) root: Arc<Node>,
-    /// Whether nothing was lost on the way. What lost something is still read, to tell what else is wrong with it.
-    pub(crate) sound: bool,
+    /// Whether the document parsed without errors. A tree with errors is still read, to report its other problems.
+    pub(crate) is_valid: bool,
 }
 
 impl Tree {
-    /// The resource; a configuration is read over `under`.
-    fn read(&self, report: &mut Report, under: &Configuration) -> Option<Resource> {
-        document::read(report, &self.root, under).filter(|_| self.sound)
+    /// Reads the resource; a configuration is merged into `base`.
+    fn read(&self, report: &mut Report, base: &Configuration) -> Option<Resource> {
+        document::read(report, &self.root, base).filter(|_| self.is_valid)
     }
 }
 
-/// The trees of a file's documents; what has none is reported.
+/// The trees of a file's documents; documents that cannot be parsed are reported.
 pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'_>>) -> Vec<Tree> {
     if source.len() > FILE_BYTES_MAX {
         let message = format!("the file is larger than {FILE_BYTES_MAX} bytes");
@@ -232,8 +233,8 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
                 report.error(syntax_error.code, syntax_error.position, syntax_error.message);
             }
         }
-        let sound = report.errors() == errors;
-        trees.extend(document.root.map(|root| Tree { root, sound }));
+        let is_valid = report.errors() == errors;
+        trees.extend(document.root.map(|root| Tree { root, is_valid }));
     }
     for (position, name) in unset {
         let message = format!("the environment variable {name} is not set, so this is empty");
@@ -267,21 +268,21 @@ fn expanded(text: &str, lookup: &mut dyn FnMut(&str) -> String) -> String {
     done
 }
 
-/// The files a path stands for, and what looks like one of them but for its ending.
+/// The resource files at a path, and warnings about files that are skipped for their extension.
 fn files_in(path: &Path) -> Result<(Vec<PathBuf>, Vec<Issue>), Box<Issue>> {
     let unreadable = |error: &std::io::Error| unreadable(path, error);
     if !std::fs::metadata(path).map_err(|error| unreadable(&error))?.is_dir() {
         return Ok((vec![path.to_owned()], Vec::new()));
     }
-    let (mut files, mut passed_over) = (Vec::new(), Vec::new());
+    let (mut files, mut skipped) = (Vec::new(), Vec::new());
     for entry in std::fs::read_dir(path).map_err(|error| unreadable(&error))? {
         let file = entry.map_err(|error| unreadable(&error))?.path();
-        let resource = has_ending(&file, &ENDINGS);
+        let resource = has_extension(&file, &EXTENSIONS);
         // Windows hides the `.txt` that its editor adds.
-        if has_ending(&file, &["txt"]) && has_ending(&file.with_extension(""), &ENDINGS) {
-            let message = "the file is passed over: its name ends in .txt";
+        if has_extension(&file, &["txt"]) && has_extension(&file.with_extension(""), &EXTENSIONS) {
+            let message = "the file is skipped: its name ends in .txt";
             let (code, origin) = (codes::PASSED_OVER, Origin::file(&file));
-            passed_over.push(Issue::new(Severity::Warning, code, origin, message));
+            skipped.push(Issue::new(Severity::Warning, code, origin, message));
         }
         // Follows links, because that is how folders of mounted configuration are made.
         if resource && std::fs::metadata(&file).is_ok_and(|meta| meta.is_file()) {
@@ -294,23 +295,23 @@ fn files_in(path: &Path) -> Result<(Vec<PathBuf>, Vec<Issue>), Box<Issue>> {
         return Err(Box::new(Issue::error(code, Origin::file(path), message)));
     }
     files.sort();
-    Ok((files, passed_over))
+    Ok((files, skipped))
 }
 
-/// What the names of resource files end in.
-const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
+/// The extensions of resource files.
+const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-fn has_ending(file: &Path, endings: &[&str]) -> bool {
+fn has_extension(file: &Path, extensions: &[&str]) -> bool {
     let extension = file.extension().unwrap_or_default();
-    endings.iter().any(|ending| extension.eq_ignore_ascii_case(ending))
+    extensions.iter().any(|ending| extension.eq_ignore_ascii_case(ending))
 }
 
-/// A file's bytes; one byte more than the limit is enough to know that it is too large.
+/// Reads a file, up to one byte more than the limit, which is enough to detect that it is too large.
 pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, Box<Issue>> {
     read_from(path, File::open(path))
 }
 
-/// As [`read_file`], for what stands open under that name.
+/// Like [`read_file`], for a reader that was opened for `path`.
 pub(crate) fn read_from(path: &Path, opened: io::Result<impl Read>) -> Result<Vec<u8>, Box<Issue>> {
     let mut source = Vec::new();
     let limit = u64::try_from(FILE_BYTES_MAX).unwrap_or(u64::MAX) + 1;

@@ -20,12 +20,12 @@ use std::{
 /// One document of a file.
 #[derive(Debug)]
 pub struct Manifest {
-    /// Where it begins.
+    /// Where the document begins.
     pub origin: Origin,
     root: Arc<Node>,
 }
 
-/// The documents of `opened`, which issues call `file`. Empty ones are left out.
+/// Reads the documents from `opened`, skipping empty ones. Issues name the source as `file`.
 #[must_use]
 pub fn manifests(file: &Path, opened: io::Result<impl Read>) -> (Vec<Manifest>, Vec<Issue>) {
     let source = match read_from(file, opened) {
@@ -40,13 +40,13 @@ pub fn manifests(file: &Path, opened: io::Result<impl Read>) -> (Vec<Manifest>, 
 }
 
 impl Manifest {
-    /// Its content.
+    /// The document as JSON.
     #[must_use]
     pub fn to_json(&self) -> Value {
         self.root.to_json()
     }
 
-    /// `edited`, a changed copy of its content, as a YAML document.
+    /// Formats `edited`, a changed copy of [`Self::to_json`], as a YAML document.
     #[must_use]
     pub fn rewrite(&self, edited: &Value) -> String {
         let mut out = "---".to_owned();
@@ -55,7 +55,7 @@ impl Manifest {
     }
 }
 
-/// Appends `value`, which was `old`, after its key or its dash.
+/// Appends `value` after its key or dash; `old` is the value before the edit.
 fn write(out: &mut String, value: &Value, old: Option<&Node>, indent: usize, after_dash: bool) {
     let new_line = format!("\n{:indent$}", "");
     let start = |at: usize| if at == 0 && after_dash { " " } else { &new_line };

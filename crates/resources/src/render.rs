@@ -2,11 +2,11 @@
 
 use crate::issue::{Issue, Origin};
 
-/// Characters of a line that are shown.
+/// The maximum number of characters shown of a line.
 const WIDTH: usize = 120;
 
-/// Shows an issue as a compiler would. `source` is the text of the file it stands in; without it, or when the file has
-/// changed since, the line is left out.
+/// Formats an issue as a compiler would. `source` is the text of the issue's file; if it does not have the issue's
+/// line, the excerpt is left out.
 #[must_use]
 pub fn render(issue: &Issue, source: &str) -> String {
     let mut text = format!("{}[{}]: {}\n", issue.severity, issue.code, issue.message);
@@ -31,13 +31,13 @@ pub fn excerpt(origin: &Origin, source: &str) -> Option<String> {
     Some(format!("{number} | {line}\n{margin} | {caret}"))
 }
 
-/// The line, where in it the caret stands, and how long it is.
+/// The line's text, and the caret's column and length.
 fn marked(origin: &Origin, source: &str) -> Option<(String, usize, usize)> {
     let index = usize::try_from(origin.line.checked_sub(1)?).ok()?;
     let column = usize::try_from(origin.column.saturating_sub(1)).ok()?;
     let line: Vec<char> = source.lines().nth(index)?.chars().collect();
     let column = column.min(line.len());
-    // Of an endless line, the part around the caret.
+    // Of a long line, show the part around the caret.
     let start = if column < WIDTH { 0 } else { column - WIDTH / 2 };
     let shown = &line[start..line.len().min(start + WIDTH)];
     let column = column - start;
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_source_the_rest_is_shown() {
+    fn missing_source_and_long_lines_are_handled() {
         let (_, issues) = parse(Path::new("x.yaml"), b"a: [");
         assert!(!render(&issues[0], "").contains('^'));
         let long = format!("a: {}\x1b[31m", "x".repeat(500));

@@ -7,7 +7,7 @@ use crate::{
 };
 use std::{path::Path, sync::Arc};
 
-/// Issues kept for one file; a file with more is wrong as a whole.
+/// The maximum number of issues kept for one file; further ones are dropped.
 const ISSUES_MAX: usize = 200;
 
 /// The issues of one file.
@@ -16,11 +16,11 @@ pub(crate) struct Report {
     file: Arc<Path>,
     issues: Vec<Issue>,
     errors: usize,
-    /// Whether the document being read says who may do what.
+    /// Whether the document being read is of a kind that restricts access.
     restricts: bool,
 }
 
-/// Parts of a `Configuration` that restrict or protect: a key that is lost in them opens something.
+/// The parts of a `Configuration` that restrict access: ignoring a key in them would weaken a restriction.
 const PROTECTIONS: [&str; 7] = [
     "spec.accessControl",
     "spec.api",
@@ -36,35 +36,36 @@ impl Report {
         Self { file: file.into(), issues: Vec::new(), errors: 0, restricts: false }
     }
 
-    /// Says whether the document that is read next restricts access.
+    /// Sets whether the document that is read next restricts access.
     pub(crate) fn restricts(&mut self, yes: bool) {
         self.restricts = yes;
     }
 
-    /// Whether a document would protect less without the unknown field at `path`, which `near` may have been meant by.
-    pub(crate) fn opens(&self, path: &str, near: Option<&str>) -> bool {
+    /// Whether ignoring the unknown field at `path` would weaken a restriction. `near` is the known name that it
+    /// resembles.
+    pub(crate) fn weakens_restriction(&self, path: &str, near: Option<&str>) -> bool {
         let parent = path.rsplit_once('.').map_or("", |(parent, _)| parent);
-        let meant = match (parent, near) {
-            // Whatever the kind: without its scopes a resource is for every app.
+        let intended_path = match (parent, near) {
+            // For any kind: without its scopes a resource applies to every app.
             ("", Some("scopes")) => return true,
             ("", Some("spec")) => return self.restricts,
             (_, Some(near)) => format!("{parent}.{near}"),
             (_, None) => path.to_owned(),
         };
         let within = |part: &&str| {
-            let rest = meant.strip_prefix(*part);
+            let rest = intended_path.strip_prefix(*part);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
         };
         self.restricts && PROTECTIONS.iter().any(within)
     }
 
-    /// The issues in the order in which a reader of the file meets them.
+    /// The issues, sorted by position.
     pub(crate) fn into_issues(mut self) -> Vec<Issue> {
         self.issues.sort_by_key(|issue| (issue.origin.line, issue.origin.column));
         self.issues
     }
 
-    /// How many errors there were so far, dropped ones included: a document read without adding to them is usable.
+    /// The number of errors so far, including dropped ones. A document is usable if reading it adds none.
     pub(crate) fn errors(&self) -> usize {
         self.errors
     }

@@ -15,9 +15,9 @@ pub type SecretReader<'a> = dyn Fn(&str, &str, &str) -> Result<String, String> +
 /// Reads an environment variable.
 pub type EnvReader<'a> = dyn Fn(&str) -> Option<String> + 'a;
 
-/// A component's settings by name as written, with every reference replaced by what it refers to. Where there is no such
-/// thing the value is empty, and a warning is among the issues: a secret store that failed or is not named, an environment
-/// variable that may not be read (`DAPR_*`, `APP_API_TOKEN`) or is not set.
+/// A component's settings by name as written, with every reference replaced by its value. A reference that cannot be
+/// resolved becomes empty and gets a warning: a secret store that failed or is not named, an environment variable that
+/// may not be read (`DAPR_*`, `APP_API_TOKEN`) or is not set.
 #[must_use]
 pub fn resolve(
     component: &Component,
@@ -27,7 +27,7 @@ pub fn resolve(
     resolve_all(&component.metadata, component.secret_store.as_deref(), secrets, env)
 }
 
-/// An endpoint's headers, likewise.
+/// Resolves an endpoint's headers, as for a component's settings.
 #[must_use]
 pub fn resolve_headers(
     endpoint: &HttpEndpoint,
@@ -42,19 +42,19 @@ pub fn resolve_headers(
 pub struct TlsTexts {
     /// Roots to trust instead of the system's.
     pub root_ca: Option<String>,
-    /// The client's certificate and the key that belongs to it.
+    /// The client's certificate and its private key.
     pub identity: Option<(String, String)>,
 }
 
-/// An endpoint's client TLS, likewise.
+/// Resolves an endpoint's client TLS, as for a component's settings.
 #[must_use]
 pub fn resolve_tls(
     endpoint: &HttpEndpoint,
     secrets: &SecretReader<'_>,
     env: &EnvReader<'_>,
 ) -> (TlsTexts, Vec<Issue>) {
-    let nothing = ClientTls::default();
-    let tls = endpoint.client_tls.as_ref().unwrap_or(&nothing);
+    let no_tls = ClientTls::default();
+    let tls = endpoint.client_tls.as_ref().unwrap_or(&no_tls);
     let part = |name: &str, value: &Option<ValueSource>| {
         let origin = endpoint.origin.clone();
         value.clone().map(|value| NamedValue { name: name.into(), value, origin })
@@ -137,7 +137,7 @@ fn env_allowed(name: &str) -> bool {
         && !name.contains([' ', '=', '\0'])
 }
 
-/// What the templates in metadata values stand for.
+/// The values of the templates in metadata values.
 pub struct Templates<'a> {
     /// `{appID}`.
     pub app_id: &'a str,
@@ -145,15 +145,15 @@ pub struct Templates<'a> {
     pub namespace: &'a str,
     /// `{podName}`.
     pub pod_name: Option<&'a str>,
-    /// `{uuid}`: called once for every place it stands in.
+    /// `{uuid}`: called once for every occurrence.
     pub uuid: &'a dyn Fn() -> String,
 }
 
 impl Templates<'_> {
-    /// Replaces every template in `settings`. What a template brings in is not looked at again.
+    /// Replaces every template in `settings`. Substituted text is not scanned again.
     ///
     /// # Errors
-    /// When `{podName}` is asked for and there is none.
+    /// When a value contains `{podName}` and there is no pod name.
     pub fn fill(
         &self,
         component: &Component,
@@ -169,7 +169,7 @@ impl Templates<'_> {
         Ok(())
     }
 
-    /// `None` when a pod's name is needed and there is none.
+    /// Fills the templates in `text`; `None` if it needs a pod name and there is none.
     fn filled(&self, text: &str) -> Option<String> {
         let mut filled = String::with_capacity(text.len());
         let mut rest = text;
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_told_with_their_position() {
+    fn failures_are_reported_with_their_position() {
         for (entry, store, code) in [
             ("envRef: DAPR_API_TOKEN", "v", "OUTR-0126"),
             ("envRef: app_api_token", "v", "OUTR-0126"),

@@ -1,4 +1,4 @@
-//! Typed reading of a component's resolved settings, with errors that point at the line they stand in.
+//! Typed reading of a component's resolved settings, with errors that point at their line.
 
 use crate::{
     codes::{self, Code},
@@ -14,8 +14,8 @@ use std::{
     ops::RangeInclusive,
 };
 
-/// A component's resolved settings. Names are compared without regard to case, as the reference does. What was asked for is
-/// remembered, so that [`Settings::unknown_keys`] can name the rest.
+/// A component's resolved settings. Names are compared ignoring case, as in Dapr. The names that were read are
+/// remembered, so that [`Settings::unknown_keys`] can report the others.
 #[derive(Debug)]
 pub struct Settings<'a> {
     component: &'a Component,
@@ -23,7 +23,7 @@ pub struct Settings<'a> {
     asked: RefCell<BTreeSet<&'static str>>,
 }
 
-/// Settings that restrict who may do what, or keep data unreadable: a misspelt one would open something.
+/// Settings that restrict access or encrypt data: ignoring a misspelt one would weaken that protection.
 const PROTECTIONS: [&str; 5] = [
     "allowedTopics",
     "primaryEncryptionKey",
@@ -39,15 +39,15 @@ impl<'a> Settings<'a> {
         Self { component, values, asked: RefCell::default() }
     }
 
-    /// All that the component's connector is made of, secrets included: its type, its version and its settings.
+    /// The component's type, version and settings as one string, secrets included: everything its connector depends on.
     #[must_use]
     pub fn whole(&self) -> String {
         let Component { type_name, version, .. } = self.component;
         format!("{type_name} {version} {:?}", self.values)
     }
 
-    /// The entries that no reader asked for, each as an issue: all of them where the type is `ours`, and for types of outside
-    /// systems, whose drivers have settings of their own, those that are very like one that has a meaning here.
+    /// An issue for each entry that no reader asked for, if the type is `ours`. For external systems, whose drivers
+    /// have settings of their own, only for entries that resemble a known one.
     #[must_use]
     pub fn unknown_keys(&self, ours: bool) -> Vec<Issue> {
         let asked = self.asked.borrow();
@@ -62,10 +62,11 @@ impl<'a> Settings<'a> {
                 None if !ours => continue,
                 _ => (Severity::Warning, codes::UNKNOWN_FIELD),
             };
-            let (name, called) = (&entry.name, &self.component.head.name);
+            let (name, component_name) = (&entry.name, &self.component.head.name);
             let message =
-                format!("{name} of the component {called} is not known and has no effect");
-            issues.push(Issue::new(severity, code, entry.origin.clone(), message).meant(near));
+                format!("{name} of the component {component_name} is not known and has no effect");
+            issues
+                .push(Issue::new(severity, code, entry.origin.clone(), message).did_you_mean(near));
         }
         issues
     }
@@ -78,23 +79,23 @@ impl<'a> Settings<'a> {
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// The text of a setting that must be there and not be empty.
+    /// The text of a required setting.
     ///
     /// # Errors
-    /// When it is not.
+    /// When the setting is absent or empty.
     pub fn required(&self, name: &'static str) -> Result<&'a str, Issue> {
         self.text(name).ok_or_else(|| {
             let component = self.component;
-            let (called, kind) = (&component.head.name, &component.type_name);
-            let message = format!("the component {called} ({kind}) needs the entry {name}");
+            let (component_name, kind) = (&component.head.name, &component.type_name);
+            let message = format!("the component {component_name} ({kind}) needs the entry {name}");
             Issue::error(codes::MISSING_SETTING, component.origin.clone(), message)
         })
     }
 
-    /// A switch, as [`spellings::switch`] reads it.
+    /// A boolean setting, as [`spellings::switch`] reads it.
     ///
     /// # Errors
-    /// When it is neither.
+    /// When the value is not a boolean.
     pub fn switch(&self, name: &'static str) -> Result<Option<bool>, Issue> {
         let Some(text) = self.text(name) else { return Ok(None) };
         spellings::switch(text).map(Some).map_err(|_| self.malformed(name, "true or false"))
@@ -103,7 +104,7 @@ impl<'a> Settings<'a> {
     /// A whole number within `range`.
     ///
     /// # Errors
-    /// When it is not one.
+    /// When the value is not an integer within `range`.
     pub fn integer(
         &self,
         name: &'static str,
@@ -127,8 +128,8 @@ impl<'a> Settings<'a> {
     pub fn unusable(&self, name: &str, why: &str) -> Issue {
         let entry = self.component.entry(name);
         let origin = entry.map_or(&self.component.origin, |entry| &entry.origin).clone();
-        let called = &self.component.head.name;
-        let message = format!("{name} of the component {called} cannot be used: {why}");
+        let component_name = &self.component.head.name;
+        let message = format!("{name} of the component {component_name} cannot be used: {why}");
         Issue::error(codes::BAD_SETTING, origin, message)
     }
 
@@ -137,14 +138,18 @@ impl<'a> Settings<'a> {
         let origin = entry.map_or(&self.component.origin, |entry| &entry.origin).clone();
         let shown = match entry.map(|entry| &entry.value) {
             Some(ValueSource::Literal(text)) => format!(", not \"{text}\""),
-            // What came from a secret store or the environment stays out of messages.
+            // Values from a secret store or the environment stay out of messages.
             _ => String::new(),
         };
-        let called = &self.component.head.name;
-        Issue::error(code, origin, format!("{name} of the component {called} {what}{shown}"))
+        let component_name = &self.component.head.name;
+        Issue::error(
+            code,
+            origin,
+            format!("{name} of the component {component_name} {what}{shown}"),
+        )
     }
 
-    /// Who may publish and subscribe to what: the scopes of a broker.
+    /// A broker's topic scopes: which apps may publish and subscribe to which topics.
     ///
     /// # Errors
     /// When they are malformed.
@@ -216,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_are_named_with_what_they_are_like() {
+    fn unknown_keys_get_a_suggestion() {
         let entries = [("keyprefx", "a"), ("KEYPREFIX", "b"), ("redisHost", "c")];
         let found = |ours| {
             with(&entries, |settings| {
@@ -230,11 +235,11 @@ mod tests {
         };
         assert_eq!(found(false), ["Did you mean keyPrefix?"]);
         assert_eq!(found(true).len(), 2);
-        let opens = with(&[("publishingScope", "a=t")], |settings| {
+        let issues = with(&[("publishingScope", "a=t")], |settings| {
             assert!(settings.topic_scopes().is_ok());
             settings.unknown_keys(false)
         });
-        assert_eq!((opens[0].severity, opens[0].code), (Severity::Error, "OUTR-0146"));
+        assert_eq!((issues[0].severity, issues[0].code), (Severity::Error, "OUTR-0146"));
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub struct RouteRule {
     pub condition: String,
     /// The app's path.
     pub path: String,
-    /// Where the rule stands.
+    /// The rule's position in its file.
     pub origin: Origin,
 }
 
@@ -113,7 +113,7 @@ impl Subscription {
     }
 }
 
-/// `spec.metadata` goes to the broker, which may know any key, but one that is nearly an option of ours is a slip.
+/// Warns about keys of `spec.metadata` that look like typos of Outrigger's options. Other keys are left to the broker.
 fn misspelt_options(report: &mut Report, spec: &Fields<'_>) {
     for (key, position) in spec.key_positions("metadata") {
         let near = nearest(key, ["rawPayload", "dropUnmatched"])
@@ -122,12 +122,12 @@ fn misspelt_options(report: &mut Report, spec: &Fields<'_>) {
             let message = format!("spec.metadata.{key} is not known");
             let origin = report.origin(position);
             let issue = Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, origin, message);
-            report.push(issue.meant(near));
+            report.push(issue.did_you_mean(near));
         }
     }
 }
 
-/// Whether a topic stands for many, as some brokers let it: `orders/#`, `orders/+/new`, `orders.*`.
+/// Whether a topic is a wildcard pattern, as some brokers have: `orders/#`, `orders/+/new`, `orders.*`.
 fn is_pattern(topic: &str) -> bool {
     topic.contains(['*', '#']) || topic.split('/').any(|level| level == "+")
 }
@@ -167,7 +167,7 @@ fn routes(report: &mut Report, spec: &mut Fields<'_>) -> Routes {
         let condition = rule.string(report, "match");
         let path = rule.required(report, "path");
         match condition {
-            // A rule without a condition takes all that is left.
+            // A rule without a condition matches all remaining events.
             None => catch_all = catch_all.or(Some(path)),
             Some(_) if catch_all.is_some() => {}
             Some(condition) => routes.rules.push(RouteRule { condition, path, origin }),

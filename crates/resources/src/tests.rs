@@ -1,4 +1,4 @@
-//! Whole files: what is read from the good ones, and every complaint about the bad ones with its place.
+//! Tests on whole files: the resources read from valid ones, and every issue of invalid ones with its position.
 //!
 //! The files under `cases/` end in lines that begin with `#=`: the resources read and the issues, in order. After a
 //! change that is meant, run the test with `OUTRIGGER_BLESS=1` and read the difference before committing it.
@@ -20,14 +20,14 @@ fn read(name: &str) -> String {
     std::fs::read_to_string(cases().join(name)).unwrap()
 }
 
-/// One line for an issue.
-fn told(issue: &Issue) -> String {
+/// Formats an issue as one line.
+fn describe_issue(issue: &Issue) -> String {
     let (line, column) = (issue.origin.line, issue.origin.column);
     let Issue { severity, code, message, remedy, .. } = issue;
     format!("{line}:{column} {severity} {code} {message} -> {remedy}")
 }
 
-fn found(resource: &Resource) -> String {
+fn describe_resource(resource: &Resource) -> String {
     let body = format!("{:?}", resource.body);
     let kind = body.split(['(', ' ']).next().unwrap_or_default();
     format!("{}:{} {kind} {}", resource.origin.line, resource.origin.column, resource.head().name)
@@ -57,14 +57,14 @@ fn every_case_file() {
             (apps.iter().map(|app| format!("app {}", app.app_id)).collect::<Vec<_>>(), issues)
         } else {
             let (resources, issues) = crate::parse(&file, source.as_bytes());
-            (resources.iter().map(found).collect(), issues)
+            (resources.iter().map(describe_resource).collect(), issues)
         };
-        lines.extend(issues.iter().map(told));
-        let told: String = lines.iter().map(|line| format!("#= {line}\n")).collect();
+        lines.extend(issues.iter().map(describe_issue));
+        let actual: String = lines.iter().map(|line| format!("#= {line}\n")).collect();
         if bless {
-            std::fs::write(cases().join(&name), format!("{source}{told}")).unwrap();
+            std::fs::write(cases().join(&name), format!("{source}{actual}")).unwrap();
         } else {
-            assert_eq!(told, expected, "{name}");
+            assert_eq!(actual, expected, "{name}");
         }
     }
 }

@@ -40,8 +40,8 @@ impl TopicScopes {
     }
 }
 
-/// Reads `app1=t1,t2;app2=t3`. An app without topics may use none; an app given twice is refused, because the reference
-/// would count only one of the two.
+/// Reads `app1=t1,t2;app2=t3`. An app without topics may use none; an app given twice is an error, because Dapr would
+/// count only one of the two.
 pub(crate) fn parse_scopes(text: &str) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
     let mut scopes = BTreeMap::new();
     for part in text.split(';').map(str::trim).filter(|part| !part.is_empty()) {
@@ -68,7 +68,7 @@ mod tests {
     use super::{TopicScopes, parse_scopes, parse_topics};
 
     #[test]
-    fn who_may_what() {
+    fn scopes_restrict_publishing_and_subscribing() {
         let scopes = TopicScopes {
             publishing: parse_scopes("app1=t1, t2 ; app2=").unwrap(),
             subscription: parse_scopes("app1=t1").unwrap(),

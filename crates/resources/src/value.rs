@@ -9,7 +9,7 @@ use crate::{
 };
 use std::{collections::BTreeMap, fmt};
 
-/// What a cluster adds to `metadata`, of no meaning here.
+/// The fields that Kubernetes adds to `metadata`; they are ignored.
 const CLUSTER_FIELDS: [&str; 8] = [
     "creationTimestamp",
     "deletionTimestamp",
@@ -21,7 +21,7 @@ const CLUSTER_FIELDS: [&str; 8] = [
     "uid",
 ];
 
-/// The `metadata` block of a document: what the resource is called.
+/// The `metadata` block and the scopes of a document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// `metadata.name`.
@@ -60,12 +60,12 @@ impl Head {
         head
     }
 
-    /// Reports a missing name, for kinds that are used by it.
+    /// Reports a missing name, for kinds that are referred to by name.
     pub(crate) fn require_name(&self, report: &mut Report, fields: &Fields<'_>) {
         if self.name.is_empty() {
             let origin = report.origin(fields.position_of("metadata"));
             let issue = Issue::error(codes::MISSING_FIELD, origin, "metadata.name is missing");
-            report.push(fields.perhaps_misspelt(issue, "metadata"));
+            report.push(fields.suggest_misspelt_key(issue, "metadata"));
         }
     }
 
@@ -88,7 +88,7 @@ pub struct NamedValue {
     pub name: String,
     /// Where the value comes from.
     pub value: ValueSource,
-    /// Where the entry stands.
+    /// The entry's position in its file.
     pub origin: Origin,
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn value_source(report: &mut Report, fields: &mut Fields<'_>) -> Opti
         ValueSource::Secret { name, key }
     });
     let env = fields.string(report, "envRef");
-    // An empty value beside a reference is how some tools write "none"; it is not worth a word.
+    // Some tools write an empty value beside a reference to mean "none", so that gets no warning.
     let literal_given = literal.as_deref().is_some_and(|text| !text.is_empty());
     let given =
         usize::from(literal_given) + usize::from(secret.is_some()) + usize::from(env.is_some());

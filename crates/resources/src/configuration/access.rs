@@ -1,6 +1,7 @@
 //! Access rules of a `Configuration`: API allow and deny lists, secret scopes, and access control for calls from other apps.
 
-/// `api`: which parts of the API are served. With an allow list, only what it names; what the deny list names, never.
+/// `api`: which parts of the API are served. An allow list restricts the API to its entries; the deny list's entries
+/// are never served.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiAccess {
     /// `allowed`.
@@ -11,11 +12,11 @@ pub struct ApiAccess {
 
 impl ApiAccess {
     /// Whether the part of the API called `name` (such as `state`) in `version` (such as `v1`) is served over
-    /// `protocol`. Health is always served; that is the caller's to know.
+    /// `protocol`. The caller must exempt the health API, which is always served.
     #[must_use]
     pub fn permits(&self, name: &str, version: &str, protocol: ApiProtocol) -> bool {
         let named = |rules: &[ApiRule]| rules.iter().any(|r| r.covers(name, version, protocol));
-        // An allow list that speaks only of the other protocol leaves this one alone.
+        // An allow list with entries only for the other protocol does not restrict this one.
         let allowed = self.allowed.as_deref().unwrap_or_default();
         let restricts = allowed.iter().any(|rule| rule.protocol == protocol);
         (!restricts || named(allowed)) && !named(self.denied.as_deref().unwrap_or_default())
@@ -55,7 +56,7 @@ pub struct SecretScope {
     pub store_name: String,
     /// `defaultAccess` (allow).
     pub default_access: Action,
-    /// `allowedSecrets`: when not empty, the only ones.
+    /// `allowedSecrets`: if not empty, the only readable secrets.
     pub allowed: Vec<String>,
     /// `deniedSecrets`.
     pub denied: Vec<String>,
@@ -75,9 +76,9 @@ impl SecretScope {
 /// Allow or deny.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Let it through.
+    /// Allow the access.
     Allow,
-    /// Refuse it.
+    /// Deny the access.
     Deny,
 }
 
@@ -92,7 +93,7 @@ pub struct AccessControl {
     pub policies: Option<Vec<AppPolicy>>,
 }
 
-/// `accessControl.policies[]`: what one caller may do.
+/// `accessControl.policies[]`: the permissions of one caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppPolicy {
     /// `appId` of the caller.
@@ -114,7 +115,7 @@ pub struct Operation {
     pub name: String,
     /// `httpVerb`, upper-cased; empty or `*` means all.
     pub verbs: Vec<String>,
-    /// What to do.
+    /// `action`.
     pub action: Action,
 }
 

@@ -1,8 +1,8 @@
 //! Kind `Configuration`: how the runtime itself behaves.
 //!
-//! Several files may be given; each is read over the ones before it: what it says counts, field by field, lists as a whole.
-//! That is why nearly every field is optional here: absent must stay distinct from a value that happens to be the default.
-//! Fields that this version has no use for are checked and not kept.
+//! Several files may be given; each overrides the earlier ones field by field, and lists as a whole. That is why nearly
+//! every field is optional here: absent must stay distinct from a value that happens to be the default. Fields that
+//! this version does not use are validated and discarded.
 
 mod access;
 mod read;
@@ -27,11 +27,11 @@ pub struct Configuration {
     pub api: ApiAccess,
     /// `secrets.scopes`.
     pub secret_scopes: Option<Vec<SecretScope>>,
-    /// `accessControl`: who may call this app.
+    /// `accessControl`: which apps may call this app.
     pub access_control: AccessControl,
-    /// `httpPipeline.handlers`: what requests to the API pass, in order.
+    /// `httpPipeline.handlers`: the middleware for requests to the API, in order.
     pub http_pipeline: Option<Vec<Handler>>,
-    /// `appHttpPipeline.handlers`: what calls to the app pass, in order.
+    /// `appHttpPipeline.handlers`: the middleware for calls to the app, in order.
     pub app_http_pipeline: Option<Vec<Handler>>,
     /// `nameResolution`.
     pub name_resolution: NameResolution,
@@ -47,24 +47,24 @@ pub struct Configuration {
     pub workflow: Workflow,
     /// `logging.apiLogging`.
     pub api_logging: ApiLogging,
-    /// Where each document that went into this began, in the order they were read.
+    /// The position of each document that was merged into this configuration, in reading order.
     pub origins: Vec<Origin>,
 }
 
-/// How workflows are run, and for how long they are kept after their end.
+/// Concurrency limits of workflows, and their retention after they end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Workflow {
-    /// `maxConcurrentWorkflowInvocations`: turns that the workers of a process have at once; 0 for no limit.
+    /// `maxConcurrentWorkflowInvocations`: the limit on concurrent workflow turns per process; 0 for no limit.
     pub turns_max: Option<u32>,
-    /// `maxConcurrentActivityInvocations`: the same for activities.
+    /// `maxConcurrentActivityInvocations`: the limit on concurrent activities per process; 0 for no limit.
     pub activities_max: Option<u32>,
-    /// `globalMaxConcurrentWorkflowInvocations`: turns that all processes have at once; 0 for no limit.
+    /// `globalMaxConcurrentWorkflowInvocations`: the limit on concurrent turns over all processes; 0 for no limit.
     pub all_turns_max: Option<u32>,
-    /// `globalMaxConcurrentActivityInvocations`: the same for activities.
+    /// `globalMaxConcurrentActivityInvocations`: the limit on concurrent activities over all processes; 0 for no limit.
     pub all_activities_max: Option<u32>,
-    /// `workflowConcurrencyLimits`: turns that all processes have at once, by the workflow's name.
+    /// `workflowConcurrencyLimits`: the limits on concurrent turns over all processes, by workflow name.
     pub named_turns_max: BTreeMap<String, u32>,
-    /// `activityConcurrencyLimits`: the same for activities.
+    /// `activityConcurrencyLimits`: the limits on concurrent activities over all processes, by activity name.
     pub named_activities_max: BTreeMap<String, u32>,
     /// `stateRetentionPolicy.completed`, or `anyTerminal`.
     pub completed_kept: Option<Duration>,
@@ -75,7 +75,7 @@ pub struct Workflow {
 }
 
 impl Configuration {
-    /// Whether the feature called `name` is switched on or off; `None` when nothing is said of it.
+    /// Whether the feature called `name` is switched on or off; `None` if it is not listed.
     #[must_use]
     pub fn feature(&self, name: &str) -> Option<bool> {
         let found = self.features.iter().flatten().find(|feature| feature.name == name);
@@ -112,7 +112,7 @@ pub struct Feature {
     pub enabled: bool,
 }
 
-/// `httpPipeline.handlers[]`: a component that requests pass.
+/// `httpPipeline.handlers[]`: a middleware component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handler {
     /// The component's name.
@@ -123,7 +123,7 @@ pub struct Handler {
     pub version: String,
     /// `selector.fields`: names and values of fields that a request has to have.
     pub selector: Vec<(String, String)>,
-    /// Where the handler stands.
+    /// The handler's position in its file.
     pub origin: Origin,
 }
 

@@ -41,7 +41,7 @@ const API_NAMES: [&str; 18] = [
 const API_VERSIONS: [&str; 4] = ["v1", "v1alpha1", "v1alpha2", "v1beta1"];
 
 impl Configuration {
-    /// Reads a document over this configuration.
+    /// Merges a document into this configuration.
     pub(crate) fn read(mut self, report: &mut Report, fields: &mut Fields<'_>, head: Head) -> Self {
         if !head.name.is_empty() {
             self.head = head;
@@ -119,37 +119,38 @@ impl Configuration {
                 store.finish(report);
             }
         });
-        for (name, what) in [("wasm", "WebAssembly"), ("actors", "actors")] {
-            idle(report, spec, name, what);
+        for (name, feature) in [("wasm", "WebAssembly"), ("actors", "actors")] {
+            note_no_effect(report, spec, name, feature);
         }
     }
 }
 
-/// Says that a part is understood and does nothing, since `what` it is about is not there.
-fn idle(report: &mut Report, fields: &Fields<'_>, name: &str, what: &str) {
+/// Notes that the field `name` has no effect, because this build has no `feature`.
+fn note_no_effect(report: &mut Report, fields: &Fields<'_>, name: &str, feature: &str) {
     if fields.has(name) {
-        let message = format!("{} has no effect: this build has no {what}", fields.path_of(name));
+        let message =
+            format!("{} has no effect: this build has no {feature}", fields.path_of(name));
         report.note(codes::NO_EFFECT, fields.position_of(name), message);
     }
 }
 
-/// What is said counts; what is not leaves things as they were.
-pub(super) fn set<T>(field: &mut Option<T>, said: Option<T>) {
-    if said.is_some() {
-        *field = said;
+/// Overrides `field` if the file gives a value.
+pub(super) fn set<T>(field: &mut Option<T>, value: Option<T>) {
+    if value.is_some() {
+        *field = value;
     }
 }
 
-/// Reads a mapping if it is there, and reports what is unknown in it.
+/// Reads a mapping if it is present, and reports its unknown fields.
 pub(super) fn section(
     report: &mut Report,
     fields: &mut Fields<'_>,
     name: &'static str,
     read: impl FnOnce(&mut Report, &mut Fields<'_>),
 ) {
-    if let Some(mut below) = fields.object(report, name) {
-        read(report, &mut below);
-        below.finish(report);
+    if let Some(mut nested) = fields.object(report, name) {
+        read(report, &mut nested);
+        nested.finish(report);
     }
 }
 
@@ -175,17 +176,17 @@ fn read_api_rule(report: &mut Report, mut fields: Fields<'_>) -> Vec<ApiRule> {
         let origin = report.origin(fields.position_of("name"));
         let message = format!("there is no part of the API called \"{name}\"");
         let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
-        report.push(issue.meant(nearest(&name, API_NAMES)));
+        report.push(issue.selected(nearest(&name, API_NAMES)));
     }
     let version = read_api_version(report, &mut fields);
     let protocols = [("http", ApiProtocol::Http), ("grpc", ApiProtocol::Grpc)];
     let protocol = fields.choice(report, "protocol", &protocols);
     fields.finish(report);
-    // A rule that does not say means both: for a list that keeps people out, the safer reading.
+    // A rule without a protocol applies to both, which is the safer reading for a deny list.
     let both = protocols.map(|(_, protocol)| protocol);
-    let meant = protocol.as_ref().map_or(both.as_slice(), std::slice::from_ref);
+    let selected = protocol.as_ref().map_or(both.as_slice(), std::slice::from_ref);
     let rule = |&protocol| ApiRule { name: name.clone(), version: version.clone(), protocol };
-    meant.iter().map(rule).collect()
+    selected.iter().map(rule).collect()
 }
 
 /// The version in its short form: `v1.0-alpha1` and `v1alpha1` are the same.
@@ -213,7 +214,7 @@ fn read_secret_scopes(report: &mut Report, fields: &mut Fields<'_>) -> Option<Ve
             denied: entry.texts(report, "deniedSecrets").unwrap_or_default(),
         };
         if !names.insert(scope.store_name.clone()) {
-            // Whichever of the two won, the other restriction would be lost: so it is an error.
+            // An error, because choosing either scope would lose the other's restriction.
             let message = format!("the store \"{}\" has two scopes", scope.store_name);
             report.error(codes::DUPLICATE_NAME, entry.position(), message);
         }
@@ -272,7 +273,7 @@ fn read_mtls(report: &mut Report, fields: &mut Fields<'_>, mtls: &mut Mtls) {
     set(&mut mtls.workload_cert_ttl, fields.duration(report, "workloadCertTTL", None));
     set(&mut mtls.allowed_clock_skew, fields.duration(report, "allowedClockSkew", None));
     for name in ["sentryAddress", "controlPlaneTrustDomain", "tokenValidators"] {
-        idle(report, fields, name, "control plane");
+        note_no_effect(report, fields, name, "control plane");
     }
     fields.string(report, "sentryAddress");
     fields.string(report, "controlPlaneTrustDomain");
@@ -303,9 +304,9 @@ fn read_workflow(report: &mut Report, fields: &mut Fields<'_>, workflow: &mut Wo
         named.clear();
         for mut limit in limits {
             let name = limit.required(report, "name");
-            let most = limit.integer(report, "maxConcurrent", 0..=COUNT_MAX);
+            let max = limit.integer(report, "maxConcurrent", 0..=COUNT_MAX);
             limit.finish(report);
-            named.extend(most.map(|most| (name, most)));
+            named.extend(max.map(|max| (name, max)));
         }
     }
     section(report, fields, "stateRetentionPolicy", |report, fields| {

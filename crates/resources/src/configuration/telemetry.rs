@@ -38,7 +38,7 @@ pub struct Otel {
     pub timeout: Option<Duration>,
 }
 
-/// How spans travel.
+/// The protocol of span export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtelProtocol {
     /// OTLP over gRPC.
@@ -47,7 +47,7 @@ pub enum OtelProtocol {
     Http,
 }
 
-/// `metrics`. The older spelling `metric` is read too; where both speak, `metrics` wins.
+/// `metrics`. The older spelling `metric` is read too; if both set a field, `metrics` wins.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Metrics {
     /// `latencyDistributionBuckets` in milliseconds, ascending.
@@ -56,11 +56,11 @@ pub struct Metrics {
     pub enabled: Option<bool>,
     /// `recordErrorCodes`.
     pub record_error_codes: Option<bool>,
-    /// `http.increasedCardinality`: whether the numbers of HTTP requests have the whole path.
+    /// `http.increasedCardinality`: whether HTTP request metrics are labelled with the full path.
     pub increased_cardinality: Option<bool>,
     /// `http.pathMatching`: patterns of paths that are counted together.
     pub path_matching: Option<Vec<String>>,
-    /// `http.excludeVerbs`: whether they lack the method.
+    /// `http.excludeVerbs`: whether HTTP request metrics omit the method.
     pub exclude_verbs: Option<bool>,
 }
 
@@ -100,7 +100,7 @@ fn read_headers(report: &mut Report, fields: &mut Fields<'_>) -> Option<BTreeMap
     let mut headers = BTreeMap::new();
     for pair in header_parts(&written) {
         let Some((name, value)) = pair else {
-            // The part itself is not shown: what has lost its name may well be a secret.
+            // The part itself is not shown: a value without its name may be a secret.
             let message = format!("{} has a part without a name", fields.path_of("headers"));
             let origin = report.origin(fields.position_of("headers"));
             let issue = Issue::new(Severity::Error, codes::BAD_VALUE, origin, message);
@@ -112,7 +112,7 @@ fn read_headers(report: &mut Report, fields: &mut Fields<'_>) -> Option<BTreeMap
     Some(headers)
 }
 
-/// Names and values; `None` for what has no name.
+/// The names and values of the headers; `None` for a part without a name.
 fn header_parts(written: &Value) -> Vec<Option<(String, String)>> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -182,7 +182,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn headers_however_they_are_written() {
+    fn headers_parse_in_every_notation() {
         let expected = [("a", "1"), ("b", "x y")].map(|(a, b)| Some((a.to_owned(), b.to_owned())));
         for written in [
             json!("a=1, b=x%20y"),

@@ -1,4 +1,4 @@
-//! Validation across resources: what is wrong only when they are seen together, such as duplicates and undefined policies.
+//! Validation across resources, such as for duplicates and undefined policies.
 
 use super::{Body, Resource};
 use crate::{
@@ -9,8 +9,8 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is wrong with resources taken together: two components of one name (the later is removed), a second actor state
-/// store, targets that name policies which are not defined, a second subscription to a topic.
+/// Checks resources against each other: two components of one name (the later is removed), a second actor state store,
+/// targets that name undefined policies, a second subscription to a topic.
 #[must_use]
 pub fn check_together(resources: &mut Vec<Resource>) -> Vec<Issue> {
     let mut issues = Vec::new();
@@ -29,7 +29,7 @@ fn check_subscriptions(resources: &[Resource], issues: &mut Vec<Issue>) {
         let (pubsub, topic) = (&*subscription.pubsub_name, &*subscription.topic);
         let earlier = seen.entry((pubsub, topic)).or_default();
         let (name, scopes) = (&resource.head().name, &resource.head().scopes);
-        if let Some(first) = earlier.iter().find(|one| overlap(&one.head().scopes, scopes)) {
+        if let Some(first) = earlier.iter().find(|other| overlap(&other.head().scopes, scopes)) {
             let (other, position) = (&first.head().name, &first.origin);
             let message = format!(
                 "the subscription {name} is not used: {other}, at {position}, has the topic {topic} of {pubsub}"
@@ -74,8 +74,8 @@ fn check_actor_stores(resources: &[Resource], issues: &mut Vec<Issue>) {
     };
     let stores: Vec<&Resource> = resources.iter().filter(is_store).collect();
     for (i, store) in stores.iter().enumerate() {
-        let meets = |other: &&&Resource| overlap(&other.head().scopes, &store.head().scopes);
-        let Some(earlier) = stores[..i].iter().find(meets) else { continue };
+        let overlaps = |other: &&&Resource| overlap(&other.head().scopes, &store.head().scopes);
+        let Some(earlier) = stores[..i].iter().find(overlaps) else { continue };
         let (name, first) = (&store.head().name, &earlier.head().name);
         let message = format!(
             "{name} is a second actor state store beside {first}, defined at {}",
@@ -110,11 +110,11 @@ fn check_policies(resources: &[Resource], issues: &mut Vec<Issue>) {
             if known.clone().any(|known| known == name) {
                 continue;
             }
-            let what = kind.words();
-            let message = format!("{target} wants the {what} {name}, which nothing defines");
+            let kind_name = kind.display_name();
+            let message = format!("{target} wants the {kind_name} {name}, which nothing defines");
             let (code, origin) = (codes::UNDEFINED_POLICY, origin.clone());
             let issue = Issue::new(Severity::Warning, code, origin, message);
-            issues.push(issue.meant(nearest(name, known)));
+            issues.push(issue.did_you_mean(nearest(name, known)));
         }
     }
 }

@@ -11,26 +11,26 @@ use outrigger_resilience::{
 };
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
-/// Bytes that a cache may hold.
+/// The range of a cache's capacity, in bytes.
 const MEMORY: RangeInclusive<i64> = 1_024..=1 << 40;
-/// Bytes that one answer may have to be kept.
+/// The range of the size limit for one cached body, in bytes.
 const BODY: RangeInclusive<i64> = 1..=64 << 20;
 
-/// A response cache, and the single flight before it.
+/// A response cache with single flight.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CachePolicy {
-    /// What is kept, and for how long.
+    /// The cache's settings.
     pub settings: CacheSettings,
     /// `keyHeaders`, in lower case.
     pub key_headers: Vec<String>,
-    /// `coalesce: any`: answers without a lifetime go to all who waited for them too.
+    /// `coalesce: any`: responses without a lifetime are also shared with all waiting callers.
     pub coalesce_any: bool,
     refresh_ahead: bool,
 }
 
 impl Default for CachePolicy {
     fn default() -> Self {
-        // Services that say nothing of caching do not expect any.
+        // Services that send no caching headers do not expect to be cached.
         let settings = CacheSettings { heuristic_share: 0.0, ..CacheSettings::default() };
         Self { settings, key_headers: Vec::new(), coalesce_any: false, refresh_ahead: true }
     }
@@ -38,29 +38,31 @@ impl Default for CachePolicy {
 
 impl SettingsTable for CachePolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// answers kept at most, over all targets that name the policy; what was asked for again stays longest
+        /// the maximum number of cached responses, over all targets that name the policy; responses that are requested
+        /// again stay longest
         "maxEntries" => |to| Slot::Whole(&mut to.settings.bounds.entries_max, COUNTS),
-        /// their bytes
+        /// the maximum size of all cached responses, in bytes
         "maxBytes" => |to| Slot::Whole(&mut to.settings.bounds.bytes_max, MEMORY),
-        /// a longer body is passed on as it comes, and not kept; so is one that takes longer than 5 s, and a stream of events.
-        /// Only what is to be kept is held in memory
+        /// the maximum size of a cached body, in bytes. A longer body is streamed and not cached; so is one that takes
+        /// longer than 5 s, and an event stream. Only cacheable responses are buffered
         "maxBody" => |to| Slot::Whole(&mut to.settings.body_max, BODY),
-        /// for how long an answer is fresh that says nothing of it. It declares that such answers may be shared by all callers of
-        /// this app that `keyHeaders` does not tell apart; what was asked for with a cookie is not kept all the same
+        /// the lifetime of a response without an explicit one. Setting it declares that such responses may be shared by
+        /// all callers of this app with equal `keyHeaders`; responses to requests with a cookie are still not cached
         "freshFor" => |to| Slot::Time(&mut to.settings.fresh_for),
-        /// how much longer an answer that does not say is given while it is asked for anew, behind the caller's back
+        /// how long an expired response is served while it is refreshed in the background, unless the response sets
+        /// this itself
         "staleWhileRevalidate" => |to| Slot::Time(&mut to.settings.stale_while_revalidate),
-        /// how much longer when the target fails (no answer, or 5xx)
+        /// how long an expired response is served when the target fails (no response, or 5xx)
         "staleIfError" => |to| Slot::Time(&mut to.settings.stale_if_error),
-        /// how long a 404, 405, 410, 414 or 501 is kept that does not say
+        /// the lifetime of a 404, 405, 410, 414 or 501 without an explicit one
         "negative" => |to| Slot::Time(&mut to.settings.negative_for),
-        /// an answer that is asked for often is asked for anew before it expires, by one caller, the likelier the nearer the end
+        /// one caller refreshes a frequently requested response before it expires, more likely the nearer the expiry
         "refreshAhead" => |to| Slot::Switch(&mut to.refresh_ahead),
-        /// lifetimes are shortened by up to that share, so that answers kept together do not expire together
+        /// lifetimes are shortened by up to this share, so that responses cached together do not expire together
         "jitterPercent" => |to| Slot::Percent(&mut to.settings.jitter, PERCENT),
-        /// request headers whose values keep callers apart, whatever `Vary` says
+        /// request headers whose values are part of the cache key, whatever `Vary` says
         "keyHeaders" or "none" => |to| Slot::Texts(&mut to.key_headers, HEADER),
-        /// `any`: an answer without a lifetime is not kept, but goes to all who waited for it
+        /// `any`: a response without a lifetime is not cached, but shared with all callers that waited for it
         "coalesce" => |to| Slot::word(&mut to.coalesce_any, &[("kept", false), ("any", true)]),
     };
 
@@ -76,7 +78,7 @@ impl SettingsTable for CachePolicy {
     }
 }
 
-/// What to answer when a call has failed for good.
+/// A fallback: the response to give when a call has failed after all its attempts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FallbackPolicy {
     /// `lastGood`: how old the last good answer may be.
@@ -127,7 +129,7 @@ impl Default for StaticAnswer {
 pub struct GrpcAnswer {
     /// `status`; `None` for an answer with a message.
     pub status: Option<u16>,
-    /// `message`: the words of a status.
+    /// `message`: the status message.
     pub words: String,
     /// `data`, decoded.
     pub message: Vec<u8>,
@@ -156,7 +158,7 @@ impl Default for FallbackPolicy {
 const FLAG: Check = Check(is_flag, "cannot be the name of a flag here");
 const METHOD: Check = Check(
     is_method,
-    "is no method of gRPC; write package.Service/Method, or package.Service/* for all of a service",
+    "is not a gRPC method; write package.Service/Method, or package.Service/* for all of a service",
 );
 
 impl FallbackPolicy {
@@ -171,53 +173,56 @@ impl FallbackPolicy {
 
 impl SettingsTable for FallbackPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// the last good answer (2xx) to the same `GET`, if it is no older. *The same* is everything that was asked, headers
-        /// included, but for those of tracing, of conditions, and of who passed the call on; nothing with `no-store` or `Vary: *`
-        /// is kept
+        /// serves the last good response (2xx) to the same `GET`, up to this age. *The same* means the whole request,
+        /// including its headers, except tracing, conditional and forwarding headers; responses with `no-store` or
+        /// `Vary: *` are not stored
         "lastGood" or "none" => |to| Slot::Span(to.last_good.get_or_insert_default()),
-        /// another app or endpoint is asked, under its own policy and access list; once, and not if the call may have been carried
-        /// out and may not be repeated
+        /// calls another app or endpoint, under its own policy and access list; once, and not if the call may have been
+        /// executed and is not idempotent
         "target" or "none" => |to| Slot::Text(to.target.get_or_insert_default(), ANY),
-        /// ... if so much of the call's time is left
+        /// the time that must be left of the call for `target` to be tried
         "minTime" => |to| Slot::Time(&mut to.min_time),
-        /// a constant
+        /// a constant response
         "answer" or "none" => |to| Slot::mapping(to.answer()),
-        /// its status
+        /// the status of the constant response
         "answer.status" => |to| Slot::Whole(&mut to.answer().status, 200..=599),
-        /// its headers
+        /// the headers of the constant response
         "answer.headers" or "none" => |to| Slot::Headers(&mut to.answer().headers),
-        /// its body
+        /// the body of the constant response
         "answer.body" or "empty" => |to| Slot::Text(&mut to.answer().body, ANY),
-        /// which answers are failures; no answer always is one
+        /// the statuses that count as failures; a missing response always does
         "httpStatusCodes" or "`500-599`" => |to| Slot::Statuses(&mut to.statuses, 500..=599),
-        /// `all`: also calls of methods that change something
+        /// `all`: the fallback also applies to methods that are not safe
         "methods" => |to| Slot::word(&mut to.all_methods, &[("safe", false), ("all", true)]),
-        /// of last good answers, over all targets that name the policy
+        /// the maximum size of all last good responses in bytes, over all targets that name the policy
         "maxBytes" => |to| Slot::Whole(&mut to.max_bytes, MEMORY),
-        /// of one of them
+        /// the maximum size of one last good body, in bytes
         "maxBody" => |to| Slot::Whole(&mut to.max_body, BODY),
         /// a feature flag; see [below](#a-flag-that-pauses-a-target)
         "flag" or "none" => |to| Slot::Text(to.flag.get_or_insert_default(), FLAG),
-        /// methods that change nothing: `package.Service/Method`, or `package.Service/*`. Without `methods: all` only these are
-        /// answered
+        /// the gRPC methods without side effects: `package.Service/Method`, or `package.Service/*`. Without `methods:
+        /// all` the fallback applies only to these
         "gRPCSafeMethods" or "none" => |to| Slot::Texts(&mut to.grpc_safe, METHOD),
-        /// which statuses are failures: unknown, deadline exceeded, internal, unavailable, data loss. No answer always is one
+        /// the gRPC statuses that count as failures; by default unknown, deadline exceeded, internal, unavailable, data
+        /// loss. A missing response always does
         "gRPCStatusCodes" or "`2,4,13-15`" => |to| Slot::Statuses(&mut to.grpc_statuses, 1..=16),
-        /// a constant for gRPC
+        /// a constant response for gRPC
         "gRPCAnswer" or "none" => |to| Slot::mapping(to.grpc()),
-        /// status 0 and this message, as its service encodes it, in base64. An empty one has all fields at their defaults
+        /// the response message, as its service encodes it, in base64; sent with status 0. An empty message has all
+        /// fields at their defaults
         "gRPCAnswer.data" or "empty" => |to| Slot::Text(&mut to.grpc().data, ANY),
-        /// instead of `data`: no message, but this status
+        /// in place of `data`: an error with this status
         "gRPCAnswer.status" or "none" => |to| Slot::Whole(to.grpc().status.get_or_insert_default(), 1..=16),
-        /// the words of that status
+        /// the message of that error status
         "gRPCAnswer.message" or "empty" => |to| Slot::Text(&mut to.grpc().words, ANY),
     };
 
     fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
         given.some_of(report, &["lastGood", "target", "answer", "gRPCAnswer"]);
-        let says_safe = self.all_methods || given.has("gRPCSafeMethods");
-        for key in
-            ["gRPCStatusCodes", "gRPCAnswer"].iter().filter(|key| given.has(key) && !says_safe)
+        let has_safe_methods = self.all_methods || given.has("gRPCSafeMethods");
+        for key in ["gRPCStatusCodes", "gRPCAnswer"]
+            .iter()
+            .filter(|key| given.has(key) && !has_safe_methods)
         {
             let message = format!(
                 "{} has no effect: nothing says which gRPC methods change nothing; name them in gRPCSafeMethods, or say \
@@ -236,7 +241,7 @@ impl SettingsTable for FallbackPolicy {
             given.refuse(report, "gRPCAnswer.data", why);
         }
         if answer.status.is_none() && given.has("gRPCAnswer.message") {
-            let why = "needs a status: these are the words of a failure; an answer goes into data";
+            let why = "needs a status: it is the message of an error; a response goes into data";
             given.refuse(report, "gRPCAnswer.message", why);
         }
         match STANDARD.decode(answer.data.trim()) {
@@ -249,7 +254,7 @@ impl SettingsTable for FallbackPolicy {
     }
 }
 
-/// Whether it can stand in a header as the name of a feature flag.
+/// Whether `text` is valid in a header as the name of a feature flag.
 fn is_flag(text: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_graphic() && byte != b'"' && byte != b'\\';
     !text.is_empty() && text.len() <= 256 && text.bytes().all(fits)
@@ -275,18 +280,18 @@ pub struct FaultPolicy {
     pub enabled: bool,
     /// `for`.
     pub lasts: Duration,
-    /// What is done, and to which calls.
+    /// The faults, and the calls they apply to.
     pub rules: Vec<FaultRule>,
     headers: BTreeMap<String, String>,
-    delay: Faulty<(Duration, Option<Duration>)>,
-    abort: Faulty<(Option<u16>, Option<u16>, bool)>,
-    drop: Faulty<()>,
-    corrupt: Faulty<u32>,
-    bandwidth: Faulty<u64>,
+    delay: OptionalFault<(Duration, Option<Duration>)>,
+    abort: OptionalFault<(Option<u16>, Option<u16>, bool)>,
+    drop: OptionalFault<()>,
+    corrupt: OptionalFault<u32>,
+    bandwidth: OptionalFault<u64>,
 }
 
-/// A fault, where there is one: the share of the calls it is done to, and what it is like.
-type Faulty<T> = Option<(f64, T)>;
+/// An optional fault: the share of the calls that get it, and its parameters.
+type OptionalFault<T> = Option<(f64, T)>;
 
 impl Default for FaultPolicy {
     fn default() -> Self {
@@ -304,53 +309,53 @@ impl Default for FaultPolicy {
     }
 }
 
-/// The fault, which there is from now on; done to all calls unless it is said to how many.
-fn all<T: Default>(fault: &mut Faulty<T>) -> &mut (f64, T) {
+/// Returns the fault, creating it with a share of 100 % if it is absent.
+fn all<T: Default>(fault: &mut OptionalFault<T>) -> &mut (f64, T) {
     fault.get_or_insert_with(|| (1.0, T::default()))
 }
 
 impl SettingsTable for FaultPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// without it nothing is done
+        /// no fault is injected unless this is `true`
         "enabled" => |to| Slot::Switch(&mut to.enabled),
-        /// how long after coming into force they end; a day at most. An edited policy begins anew, an unchanged one does not, nor
-        /// does a reload for other reasons; a runtime that starts again does
+        /// how long faults are injected after the policy takes effect; a day at most. Editing the policy or restarting
+        /// the runtime restarts this time; a reload that leaves the policy unchanged does not
         "for" => |to| Slot::Span(&mut to.lasts),
-        /// only calls that have all of these; `*` for any value
+        /// applies only to calls that have all of these headers; `*` for any value
         "headers" or "all calls" => |to| Slot::Headers(&mut to.headers),
-        /// waits
+        /// delays calls
         "delay" or "none" => |to| Slot::mapping(all(&mut to.delay)),
-        /// of the calls
+        /// the share of the calls that is delayed
         "delay.percent" => |to| Slot::Percent(&mut all(&mut to.delay).0, PERCENT),
-        /// at least
+        /// the minimum delay
         "delay.min" or "required" => |to| Slot::Span(&mut all(&mut to.delay).1.0),
-        /// at most; drawn between the two
+        /// the maximum delay; the delay is random between the two
         "delay.max" or "`min`" => |to| Slot::Span(all(&mut to.delay).1.1.get_or_insert_default()),
-        /// ends a call before it is made (marked `outrigger-fault: abort`), in one of three ways
+        /// fails a call before it is sent (marked `outrigger-fault: abort`), in one of three ways
         "abort" or "none" => |to| Slot::mapping(all(&mut to.abort)),
-        /// of the calls
+        /// the share of the calls that is aborted
         "abort.percent" => |to| Slot::Percent(&mut all(&mut to.abort).0, PERCENT),
-        /// with this status
+        /// aborts with this HTTP status
         "abort.httpStatus" or "one of three" => |to| Slot::Whole(all(&mut to.abort).1.0.get_or_insert_default(), 400..=599),
-        /// with this status of gRPC
+        /// aborts with this gRPC status
         "abort.grpcStatus" or "one of three" => |to| Slot::Whole(all(&mut to.abort).1.1.get_or_insert_default(), 1..=16),
-        /// as a connection that broke
+        /// aborts like a broken connection
         "abort.reset" or "one of three" => |to| Slot::Switch(&mut all(&mut to.abort).1.2),
-        /// never answers
+        /// drops calls, so that they never get a response
         "drop" or "none" => |to| Slot::mapping(all(&mut to.drop)),
-        /// of the calls
+        /// the share of the calls that is dropped
         "drop.percent" => |to| Slot::Percent(&mut all(&mut to.drop).0, PERCENT),
-        /// flips bits of answers
+        /// flips bits in responses
         "corrupt" or "none" => |to| Slot::mapping(all(&mut to.corrupt)),
-        /// of the answers
+        /// the share of the responses that is corrupted
         "corrupt.percent" => |to| Slot::Percent(&mut all(&mut to.corrupt).0, PERCENT),
-        /// one bit in about so many bytes
+        /// the mean number of bytes per flipped bit
         "corrupt.every" or "1000" => |to| Slot::Whole(&mut all(&mut to.corrupt).1, COUNTS),
-        /// slows answers down
+        /// limits the bandwidth of responses
         "bandwidth" or "none" => |to| Slot::mapping(all(&mut to.bandwidth)),
-        /// of the answers
+        /// the share of the responses that is slowed down
         "bandwidth.percent" => |to| Slot::Percent(&mut all(&mut to.bandwidth).0, PERCENT),
-        /// to so much
+        /// the bandwidth
         "bandwidth.bytesPerSecond" or "required" => |to| Slot::Whole(&mut all(&mut to.bandwidth).1, 1..=1 << 40),
     };
 

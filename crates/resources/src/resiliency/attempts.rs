@@ -31,26 +31,26 @@ impl TimeoutPolicy {
 
 impl SettingsTable for TimeoutPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// how long one attempt may take
+        /// the timeout of one attempt
         "attempt" or "none" => |to| Slot::Span(to.attempt.get_or_insert_default()),
-        /// how long the call may take, queues, attempts and waits included; not longer than its caller grants
+        /// the timeout of the whole call, including queues, attempts and waits; never longer than the caller's deadline
         "overall" or "none" => |to| Slot::Span(to.overall.get_or_insert_default()),
-        /// how long a new connection may take
-        "connect" or "5s beside us, 10s outside" => |to| Slot::Span(to.connect.get_or_insert_default()),
-        /// an attempt gets at most an equal part of what is left for those to come; half of it where `maxRetries` sets no end
-        /// to them
+        /// the timeout for making a new connection
+        "connect" or "5s for apps, 10s for external endpoints" => |to| Slot::Span(to.connect.get_or_insert_default()),
+        /// each attempt gets at most an equal share of the time left for the remaining attempts; half of it if
+        /// `maxRetries` is unlimited
         "progressive" => |to| Slot::Switch(&mut to.progressive),
-        /// the timeout of attempts follows what they take
+        /// adapts the timeout of attempts to their measured latency
         "adaptive" or "none" => |to| Slot::mapping(to.adaptive()),
-        /// attempts that may be given up although they would have come through
+        /// the accepted share of attempts that time out although they would have succeeded
         "adaptive.falseTimeoutPercent" => |to| Slot::Percent(&mut to.adaptive().false_rate, 0.01..=50.0),
-        /// how many times the percentile that follows from it is granted
+        /// the timeout as a multiple of the latency percentile that follows from `falseTimeoutPercent`
         "adaptive.factor" => |to| Slot::Number(&mut to.adaptive().factor, 1.0..=100.0),
-        /// never shorter
+        /// the shortest timeout
         "adaptive.min" => |to| Slot::Span(&mut to.adaptive().min),
-        /// never longer; without `attempt` the call's own time is the longest
+        /// the longest timeout; without `attempt`, only the call's deadline limits it
         "adaptive.max" or "`attempt`" => |to| Slot::Span(&mut to.adaptive().max),
-        /// attempts of the last 30 s that must be known; until then `attempt` holds
+        /// the number of attempts that must have been measured in the last 30 s; until then `attempt` applies
         "adaptive.minCalls" => |to| Slot::Whole(&mut to.adaptive().warm_up, COUNTS),
     };
 
@@ -59,19 +59,19 @@ impl SettingsTable for TimeoutPolicy {
         let Some(adaptive) = &mut self.adaptive else { return };
         given.ordered(report, ("adaptive.min", adaptive.min), ("adaptive.max", adaptive.max));
         if !given.has("adaptive.max") {
-            // A target that is slower than some bound of ours is not to be cut off for good.
-            let least = if given.has("adaptive.min") { adaptive.min } else { Duration::ZERO };
-            adaptive.max = self.attempt.unwrap_or(Duration::MAX).max(least);
+            // No built-in maximum: it would cut a slower target off permanently.
+            let min = if given.has("adaptive.min") { adaptive.min } else { Duration::ZERO };
+            adaptive.max = self.attempt.unwrap_or(Duration::MAX).max(min);
         }
     }
 }
 
-/// A retry.
+/// A retry policy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RetryPolicy {
-    /// When to try again.
+    /// The backoff, the number of retries, and the failures to retry.
     pub retry: Retry,
-    /// What holds it back; `None` for a retry as the reference knows it, which uses none of the settings that came later.
+    /// The restrictions on retries; `None` for a Dapr-compatible retry, which uses none of the settings in `RULES`.
     pub rules: Option<RetryRules>,
     /// `idempotentOnly`; `false` declares that every call to the target may be repeated.
     pub idempotent_only: bool,
@@ -83,10 +83,10 @@ pub struct RetryPolicy {
     jitter: Option<Jitter>,
 }
 
-/// What holds a retry back.
+/// The restrictions on retries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RetryRules {
-    /// What it may not do.
+    /// The rules that keep retries safe.
     pub restraint: Restraint,
     /// `budget`.
     pub budget: BudgetSettings,
@@ -115,7 +115,7 @@ impl Default for RetryPolicy {
     }
 }
 
-/// The settings that make a retry one with rules.
+/// The settings that enable `RetryRules`.
 const RULES: [&str; 5] = ["initialInterval", "jitter", "idempotentOnly", "maxRetryAfter", "budget"];
 
 impl RetryPolicy {
@@ -128,7 +128,9 @@ impl RetryPolicy {
             return Backoff::Constant { delay: self.duration };
         }
         let max = self.max_interval;
-        let first = |usual| self.initial_interval.unwrap_or(Duration::from_millis(usual)).min(max);
+        let first = |default_ms| {
+            self.initial_interval.unwrap_or(Duration::from_millis(default_ms)).min(max)
+        };
         match self.jitter {
             None => Backoff::exponential(first(500), max),
             Some(Jitter::Full) => Backoff::FullJitter { base: first(50), max },
@@ -140,50 +142,51 @@ impl RetryPolicy {
 
 impl SettingsTable for RetryPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// how pauses grow
+        /// the kind of backoff
         "policy" => |to| Slot::word(&mut to.exponential, &[("constant", false), ("exponential", true)]),
-        /// the pause of a constant retry
+        /// the delay of a constant backoff
         "duration" => |to| Slot::Time(&mut to.duration),
-        /// the longest pause of an exponential one
+        /// the longest delay of an exponential backoff
         "maxInterval" => |to| Slot::Time(&mut to.max_interval),
-        /// retries after the first attempt; -1 for no end but the call's
+        /// the number of retries after the first attempt; -1 retries until the call's deadline
         "maxRetries" => |to| Slot::Whole(&mut to.max_retries, -1..=i32::MAX.into()),
-        /// which answers are worth a retry, and failures for the circuit breaker
+        /// the statuses that are retried, and that count as failures for the circuit breaker
         "matching" or "408, 429, 500-599 and the gRPC codes 2, 4, 8, 10, 12-15; with rules (see below) 408, 429, 500, 502-504 and \
             2, 4, 8, 10, 13, 14; for components any failure" => |_| Slot::Mapping,
-        /// those of HTTP, such as `429,500-599`
+        /// the HTTP statuses, such as `429,500-599`
         "matching.httpStatusCodes" or "see `matching`" => |to| Slot::Statuses(to.retry.matching.http.get_or_insert_default(), 100..=599),
-        /// those of gRPC, such as `4,14`
+        /// the gRPC statuses, such as `4,14`
         "matching.gRPCStatusCodes" or "see `matching`" => |to| Slot::Statuses(to.retry.matching.grpc.get_or_insert_default(), 0..=16),
-        /// the first pause of an exponential retry
+        /// the first delay of an exponential backoff
         "initialInterval" or "500ms; 50ms with `jitter`" => |to| Slot::Time(to.initial_interval.get_or_insert_default()),
-        /// anything up to the pause, a half to all of it, up to three times the one before; the pause doubles
-        "jitter" or "half of the pause, growing by half" => |to| Slot::word(&mut to.jitter, &[
+        /// `full`: between zero and the delay, which doubles; `equal`: between half of that delay and all of it;
+        /// `decorrelated`: up to three times the previous delay
+        "jitter" or "the delay give or take half; it grows by half" => |to| Slot::word(&mut to.jitter, &[
             ("full", Some(Jitter::Full)), ("equal", Some(Jitter::Equal)), ("decorrelated", Some(Jitter::Decorrelated)),
         ]),
-        /// repeats only what was not sent, or may be repeated: GET, HEAD, OPTIONS, TRACE, PUT, DELETE, a call with
-        /// `Idempotency-Key`, or with `outrigger-idempotent: 1`. `false` declares that of every call to the target
+        /// retries only calls that were not sent or are idempotent: GET, HEAD, OPTIONS, TRACE, PUT, DELETE, a call with
+        /// `Idempotency-Key`, or with `outrigger-idempotent: 1`. `false` declares every call to the target idempotent
         "idempotentOnly" => |to| Slot::Switch(&mut to.idempotent_only),
-        /// the longest that a target's `Retry-After` is waited for; asked for more, the call ends at once
+        /// the longest `Retry-After` that is waited for; if the target asks for more, the call ends at once
         "maxRetryAfter" => |to| Slot::Time(&mut to.rules().restraint.pushback_max),
-        /// how many retries and hedges there may be
+        /// limits the number of retries and hedges
         "budget" => |to| Slot::mapping(to.rules()),
-        /// as a share of the calls
+        /// retries and hedges as a share of the calls
         "budget.percent" => |to| Slot::Percent(&mut to.rules().budget.share, PERCENT),
-        /// as many a second are always allowed
+        /// retries and hedges per second that are always allowed
         "budget.minPerSecond" => |to| Slot::Whole(&mut to.rules().budget.floor_per_second, 0..=100_000),
-        /// as a share of the calls under way
+        /// retries and hedges in flight, as a share of the calls in flight
         "budget.concurrentPercent" => |to| Slot::Percent(&mut to.rules().budget.concurrent_share, PERCENT),
-        /// as many may always be under way
+        /// retries and hedges in flight that are always allowed
         "budget.minConcurrent" => |to| Slot::Whole(&mut to.rules().budget.concurrent_floor, 0..=100_000),
     };
 
     fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
-        let (idle, why): (&[&str], _) = match self.exponential {
+        let (unused, why): (&[&str], _) = match self.exponential {
             true => (&["duration"], "the policy is exponential"),
             false => (&["jitter", "initialInterval", "maxInterval"], "the policy is constant"),
         };
-        idle.iter().for_each(|key| given.idle(report, key, why));
+        unused.iter().for_each(|key| given.no_effect(report, key, why));
         if RULES.iter().any(|key| given.has(key)) {
             self.rules();
             let (own, trouble) = (&mut self.retry.matching, Matching::trouble());
@@ -197,13 +200,14 @@ impl SettingsTable for RetryPolicy {
 
 impl SettingsTable for HedgeSettings {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// second copies, as a share of the calls; the copy is sent after what all but that share of the attempts take
+        /// hedges as a share of the calls; a hedge is sent after the latency that only this share of the attempts
+        /// exceeds
         "maxExtraPercent" => |to| Slot::Percent(&mut to.max_extra, 0.1..=50.0),
-        /// a fixed time in place of that
+        /// a fixed delay in place of that percentile
         "delay" or "none" => |to| Slot::Span(to.fixed_delay.get_or_insert_default()),
-        /// never sooner
+        /// the shortest delay before a hedge
         "minDelay" => |to| Slot::Time(&mut to.min_delay),
-        /// attempts that must be known
+        /// the number of attempts that must have been measured before hedging begins
         "minCalls" => |to| Slot::Whole(&mut to.warm_up, COUNTS),
     };
 }
@@ -211,11 +215,11 @@ impl SettingsTable for HedgeSettings {
 /// A circuit breaker.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BreakerPolicy {
-    /// How it behaves, but for `trip`.
+    /// The breaker's settings, except for `trip`.
     pub settings: BreakerSettings,
-    /// `trip`: a CEL condition over the counts, not compiled here; `None` for what the settings say.
+    /// `trip`: a CEL condition over the counts, not compiled here; `None` uses the condition in `settings`.
     pub trip: Option<String>,
-    /// Where the condition stands, to report one that does not compile.
+    /// The position of `trip`, for reporting a condition that does not compile.
     pub origin: Option<Origin>,
     rates: Option<Rates>,
     window_calls: Option<u32>,
@@ -230,33 +234,34 @@ impl BreakerPolicy {
 
 impl SettingsTable for BreakerPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// probes while half open
+        /// the number of probes while half-open
         "maxRequests" => |to| Slot::Whole(&mut to.settings.max_requests, 0..=u32::MAX.into()),
-        /// after how long the counts of `trip` are forgotten; 0 for never
+        /// the interval at which the counts of `trip` are reset; 0 for never
         "interval" => |to| Slot::Time(&mut to.settings.interval),
-        /// how long it stays open
+        /// how long the breaker stays open
         "timeout" => |to| Slot::Time(&mut to.settings.timeout),
-        /// a CEL condition over the counts
+        /// a CEL condition over the counts that opens the breaker
         "trip" or "`consecutiveFailures > 5`" => |to| Slot::Text(to.trip.get_or_insert_default(), ANY),
-        /// `{time: DURATION}` or `{calls: N}`: what the following look back on
+        /// `{time: DURATION}` or `{calls: N}`: the sliding window of the following settings
         "window" or "`{time: 10s}`" => |to| Slot::mapping(to.rates()),
-        /// the last so many calls
+        /// a window of this many calls
         "window.calls" or "none" => |to| Slot::Whole(to.window_calls.get_or_insert_default(), 1..=100_000),
-        /// the calls of the last so much time
+        /// a window of this duration
         "window.time" or "10s" => |to| Slot::Span(to.window_time.get_or_insert_default()),
-        /// calls in the window before percentages count
+        /// the minimum number of calls in the window for the percentages to apply
         "minCalls" => |to| Slot::Whole(&mut to.rates().calls_min, COUNTS),
-        /// opens from this share of failures on
+        /// the share of failures at which the breaker opens
         "failurePercent" => |to| Slot::Percent(&mut to.rates().failure_share, PERCENT),
-        /// opens from this share of slow calls on; of use with either of these two
+        /// the share of slow calls at which the breaker opens; slow calls count only if this or `slowCallDuration` is
+        /// set
         "slowCallPercent" => |to| Slot::Percent(&mut to.rates().slow_share, PERCENT),
-        /// from when on a call is slow
+        /// the duration from which a call is slow
         "slowCallDuration" => |to| Slot::Span(&mut to.rates().slow_after),
-        /// opens after so many failures in a row; 0 for never
+        /// the number of failures in a row at which the breaker opens; 0 for never
         "consecutiveFailures" => |to| Slot::Whole(&mut to.rates().consecutive, 0..=1_000_000),
-        /// what the open time grows to, doubling each time, when it opens again and again
+        /// the maximum open time; the open time doubles each time the breaker reopens
         "maxTimeout" or "`timeout`" => |to| Slot::Time(&mut to.settings.timeout_max),
-        /// for how long after closing only 10, 25, 50 % of the calls are let through
+        /// for how long after closing only 10, then 25, then 50 % of the calls are admitted
         "rampUp" => |to| Slot::Time(&mut to.settings.ramp),
     };
 
@@ -271,7 +276,7 @@ impl SettingsTable for BreakerPolicy {
         let time = self.window_time.map(Window::Time);
         rates.window = self.window_calls.map(Window::Calls).or(time).unwrap_or(rates.window);
         if !given.has("slowCallPercent") && !given.has("slowCallDuration") {
-            // What takes long is known by the one who asks for it.
+            // Only the user knows which duration is slow, so slow calls count only if configured.
             rates.slow_after = Duration::ZERO;
         }
         self.settings.trip = Trip::Rates(*rates);

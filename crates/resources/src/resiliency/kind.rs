@@ -12,7 +12,7 @@ use crate::{
 };
 use outrigger_resilience::{HedgeSettings, ThrottleSettings};
 
-/// What kind of policy is looked for.
+/// A kind of policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PolicyKind {
     /// A timeout.
@@ -35,11 +35,11 @@ pub enum PolicyKind {
     Cache,
     /// A fallback.
     Fallback,
-    /// Injected faults, which no default name stands for.
+    /// Fault injection, which has no default policy name.
     Fault,
 }
 
-/// In the order of the kinds: how a target calls one, where the policies stand, and what messages call it.
+/// For each kind, in order: its field in a target, its group under `policies`, and its name in messages.
 const NAMES: [(PolicyKind, &str, &str, &str); 11] = [
     (PolicyKind::Timeout, "timeout", "timeouts", "timeout"),
     (PolicyKind::Retry, "retry", "retries", "retry policy"),
@@ -55,25 +55,25 @@ const NAMES: [(PolicyKind, &str, &str, &str); 11] = [
 ];
 
 impl PolicyKind {
-    /// All of them.
+    /// All kinds.
     pub fn all() -> impl Iterator<Item = Self> {
         NAMES.iter().map(|(kind, ..)| *kind)
     }
 
-    /// The field of a target that names one.
+    /// The field of a target that names a policy of this kind.
     #[must_use]
     pub fn key(self) -> &'static str {
         NAMES[self as usize].1
     }
 
-    /// The mapping of a file that its policies stand in.
+    /// The mapping under `policies` that holds the policies of this kind.
     #[must_use]
     pub fn group(self) -> &'static str {
         NAMES[self as usize].2
     }
 
-    /// What messages call it.
-    pub(crate) fn words(self) -> &'static str {
+    /// The kind's name in messages.
+    pub(crate) fn display_name(self) -> &'static str {
         NAMES[self as usize].3
     }
 }
@@ -174,7 +174,7 @@ pub enum ComponentBlock {
     Statestore,
 }
 
-/// What the policy is for.
+/// The target of a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PolicyTarget {
     /// Calls to an app.
@@ -183,7 +183,7 @@ pub enum PolicyTarget {
     Actor,
     /// Use of a component.
     Component(ComponentBlock, Direction),
-    /// An app itself, for all its callers; no default name stands for it.
+    /// Incoming calls of an app, from all its callers; has no default policy name.
     Inbound,
 }
 

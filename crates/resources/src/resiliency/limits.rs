@@ -17,12 +17,12 @@ use outrigger_resilience::{
 };
 use std::time::Duration;
 
-/// A bulkhead: how many attempts may be under way at once.
+/// A bulkhead: a limit on the attempts in flight.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BulkheadPolicy {
-    /// All of it.
+    /// The settings of the whole bulkhead.
     pub settings: BulkheadSettings,
-    /// `shards`: the same in parts, of which each caller has a few.
+    /// `shards`: the bulkhead divided into shards, of which each caller has a few.
     pub shards: Option<ShardPolicy>,
     max_concurrent: Option<u32>,
     adaptive: LimitSettings,
@@ -31,7 +31,7 @@ pub struct BulkheadPolicy {
 /// `shards` of a bulkhead.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShardPolicy {
-    /// `by`: who has shards of its own; there is one.
+    /// `by`: the key that shards are assigned by; always set in a valid policy.
     pub by: Option<KeyBy>,
     /// The shards.
     pub shards: CellBulkheadSettings,
@@ -45,32 +45,32 @@ impl BulkheadPolicy {
 
 impl SettingsTable for BulkheadPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// attempts under way at once
+        /// the maximum number of attempts in flight
         "maxConcurrent" or "see `adaptive`" => |to| Slot::Whole(to.max_concurrent.get_or_insert_default(), COUNTS),
-        /// in place of `maxConcurrent`: as many as the target turns out to manage. What holds when neither is given
+        /// in place of `maxConcurrent`: a limit that adapts to the target's capacity. The default if neither is given
         "adaptive" => |to| Slot::mapping(&mut to.adaptive),
-        /// where to begin
+        /// the initial limit
         "adaptive.initial" => |to| Slot::Whole(&mut to.adaptive.initial, COUNTS),
-        /// never fewer
+        /// the lowest limit
         "adaptive.min" => |to| Slot::Whole(&mut to.adaptive.min, COUNTS),
-        /// never more
+        /// the highest limit
         "adaptive.max" => |to| Slot::Whole(&mut to.adaptive.max, COUNTS),
-        /// attempts that may wait
+        /// the maximum number of waiting attempts
         "maxQueue" => |to| Slot::Whole(&mut to.settings.queue_max, 0..=65_536),
-        /// for how long, and no more than a tenth of what is left of the call
+        /// the maximum wait; also at most a tenth of the call's remaining time
         "maxWait" => |to| Slot::Time(&mut to.settings.wait_max),
         /// divides the limit and the queue into shards, of which each caller has a few
         "shards" or "none" => |to| Slot::mapping(to.shards()),
-        /// who has shards of its own
+        /// the key that shards are assigned by
         "shards.by" or "required" => |to| Slot::By(&mut to.shards().by),
         /// how many shards there are; `maxConcurrent` and `maxQueue` are split over them, rounded up
         "shards.count" => |to| Slot::Whole(&mut to.shards().shards.cells, 2..=1_024),
-        /// how many of them each caller has
+        /// the number of shards of each caller
         "shards.perKey" => |to| Slot::Whole(&mut to.shards().shards.hand, 1..=16),
     };
 
     fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
-        given.exclusive(report, "adaptive", "maxConcurrent", "both say the same thing");
+        given.exclusive(report, "adaptive", "maxConcurrent", "they are alternatives");
         let LimitSettings { initial, min, max } = &mut self.adaptive;
         given.ordered(report, ("adaptive.min", *min), ("adaptive.max", *max));
         if !given.has("adaptive.max") {
@@ -103,12 +103,12 @@ impl SettingsTable for BulkheadPolicy {
     }
 }
 
-/// A rate limit: how many calls there may be in a time.
+/// A rate limit: a maximum number of calls per period.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RateLimitPolicy {
     /// `algorithm`.
     pub algorithm: Algorithm,
-    /// `by`: who has a limit of its own; all have one together without it.
+    /// `by`: the key of a per-key limit; without it all calls share one limit.
     pub by: Option<KeyBy>,
     /// `maxKeys`.
     pub max_keys: usize,
@@ -141,7 +141,7 @@ impl RateLimitPolicy {
         self.burst.map_or(quota, |burst| quota.with_burst(burst))
     }
 
-    /// What the processes that share the limit agree on.
+    /// The terms of the limit when several processes share it.
     #[must_use]
     pub fn terms(&self) -> ShareTerms {
         let rate_milli = u128::from(self.calls) * 1_000_000_000 / self.period.as_micros().max(1);
@@ -155,33 +155,33 @@ impl RateLimitPolicy {
 
 impl SettingsTable for RateLimitPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// calls, whatever number of attempts each takes
+        /// the number of calls per period; retries and hedges are not counted
         "calls" or "required" => |to| Slot::Whole(&mut to.calls, COUNTS),
-        /// in this time
+        /// the period
         "period" => |to| Slot::Span(&mut to.period),
-        /// at once
+        /// the number of calls allowed at once
         "burst" or "`calls`" => |to| Slot::Whole(to.burst.get_or_insert_default(), COUNTS),
-        /// how they are counted. `gcra` admits them evenly, with a burst; `tokenBucket` is another name for the same.
-        /// `slidingWindow`: so many in any period whenever they come, without a burst, exact if calls came evenly in the period
-        /// before
+        /// `gcra` admits calls evenly, with a burst; `tokenBucket` is another name for it. `slidingWindow` admits
+        /// `calls` in any period, without a burst; it is exact if calls came evenly in the previous period
         "algorithm" => |to| Slot::word(&mut to.algorithm, &[
             ("gcra", Algorithm::Gcra), ("tokenBucket", Algorithm::Gcra), ("slidingWindow", Algorithm::SlidingWindow),
         ]),
         /// a limit for each caller, route or key in place of one for all
         "by" or "none" => |to| Slot::By(&mut to.by),
-        /// about how many of them are remembered, 48 bytes each; beyond that those are forgotten first that have used least
+        /// the approximate number of keys that are tracked, 48 bytes each; beyond that, the keys with the least usage
+        /// are evicted first
         "maxKeys" => |to| Slot::Whole(&mut to.max_keys, COUNTS),
         /// one limit for all runtimes of the data folder, and for all targets that name it
         "shared" => |to| Slot::Switch(&mut to.shared),
     };
 
     fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
-        let slides = self.algorithm == Algorithm::SlidingWindow;
-        if slides {
-            given.idle(report, "burst", "a sliding window knows none");
+        let is_sliding = self.algorithm == Algorithm::SlidingWindow;
+        if is_sliding {
+            given.no_effect(report, "burst", "a sliding window has no burst");
         }
         if self.by.is_none() {
-            given.idle(report, "maxKeys", "there is one limit for all without by");
+            given.no_effect(report, "maxKeys", "there is one limit for all without by");
         }
         if !self.shared {
             return;
@@ -189,29 +189,29 @@ impl SettingsTable for RateLimitPolicy {
         if self.by.is_some() {
             given.exclusive(report, "by", "shared", "what is shared is one limit for all");
         }
-        if slides {
+        if is_sliding {
             given.exclusive(report, "algorithm", "shared", "shares are counted as token buckets");
         }
-        // Shares are counted in thousandths of a call a second; of less, nothing would be left to share.
+        // Shares are counted in thousandths of a call a second, so a lower rate could not be divided.
         if given.has("calls") && self.period > Duration::from_secs(self.calls.into()) {
             given.refuse(report, "shared", "needs a limit of at least one call a second");
         }
     }
 }
 
-/// What tells callers apart, where each has something of its own. What is named counts together: by caller and route, each
-/// caller has a limit for each route.
+/// The key of a per-caller limit or shard. The parts combine: by caller and route, each caller has a limit for each
+/// route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyBy {
     /// `caller`: the app that calls.
     pub caller: bool,
     /// `route`: method and path.
     pub route: bool,
-    /// `header`: the value of this one, its name in lower case.
+    /// `header`: the value of the header with this name, which is in lower case.
     pub header: Option<String>,
 }
 
-/// Reads what tells callers apart: a word, or a mapping.
+/// Reads a `by` field: a word, or a mapping.
 pub(super) fn read_by(
     report: &mut Report,
     fields: &mut Fields<'_>,
@@ -238,13 +238,14 @@ pub(super) fn read_by(
 
 impl SettingsTable for ThrottleSettings {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// calls sent for each that the target accepts; beyond that they are refused here, with rising probability
+        /// the calls sent for each call that the target accepts; beyond that, calls are refused locally, with rising
+        /// probability
         "multiplier" => |to| Slot::Number(&mut to.multiplier, 1.0..=100.0),
-        /// what is looked back on
+        /// the sliding window of the counts
         "window" => |to| Slot::Span(&mut to.window),
-        /// the rest looks whether it is over
+        /// the largest share of calls that is refused locally; the other calls probe for recovery
         "maxRefusedPercent" => |to| Slot::Percent(&mut to.refused_max, PERCENT),
-        /// calls in the window before any is refused
+        /// the minimum number of calls in the window before any is refused
         "minCalls" => |to| Slot::Whole(&mut to.calls_min, COUNTS),
     };
 }
@@ -252,11 +253,11 @@ impl SettingsTable for ThrottleSettings {
 /// A load balancer: which instance of an app gets an attempt.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LoadBalancerPolicy {
-    /// How it behaves.
+    /// The balancer's settings.
     pub settings: BalanceSettings,
-    /// `stickyBy.header`, in lower case: calls with one value of it go to one instance.
+    /// `stickyBy.header`, in lower case: calls with the same value of this header go to the same instance.
     pub sticky_header: Option<String>,
-    /// `stickyBy.cookie`: the same for a cookie.
+    /// `stickyBy.cookie`: calls with the same value of this cookie go to the same instance.
     pub sticky_cookie: Option<String>,
     load_factor: f64,
 }
@@ -276,48 +277,50 @@ impl LoadBalancerPolicy {
 
 impl SettingsTable for LoadBalancerPolicy {
     const ROWS: &'static [Setting<Self>] = settings! {
-        /// of two drawn at random, the one with the lower expected latency for the calls it has; the one with the fewest calls
-        /// under way; each in turn; any; the one that the call's value of `stickyBy` belongs to
+        /// `peakEwma`: of two random instances, the one with the lower expected latency at its load; `leastLoaded`: the
+        /// fewest calls in flight; `roundRobin`: each in turn; `random`: any; `sticky`: by the call's value of
+        /// `stickyBy`
         "strategy" => |to| Slot::word(&mut to.settings.strategy, &[
             ("peakEwma", Strategy::PeakEwma), ("leastLoaded", Strategy::LeastLoaded), ("roundRobin", Strategy::RoundRobin),
             ("random", Strategy::Random), ("sticky", Strategy::Sticky { load_factor: 1.25 }),
         ]),
-        /// calls with one value go to one instance, the same for all callers; a call without it goes by `peakEwma`. An instance
-        /// that comes or goes moves its own share of the values and no others
+        /// calls with the same value go to the same instance, for all callers; a call without the value uses
+        /// `peakEwma`. Adding or removing an instance moves only its own share of the values
         "stickyBy" or "required for `sticky`" => |_| Slot::Mapping,
         /// the value of this header
         "stickyBy.header" or "this or `cookie`" => |to| Slot::Text(to.sticky_header.get_or_insert_default(), NAME),
         /// the value of this cookie
         "stickyBy.cookie" or "this or `header`" => |to| Slot::Text(to.sticky_cookie.get_or_insert_default(), NAME),
-        /// of `sticky`: an instance that has so many times the average under way passes a call on to the next of its value
+        /// for `sticky`: an instance with this many times the average of calls in flight passes a call on to the
+        /// value's next instance
         "loadFactor" => |to| Slot::Number(&mut to.load_factor, 1.0..=100.0),
-        /// how long an instance that is new, or back, takes to come up to its share
+        /// how long a new or returning instance takes to reach its full share
         "slowStart" => |to| Slot::Time(&mut to.settings.slow_start),
-        /// when less than this would be left, ejections are ignored
+        /// ejections are ignored when less than this share of the instances would be left
         "panicPercent" => |to| Slot::Percent(&mut to.settings.panic_share, PERCENT),
-        /// when an instance is left alone for a while
+        /// when an instance is ejected, so that it gets no calls for a while
         "ejection" => |to| Slot::mapping(to.ejection()),
-        /// after so many failures in a row; 0 for never
+        /// ejects after this many failures in a row; 0 for never
         "ejection.consecutiveFailures" => |to| Slot::Whole(&mut to.ejection().consecutive_failures, 0..=1_000_000),
         /// how often instances are compared
         "ejection.interval" => |to| Slot::Span(&mut to.ejection().interval),
-        /// an instance that is so many times slower than the others is left alone; 0 for never
+        /// ejects an instance that is this many times slower than the others; 0 for never
         "ejection.latencyFactor" => |to| Slot::Number(&mut to.ejection().latency_factor, 0.0..=1_000.0),
-        /// calls of an instance in an interval that it takes to compare it
+        /// the minimum number of calls in an interval for an instance to be compared
         "ejection.minCalls" => |to| Slot::Whole(&mut to.ejection().requests_min, COUNTS),
-        /// for how long the first time, growing with each
+        /// the duration of the first ejection; it grows with each further one
         "ejection.baseTime" => |to| Slot::Span(&mut to.ejection().ejection_base),
-        /// for how long at most
+        /// the maximum duration of an ejection
         "ejection.maxTime" => |to| Slot::Span(&mut to.ejection().ejection_max),
-        /// of the instances at a time; one may always be
+        /// the share of the instances that may be ejected at a time; one may always be
         "ejection.maxPercent" => |to| Slot::Percent(&mut to.ejection().ejected_share_max, PERCENT),
     };
 
     fn complete(&mut self, report: &mut Report, given: &Given<'_>) {
         let OutlierSettings { ejection_base, ejection_max, .. } = *self.ejection();
-        let (base, most) =
+        let (base, max) =
             (("ejection.baseTime", ejection_base), ("ejection.maxTime", ejection_max));
-        given.ordered(report, base, most);
+        given.ordered(report, base, max);
         self.ejection().ejection_max = ejection_max.max(ejection_base);
         given.one_of(report, &["stickyBy.header", "stickyBy.cookie"]);
         if let Some(header) = &mut self.sticky_header {
@@ -329,7 +332,7 @@ impl SettingsTable for LoadBalancerPolicy {
             return;
         }
         for key in ["stickyBy", "loadFactor"] {
-            given.idle(report, key, "the strategy is not sticky");
+            given.no_effect(report, key, "the strategy is not sticky");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Kind `Resiliency`: named policies, and which app, actor type or component uses which.
 //!
-//! Policies are read into the settings of the machines that carry them out. Each setting is a row of a table
-//! (`setting.rs`), which says all there is to know of it. Names in targets that no loaded document defines are reported by
-//! [`crate::load()`], which sees all documents at once, because a policy may be defined in another file than the one that uses
-//! it.
+//! Policies are read into the settings of the state machines that apply them. Each setting is a row of a table
+//! (`setting.rs`), which fully describes it. Names in targets that no loaded document defines are reported by
+//! [`crate::load()`], which sees all documents at once, because a policy may be defined in another file than the one
+//! that uses it.
 
 mod answers;
 mod attempts;
@@ -42,12 +42,12 @@ pub struct Resiliency {
     pub origin: Origin,
 }
 
-/// A policy, and where its name stands.
+/// A policy with its position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
-    /// What it says.
+    /// The policy's settings.
     pub settings: PolicySettings,
-    /// Where its name stands.
+    /// The position of the policy's name.
     pub origin: Origin,
 }
 
@@ -69,9 +69,9 @@ impl Resiliency {
 fn policies(report: &mut Report, mut fields: Fields<'_>) -> BTreeMap<(PolicyKind, String), Policy> {
     let mut policies = BTreeMap::new();
     for kind in PolicyKind::all() {
-        let places = fields.key_positions(kind.group());
+        let positions = fields.key_positions(kind.group());
         let entries = fields.entries(report, kind.group()).unwrap_or_default();
-        for ((name, node, path), (_, position)) in entries.into_iter().zip(places) {
+        for ((name, node, path), (_, position)) in entries.into_iter().zip(positions) {
             let origin = report.origin(position);
             let settings = PolicySettings::read(report, kind, node, path);
             let policy = settings.map(|settings| Policy { settings, origin });

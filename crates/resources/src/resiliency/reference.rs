@@ -11,16 +11,16 @@ use super::{
 use outrigger_resilience::{HedgeSettings, ThrottleSettings};
 use serde_json::{Map, Value, json};
 
-/// What there is to know of one setting.
+/// The documentation of one setting.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SettingRow {
-    /// Its key; `ejection.interval` stands in the mapping `ejection`.
+    /// Its key; `ejection.interval` is `interval` in the mapping `ejection`.
     pub key: &'static str,
     /// Its type, with the bounds.
     pub kind: String,
-    /// What holds where it is not set.
+    /// Its default, as text.
     pub default: String,
-    /// What it means.
+    /// Its description.
     pub means: String,
     schema: Value,
 }
@@ -94,7 +94,7 @@ pub fn resiliency_schema() -> Value {
     for kind in PolicyKind::all() {
         defs[kind.key()] = policy_schema(kind);
     }
-    // A duration by itself is that of an attempt.
+    // A bare duration is the timeout of an attempt.
     let timeout = defs["timeout"].take();
     defs["timeout"] = json!({"anyOf": [{"$ref": "#/$defs/duration"}, timeout]});
     let targets =

@@ -1,6 +1,6 @@
-//! The settings of policies as rows of tables. A row says the key, the type with its bounds, where the value is kept and what
-//! it means. The reading of files, the JSON Schema and the tables of the reference page follow from it; what holds where a
-//! setting is not set is the default of the struct that keeps it.
+//! The settings of policies as rows of tables. A row gives the key, the type with its bounds, the field that holds the
+//! value, and the description. Parsing, the JSON Schema and the tables of the reference page all derive from the rows;
+//! a setting's default is that of the struct that holds it.
 
 use super::limits::{KeyBy, read_by};
 use crate::{
@@ -15,30 +15,32 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 pub(super) const UNIT: Option<Duration> = Some(Duration::from_millis(1));
 pub(super) const PERCENT: RangeInclusive<f64> = 0.0..=100.0;
 pub(super) const COUNTS: RangeInclusive<i64> = 1..=1_000_000;
-/// Most headers a policy names.
+/// The maximum number of headers that a policy names.
 pub(super) const HEADERS_MAX: usize = 16;
 
-/// Settings that are read by rows.
+/// A settings struct that is described by a table of rows.
 pub(super) trait SettingsTable: Default + 'static {
     const ROWS: &'static [Setting<Self>];
 
-    /// Reports settings that do not fit together, and sets what follows from several of them.
+    /// Reports conflicting settings, and computes the values that depend on several of them.
     fn complete(&mut self, _report: &mut Report, _given: &Given<'_>) {}
 }
 
 pub(super) struct Setting<T: 'static> {
-    /// Behind the key of its mapping, if it stands in one: `ejection.interval`. The mapping has a row before.
+    /// The key, prefixed with its mapping's key if it is nested: `ejection.interval`. The mapping's row must come
+    /// first.
     pub(super) key: &'static str,
     pub(super) means: &'static str,
-    /// What holds where it is not set, in words; empty where the value says it. [`REQUIRED`] is for what has to be set.
+    /// The default as text; empty to show the struct's default value. [`REQUIRED`] marks a required setting.
     pub(super) default: &'static str,
-    /// Called for what is set only, so it may make what the value is kept in.
+    /// Returns the field for the value. When parsing, it is called only for settings that are given, so it may create
+    /// optional parents.
     pub(super) slot: fn(&mut T) -> Slot<'_>,
 }
 
 pub(super) const REQUIRED: &str = "required";
 
-/// Rows: what it means, `"key"`, `or "default in words"`, `=> slot`.
+/// Builds rows, each from a doc comment, `"key"`, an optional `or "default as text"`, and `=> slot`.
 macro_rules! settings {
     ($($(#[doc = $means:literal])+ $key:literal $(or $default:literal)? => $slot:expr,)+) => {
         &[$($crate::resiliency::setting::Setting {
@@ -51,12 +53,12 @@ macro_rules! settings {
 }
 pub(super) use settings;
 
-/// Where a value is kept, by its type and bounds.
+/// The field that holds a setting's value, with its type and bounds.
 pub(super) enum Slot<'a> {
     Time(&'a mut Duration),
     /// A duration that is not zero.
     Span(&'a mut Duration),
-    /// Percent in files, a share here.
+    /// A percentage in files, stored as a share from 0 to 1.
     Percent(&'a mut f64, RangeInclusive<f64>),
     Number(&'a mut f64, RangeInclusive<f64>),
     Whole(&'a mut dyn Whole, RangeInclusive<i64>),
@@ -68,13 +70,13 @@ pub(super) enum Slot<'a> {
     Statuses(&'a mut Vec<RangeInclusive<u16>>, RangeInclusive<u16>),
     /// Headers by name, in lower case.
     Headers(&'a mut BTreeMap<String, String>),
-    /// What tells callers apart.
+    /// The key of a per-caller limit.
     By(&'a mut Option<KeyBy>),
     /// Settings with rows of their own.
     Mapping,
 }
 
-/// What a text has to be, and what is said of one that is not.
+/// A validator for a string, and the message for a string that fails it.
 #[derive(Clone, Copy)]
 pub(super) struct Check(pub(super) fn(&str) -> bool, pub(super) &'static str);
 
@@ -82,7 +84,7 @@ pub(super) const ANY: Check = Check(|_| true, "");
 pub(super) const NAME: Check = Check(is_header_name, "cannot be a name there");
 pub(super) const HEADER: Check = Check(is_header_name, "cannot be the name of a header");
 
-/// A whole number of any size.
+/// An integer field of any width.
 pub(super) trait Whole {
     fn get(&self) -> i64;
     fn set(&mut self, number: i64);
@@ -129,12 +131,12 @@ impl<'a> Slot<'a> {
         Self::Word(Box::new(OneOf(to, words)))
     }
 
-    /// The mapping whose settings are kept in `_settings`, which is there now.
+    /// A nested mapping. Evaluating the argument creates the struct that holds its settings.
     pub(super) fn mapping<T>(_settings: &mut T) -> Self {
         Self::Mapping
     }
 
-    /// Takes the value of `name`; whether there is a usable one.
+    /// Reads the field `name` into the slot. Returns whether it had a valid value.
     fn read(self, report: &mut Report, fields: &mut Fields<'_>, name: &'static str) -> bool {
         fn put<T>(to: &mut T, value: Option<T>) -> bool {
             value.map(|value| *to = value).is_some()
@@ -144,13 +146,13 @@ impl<'a> Slot<'a> {
             Self::Span(to) => {
                 let span = fields.duration(report, name, UNIT);
                 if span.is_some_and(|span| span.is_zero()) {
-                    refuse(report, fields, name, "must be longer than nothing");
+                    refuse(report, fields, name, "must be longer than zero");
                 }
                 put(to, span.filter(|span| !span.is_zero()))
             }
             Self::Percent(to, range) => {
-                let usual = !range.contains(&0.0) || fields.path().contains(".faults.");
-                let percent = fields.percent(report, name, usual);
+                let small_is_usual = !range.contains(&0.0) || fields.path().contains(".faults.");
+                let percent = fields.percent(report, name, small_is_usual);
                 put(
                     to,
                     within(report, fields, name, &range, percent).map(|percent| percent / 100.0),
@@ -188,7 +190,7 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// For the JSON Schema.
+    /// The slot's JSON Schema.
     pub(super) fn schema(&self) -> Value {
         match self {
             Self::Time(_) | Self::Span(_) => json!({"$ref": "#/$defs/duration"}),
@@ -211,7 +213,7 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// Type and bounds, for people.
+    /// The slot's type and bounds, for the reference page.
     pub(super) fn kind(&self) -> String {
         match self {
             Self::Time(_) | Self::Span(_) => "duration".to_owned(),
@@ -229,7 +231,7 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// The value that is kept.
+    /// The slot's current value, for the reference page.
     pub(super) fn shown(&self) -> String {
         match self {
             Self::Time(time) | Self::Span(time) if time.is_zero() => "0".to_owned(),
@@ -254,7 +256,7 @@ fn size(number: i64) -> String {
 /// A mapping that was read: which settings are given, and where.
 pub(super) struct Given<'n> {
     fields: Fields<'n>,
-    /// The mappings in it, by their keys.
+    /// The nested mappings, by their keys.
     inner: Vec<(&'static str, Fields<'n>)>,
     usable: Vec<&'static str>,
 }
@@ -304,7 +306,7 @@ impl Given<'_> {
         inner.unwrap_or((&self.fields, key))
     }
 
-    /// Whether it is written, be it wrongly.
+    /// Whether the setting is present, even with an invalid value.
     pub(super) fn has(&self, key: &str) -> bool {
         let (fields, name) = self.of(key);
         fields.has(name)
@@ -320,21 +322,21 @@ impl Given<'_> {
         fields.position_of(name)
     }
 
-    /// Reports that a setting cannot be as it is.
+    /// Reports an invalid setting as an error.
     pub(super) fn refuse(&self, report: &mut Report, key: &str, why: &str) {
         let (fields, name) = self.of(key);
         refuse(report, fields, name, why);
     }
 
-    /// Reports that a setting does nothing, where it is given.
-    pub(super) fn idle(&self, report: &mut Report, key: &str, why: &str) {
+    /// Notes that a setting has no effect, if it is given.
+    pub(super) fn no_effect(&self, report: &mut Report, key: &str, why: &str) {
         if self.has(key) {
             let message = format!("{} has no effect: {why}", self.path(key));
             report.note(codes::NO_EFFECT, self.position(key), message);
         }
     }
 
-    /// Reports that one setting cannot be given beside another.
+    /// Reports an error if both settings are given.
     pub(super) fn exclusive(&self, report: &mut Report, key: &str, other: &str, why: &str) {
         if self.has(key) && self.has(other) {
             let why = format!("cannot stand beside {}: {why}", self.path(other));
@@ -342,17 +344,18 @@ impl Given<'_> {
         }
     }
 
-    /// Reports that several settings for one thing are given, or none where there has to be one.
+    /// Reports an error unless exactly one of the settings is given; see [`Self::some_of`] for nested ones.
     pub(super) fn one_of(&self, report: &mut Report, keys: &[&str]) {
         for (index, key) in keys.iter().enumerate() {
             for other in &keys[..index] {
-                self.exclusive(report, key, other, "both say the same thing");
+                self.exclusive(report, key, other, "they are alternatives");
             }
         }
         self.some_of(report, keys);
     }
 
-    /// Reports that none of these is given. Those of a mapping are asked for only where the mapping is there.
+    /// Reports an error if none of the settings is given. Nested settings are required only if their mapping is
+    /// present.
     pub(super) fn some_of(&self, report: &mut Report, keys: &[&str]) {
         let Some(first) = keys.first() else { return };
         let in_absent = first.contains('.') && self.of(first).1.contains('.');
@@ -380,7 +383,7 @@ fn refuse(report: &mut Report, fields: &Fields<'_>, name: &str, why: &str) {
     report.error(codes::BAD_VALUE, fields.position_of(name), message);
 }
 
-/// The number, if it is in its range.
+/// Returns the number if it is in `range`, and reports an error otherwise.
 fn within(
     report: &mut Report,
     fields: &Fields<'_>,
@@ -398,7 +401,7 @@ fn within(
     Some(number)
 }
 
-/// Whether all texts are as they have to be; reports the first that is not.
+/// Whether all texts pass the check; reports the first that does not.
 pub(super) fn accept(
     report: &mut Report,
     fields: &Fields<'_>,
@@ -430,7 +433,7 @@ fn statuses(
     let ranges: Result<Vec<_>, &str> = items.map(|item| range(item).ok_or(item)).collect();
     let refused = |bad| {
         let (path, from, to) = (fields.path_of(name), bounds.start(), bounds.end());
-        let message = format!("{path}: \"{bad}\" is no code or range between {from} and {to}");
+        let message = format!("{path}: \"{bad}\" is not a code or range between {from} and {to}");
         report.error(codes::BAD_STATUS_LIST, fields.position_of(name), message);
     };
     ranges.map_err(refused).ok()

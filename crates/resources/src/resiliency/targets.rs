@@ -7,9 +7,9 @@ use crate::{
 };
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-/// More breakers than this would be a mistake, and would be memory.
+/// The range of `circuitBreakerCacheSize`; more breakers would be a mistake and waste memory.
 pub(super) const CACHE_SIZES: RangeInclusive<u32> = 1..=1_000_000;
-/// What can be named for what leaves this process, beyond what can be named for everything.
+/// The kinds of policy that a component's `outbound` can name.
 pub(super) const OUTBOUND: [PolicyKind; 6] = [
     PolicyKind::Timeout,
     PolicyKind::Retry,
@@ -22,7 +22,7 @@ pub(super) const COMMON: [PolicyKind; 3] =
     [PolicyKind::Timeout, PolicyKind::Retry, PolicyKind::CircuitBreaker];
 pub(super) const APP_INBOUND: [PolicyKind; 2] = [PolicyKind::Bulkhead, PolicyKind::RateLimit];
 
-/// Who uses which policies.
+/// The policies that each target uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Targets {
     /// `apps`, by app id.
@@ -38,7 +38,7 @@ pub struct Targets {
 pub struct PolicyNames {
     /// The names.
     pub names: BTreeMap<PolicyKind, String>,
-    /// Where they stand; `None` when the target gives none.
+    /// The position of the names; `None` when the target gives none.
     pub origin: Option<Origin>,
 }
 
@@ -47,9 +47,9 @@ pub struct PolicyNames {
 pub struct AppTarget {
     /// The policies.
     pub policies: PolicyNames,
-    /// `inbound`: policies of the app itself, for all its callers; held where the app runs.
+    /// `inbound`: policies for the app's incoming calls from all callers; applied where the app runs.
     pub inbound: Option<PolicyNames>,
-    /// `circuitBreakerCacheSize`: breakers remembered (100).
+    /// `circuitBreakerCacheSize`: the number of breakers kept (100).
     pub circuit_breaker_cache_size: u32,
 }
 
@@ -60,17 +60,17 @@ pub struct ActorTarget {
     pub policies: PolicyNames,
     /// `circuitBreakerScope`.
     pub circuit_breaker_scope: BreakerScope,
-    /// `circuitBreakerCacheSize`: breakers remembered (5000).
+    /// `circuitBreakerCacheSize`: the number of breakers kept (5000).
     pub circuit_breaker_cache_size: u32,
 }
 
-/// What shares one breaker.
+/// The actors that share one breaker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BreakerScope {
     /// All actors of the type.
     #[default]
     Type,
-    /// Each actor its own.
+    /// One breaker per actor.
     Id,
     /// Both at once.
     Both,
@@ -96,16 +96,16 @@ impl PolicyNames {
         Self { names, origin: Some(report.origin(fields.position())) }
     }
 
-    /// Those of a mapping below the target.
-    fn below(
+    /// Reads the names in a nested mapping of the target.
+    fn read_nested(
         report: &mut Report,
         fields: &mut Fields<'_>,
         name: &'static str,
         kinds: &[PolicyKind],
     ) -> Option<Self> {
-        let mut below = fields.object(report, name)?;
-        let names = Self::read(report, &mut below, kinds.iter().copied());
-        below.finish(report);
+        let mut nested = fields.object(report, name)?;
+        let names = Self::read(report, &mut nested, kinds.iter().copied());
+        nested.finish(report);
         Some(names)
     }
 }
@@ -115,7 +115,7 @@ impl Targets {
         let targets = Self {
             apps: named(report, &mut fields, "apps", |report, app| AppTarget {
                 policies: PolicyNames::read(report, app, PolicyKind::all()),
-                inbound: PolicyNames::below(report, app, "inbound", &APP_INBOUND),
+                inbound: PolicyNames::read_nested(report, app, "inbound", &APP_INBOUND),
                 circuit_breaker_cache_size: cache_size(report, app, 100),
             }),
             actors: named(report, &mut fields, "actors", |report, actor| ActorTarget {
@@ -126,10 +126,11 @@ impl Targets {
                 circuit_breaker_cache_size: cache_size(report, actor, 5_000),
             }),
             components: named(report, &mut fields, "components", |report, component| {
-                let mut way = |name, kinds| PolicyNames::below(report, component, name, kinds);
+                let mut direction =
+                    |name, kinds| PolicyNames::read_nested(report, component, name, kinds);
                 ComponentTarget {
-                    outbound: way("outbound", &OUTBOUND).unwrap_or_default(),
-                    inbound: way("inbound", &COMMON).unwrap_or_default(),
+                    outbound: direction("outbound", &OUTBOUND).unwrap_or_default(),
+                    inbound: direction("inbound", &COMMON).unwrap_or_default(),
                 }
             }),
         };
@@ -141,8 +142,8 @@ impl Targets {
 pub(super) const SCOPES: [(&str, BreakerScope); 3] =
     [("type", BreakerScope::Type), ("id", BreakerScope::Id), ("both", BreakerScope::Both)];
 
-fn cache_size(report: &mut Report, fields: &mut Fields<'_>, usual: u32) -> u32 {
-    fields.integer(report, "circuitBreakerCacheSize", CACHE_SIZES).unwrap_or(usual)
+fn cache_size(report: &mut Report, fields: &mut Fields<'_>, default: u32) -> u32 {
+    fields.integer(report, "circuitBreakerCacheSize", CACHE_SIZES).unwrap_or(default)
 }
 
 /// Reads each value of a mapping of names as a mapping of fields.

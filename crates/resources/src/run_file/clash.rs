@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// Reports ports used twice.
 pub(super) fn check(report: &mut Report, apps: &[App]) {
-    // Where an app listens is its own affair unless it says that it is this machine: so ports are told apart by host.
+    // An app may listen on another host, so ports conflict only on the same host.
     let mut taken: BTreeMap<(&str, &str), (&App, &str)> = BTreeMap::new();
     for app in apps {
         let setting = |key| app.settings.get(key)?.last().map(String::as_str);

@@ -1,9 +1,9 @@
 //! The run file (`dapr.yaml`): several apps started together.
 //!
-//! What it says of the runtime beside an app are values of settings, so they are kept as such: by the setting's key, for
-//! the caller to lay over its other sources. What all apps share stands once, under `common`, and is laid under each app
-//! here. Paths are resolved here too, because what they are relative to is this format's business: those of `common` and
-//! every `appDirPath` to the run file, the others of an app to its `appDirPath`.
+//! The fields that configure an app's runtime are stored as values of settings, by the setting's key, for the caller to
+//! merge over its other sources. The `common` section supplies defaults for every app and is merged here. Paths are
+//! resolved here too, because this format defines their base: paths in `common` and every `appDirPath` are relative to
+//! the run file, an app's other paths to its `appDirPath`.
 
 mod clash;
 mod paths;
@@ -21,7 +21,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A run file with its `common` section already laid under every app.
+/// A run file with its `common` section already merged into every app.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunFile {
     /// Where the file is.
@@ -39,10 +39,10 @@ pub struct App {
     pub app_dir: PathBuf,
     /// `command` and its arguments; empty starts no process.
     pub command: Vec<String>,
-    /// `env`, the app's over the common ones.
+    /// `env`, merged over the common variables.
     pub env: BTreeMap<String, String>,
     /// Values of settings by their keys, such as `http.port`.
-    pub settings: Settings,
+    pub settings: SettingValues,
     /// `appLogDestination`.
     pub app_log: LogDestination,
     /// Where the app's entry begins.
@@ -50,7 +50,7 @@ pub struct App {
 }
 
 /// Values of settings by their keys; more than one only for lists.
-pub type Settings = BTreeMap<&'static str, Vec<String>>;
+pub type SettingValues = BTreeMap<&'static str, Vec<String>>;
 
 /// Where output goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub enum LogDestination {
 /// The name of a run file when only its folder is given.
 const FILE_NAME: &str = "dapr.yaml";
 
-/// What stands for the standard input in place of a run file.
+/// The path that stands for standard input.
 pub const STDIN: &str = "-";
 
 /// The run file that `path` names: itself, or the one in that folder.
@@ -75,8 +75,9 @@ pub fn named(path: &Path) -> PathBuf {
     if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() }
 }
 
-/// Reads a run file, the one in a folder, or standard input ([`STDIN`]). Without a [`RunFile`] there is at least one error among the issues; with
-/// one there may still be errors about single apps, and the caller should not start half of what was asked for.
+/// Reads a run file, the run file in a folder, or standard input ([`STDIN`]). Without a [`RunFile`] there is at least
+/// one error among the issues. With one there may still be errors about single apps, and the caller should then start
+/// none.
 #[must_use]
 pub fn load(path: &Path) -> (Option<RunFile>, Vec<Issue>) {
     let file = named(path);
@@ -94,7 +95,7 @@ pub fn load(path: &Path) -> (Option<RunFile>, Vec<Issue>) {
     }
 }
 
-/// As [`load`], for a file that is already in memory: `exists` looks paths up, `home` is what `~` stands for.
+/// As [`load`], for a file that is already in memory: `exists` checks paths, and `home` replaces `~`.
 #[must_use]
 pub fn parse(
     file: &Path,

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-/// What paths are relative to.
+/// Resolves and checks the paths of one run file.
 pub(super) struct Paths<'a> {
     /// The run file's folder, absolute.
     pub(super) base: PathBuf,
@@ -16,7 +16,7 @@ impl<'a> Paths<'a> {
         exists: &'a dyn Fn(&Path) -> bool,
         home: Option<&'a Path>,
     ) -> Self {
-        // Without a working directory there is nothing to be absolute to; then paths stay as they are.
+        // Without a working directory the path cannot be made absolute, and stays as it is.
         let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
         let base = file.parent().map_or_else(PathBuf::new, clean);
         Self { base, exists, home }

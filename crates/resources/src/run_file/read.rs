@@ -1,6 +1,6 @@
 //! Reading a run file.
 
-use super::{App, LogDestination, RunFile, Settings, clash, paths::Paths};
+use super::{App, LogDestination, RunFile, SettingValues, clash, paths::Paths};
 use crate::{
     codes,
     fields::{Fields, Report},
@@ -10,23 +10,23 @@ use crate::{
 };
 use std::{collections::BTreeMap, path::Path};
 
-/// How a field is written.
+/// The type of a field.
 enum Shape {
     Text,
     Switch,
     Protocol,
-    /// A whole number in this range; one below 1 says nothing.
+    /// An integer in this range; a value below 1 counts as unset.
     Count(i64, i64),
 }
 
 const PORT: Shape = Shape::Count(-1, 65_535);
 const COUNT: Shape = Shape::Count(0, 2_147_483_647);
 
-/// A field and the setting whose value it is.
+/// A field's name, the key of its setting, and its type.
 type Row = (&'static str, &'static str, Shape);
 
-/// What an app says for itself.
-const OF_APP: [Row; 9] = [
+/// The fields that only an app has.
+const APP_ONLY: [Row; 9] = [
     ("appPort", "app.port", PORT),
     ("appChannelAddress", "app.channel-address", Shape::Text),
     ("appZone", "app.zone", Shape::Text),
@@ -38,7 +38,7 @@ const OF_APP: [Row; 9] = [
     ("profilePort", "profiling.port", PORT),
 ];
 
-/// What `common` and every app may say.
+/// The fields that `common` and every app may have.
 const SHARED: [Row; 13] = [
     ("appProtocol", "app.protocol", Shape::Protocol),
     ("appSSL", "app.ssl", Shape::Switch),
@@ -64,10 +64,10 @@ const DESTINATIONS: [(&str, LogDestination); 3] = [
     ("fileAndConsole", LogDestination::FileAndConsole),
 ];
 
-/// What `common` or an app says of what both may.
+/// The shared fields of `common` or of one app.
 #[derive(Default)]
 struct Shared {
-    settings: Settings,
+    settings: SettingValues,
     env: BTreeMap<String, String>,
     app_log: Option<LogDestination>,
 }
@@ -96,14 +96,14 @@ pub(super) fn run_file(report: &mut Report, root: &Node, paths: &Paths<'_>) -> O
     if entries.is_empty() {
         let origin = report.origin(fields.position_of("apps"));
         let issue = Issue::error(codes::NO_APPS, origin, "the run file has no apps");
-        report.push(fields.perhaps_misspelt(issue, "apps"));
+        report.push(fields.suggest_misspelt_key(issue, "apps"));
     }
     let apps: Vec<App> =
         entries.into_iter().map(|entry| read_app(report, entry, paths, &common)).collect();
     clash::check(report, &apps);
-    // An app without a command is one that is started elsewhere, which its port says.
-    let is_something = |app: &App| !app.command.is_empty() || app.settings.contains_key("app.port");
-    if report.errors() == 0 && !apps.iter().any(is_something) {
+    // An app without a command but with a port is started elsewhere.
+    let is_runnable = |app: &App| !app.command.is_empty() || app.settings.contains_key("app.port");
+    if report.errors() == 0 && !apps.iter().any(is_runnable) {
         let position = fields.position_of("apps");
         let issue = Issue::error(
             codes::NO_APPS,
@@ -131,7 +131,7 @@ fn read_app(
     let app_id = fields.string(report, "appID").or(folder).unwrap_or_default();
     let own = read_shared(report, &mut fields, paths, &app_dir);
     let mut settings = common.settings.clone();
-    // The app's own folder goes before what is common.
+    // The app's own `.dapr` folder overrides `common`.
     for (key, name) in [("resources.paths", "resources"), ("config.paths", "config.yaml")] {
         let beside = app_dir.join(".dapr").join(name);
         if paths.exists(&beside) {
@@ -139,14 +139,14 @@ fn read_app(
         }
     }
     settings.extend(own.settings);
-    settings.extend(read_settings(report, &mut fields, &OF_APP));
+    settings.extend(read_settings(report, &mut fields, &APP_ONLY));
     let weight = fields.integer(report, "appWeight", 0..=1_000_u32);
     settings.extend(weight.map(|weight| ("app.weight", vec![weight.to_string()])));
     let socket = fields.text(report, "unixDomainSocket");
     let socket = socket.map(|path| paths.resolve(&app_dir, path).display().to_string());
     settings.extend(socket.map(|folder| ("unix-domain-socket", vec![folder])));
     for name in ["containerImage", "containerImagePullPolicy", "createService"] {
-        // For clusters only; known, so that a file made for both is not complained about.
+        // For clusters only; accepted, so that a file made for both gets no warning.
         fields.get(name);
     }
     settings.insert("app.id", vec![app_id.clone()]);
@@ -166,13 +166,13 @@ fn read_app(
     app
 }
 
-/// Reports the fields that were not read, and among them variables that stand one level too high.
+/// Reports the unread fields, with a hint for environment variables that belong under `env`.
 fn finish(report: &mut Report, mut fields: Fields<'_>) {
     let variable = |key: &str| {
         key.contains(|c: char| c.is_ascii_uppercase())
             && key.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
     };
-    while let Some((key, position)) = fields.stray(variable) {
+    while let Some((key, position)) = fields.take_unread(variable) {
         let message = format!("{} is not known and has no effect", fields.path_of(key));
         let issue =
             Issue::new(Severity::Warning, codes::UNKNOWN_FIELD, report.origin(position), message);
@@ -196,9 +196,9 @@ fn read_command(report: &mut Report, fields: &mut Fields<'_>) -> Vec<String> {
     let command = fields.texts(report, "command").unwrap_or_default();
     let misspelt = |key: &str| spellings::nearest(key, ["command"]).is_some();
     if command.is_empty()
-        && let Some((key, position)) = fields.stray(misspelt)
+        && let Some((key, position)) = fields.take_unread(misspelt)
     {
-        // Going on would start the runtime beside an app that never comes.
+        // An error, or the runtime would start beside an app that never does.
         let message = format!("{} is not known, and the app has no command", fields.path_of(key));
         let issue = Issue::error(codes::UNKNOWN_FIELD, report.origin(position), message);
         report.push(issue.remedy("Did you mean command?"));
@@ -241,7 +241,7 @@ fn read_shared(
         let size = size(report, fields, name, older, unit);
         settings.extend(size.map(|bytes| (key, vec![bytes.to_string()])));
     }
-    // The runtime's own lines go where its settings say.
+    // Validated and ignored: the runtime's log goes where its settings say.
     fields.choice(report, "daprdLogDestination", &DESTINATIONS);
     Shared {
         settings,
@@ -250,8 +250,8 @@ fn read_shared(
     }
 }
 
-fn read_settings(report: &mut Report, fields: &mut Fields<'_>, rows: &[Row]) -> Settings {
-    let mut settings = Settings::new();
+fn read_settings(report: &mut Report, fields: &mut Fields<'_>, rows: &[Row]) -> SettingValues {
+    let mut settings = SettingValues::new();
     for (name, key, shape) in rows {
         let text = match shape {
             Shape::Text => fields.string(report, name),
@@ -267,7 +267,7 @@ fn read_settings(report: &mut Report, fields: &mut Fields<'_>, rows: &[Row]) -> 
     settings
 }
 
-/// A size in bytes, or under its older name in larger units.
+/// Reads a size in bytes from the field `name`, or from the field `older`, which counts in `unit`.
 fn size(
     report: &mut Report,
     fields: &mut Fields<'_>,

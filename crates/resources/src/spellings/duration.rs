@@ -40,7 +40,7 @@ pub fn duration_or(text: &str, unit: Duration) -> Result<Duration, Misspelt> {
     nanoseconds(count.saturating_mul(unit.as_nanos())).map_err(|reason| misspelt(text, reason))
 }
 
-/// The number that `text` is, when it is nothing else.
+/// The value of `text` if it consists only of digits.
 fn bare(text: &str) -> Option<u128> {
     let digits = text.trim();
     let is_bare = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
@@ -137,7 +137,7 @@ struct Decimal<'a> {
 }
 
 impl Decimal<'_> {
-    /// This many `unit`s, in nanoseconds; what is finer than a nanosecond is cut off.
+    /// This many `unit`s, in nanoseconds, truncated.
     fn times(&self, unit: u128) -> Result<u128, &'static str> {
         let whole = if self.whole.is_empty() { Ok(0) } else { self.whole.parse::<u128>() };
         let mut total = whole.ok().and_then(|w| w.checked_mul(unit)).ok_or(TOO_LONG)?;
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn bare_numbers_where_they_are_meant() {
+    fn bare_numbers_count_in_the_given_unit() {
         let millis = Duration::from_millis(1);
         assert_eq!(duration_or("250", millis), Ok(Duration::from_millis(250)));
         assert_eq!(duration_or("250s", millis), Ok(Duration::from_secs(250)));

@@ -3,11 +3,11 @@
 use crate::yaml::Position;
 use std::borrow::Cow;
 
-/// Bytes that are no text in an encoding that can be recognised.
+/// Bytes that are not text in a recognised encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not UTF-8 (line {line}, column {column}): save it as UTF-8")]
 pub struct NotText {
-    /// The line of the first byte that does not fit.
+    /// The line of the first invalid byte.
     pub line: u32,
     /// Its column in characters.
     pub column: u32,
@@ -17,7 +17,7 @@ pub struct NotText {
 /// cannot be told from each other, so they are refused rather than garbled.
 ///
 /// # Errors
-/// [`NotText`] with the place of the first byte that does not fit.
+/// [`NotText`] with the position of the first invalid byte.
 pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let wide = |to_unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes[2..].as_chunks::<2>();
@@ -55,7 +55,7 @@ fn position_after(source: &[u8], end: usize) -> Position {
     Position { line: count(newlines), column: count(characters) }
 }
 
-/// What a character is called that looks like a blank or like nothing, and is neither to a program.
+/// The name of a character that looks like a blank or is invisible, but is not a blank to a parser.
 pub(crate) fn hidden_character(c: char) -> Option<&'static str> {
     Some(match c {
         '\u{a0}' | '\u{202f}' | '\u{2007}' => "a no-break space",

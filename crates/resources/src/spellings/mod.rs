@@ -27,11 +27,11 @@ pub use typo::nearest;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{text}\" is not {wanted}: {reason}")]
 pub struct Misspelt {
-    /// What was written.
+    /// The invalid text.
     pub text: String,
-    /// What should have been: `a duration`.
+    /// The expected kind of value: `a duration`.
     pub wanted: &'static str,
-    /// What is wrong with it.
+    /// Why the text is invalid.
     pub reason: &'static str,
 }
 

@@ -14,23 +14,23 @@ use jiff::{Timestamp, Zoned, tz::TimeZone};
 use outrigger_kernel::Wall;
 use std::{fmt, time::Duration};
 
-/// The shortest time between two.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The shortest interval of `@every`.
+const INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// A recurring schedule.
 #[derive(Clone)]
 pub enum Schedule {
-    /// After this time, again and again.
+    /// At a fixed interval.
     Every(Duration),
-    /// At these times of day.
+    /// At the times of a cron expression, in a time zone.
     At(Box<Cron>, TimeZone),
 }
 
 impl Schedule {
-    /// Reads a schedule; without a time zone of its own it goes by that of this machine.
+    /// Parses a schedule; without a time zone it uses the machine's.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A message that says why the text is not a schedule.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let zoned = text.strip_prefix("CRON_TZ=").or_else(|| text.strip_prefix("TZ="));
@@ -42,13 +42,13 @@ impl Schedule {
                 (TimeZone::get(name).map_err(|error| error.to_string())?, text.trim())
             }
         };
-        if let Some(pause) = text.strip_prefix("@every ") {
+        if let Some(interval) = text.strip_prefix("@every ") {
             if zoned.is_some() {
-                return Err("@every goes by no clock, so it takes no time zone".to_owned());
+                return Err("@every is an interval, so it takes no time zone".to_owned());
             }
-            let pause = duration(pause.trim()).ok();
-            let pause = pause.filter(|pause| *pause >= PAUSE_MIN);
-            return pause
+            let interval = duration(interval.trim()).ok();
+            let interval = interval.filter(|interval| *interval >= INTERVAL_MIN);
+            return interval
                 .map(Self::Every)
                 .ok_or_else(|| "@every takes a time such as 30s or 1h30m".to_owned());
         }
@@ -66,8 +66,8 @@ impl Schedule {
     #[must_use]
     pub fn after(&self, now: Wall) -> Option<Wall> {
         match self {
-            Self::Every(pause) => {
-                Some(Wall(now.0.saturating_add(u64::try_from(pause.as_millis()).ok()?)))
+            Self::Every(interval) => {
+                Some(Wall(now.0.saturating_add(u64::try_from(interval.as_millis()).ok()?)))
             }
             Self::At(cron, zone) => {
                 let now = Timestamp::from_millisecond(i64::try_from(now.0).ok()?).ok()?;
@@ -78,7 +78,7 @@ impl Schedule {
         }
     }
 
-    /// The place by whose clocks it goes.
+    /// The IANA name of the schedule's time zone, or `Local`.
     #[must_use]
     pub fn zone(&self) -> &str {
         match self {
@@ -91,7 +91,7 @@ impl Schedule {
 impl fmt::Debug for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Every(pause) => write!(f, "every {pause:?}"),
+            Self::Every(interval) => write!(f, "every {interval:?}"),
             Self::At(cron, _) => f.write_str(cron.as_str()),
         }
     }
@@ -120,7 +120,7 @@ mod tests {
             ("TZ=UTC @hourly", "2026-12-24T04:00:00Z"),
             ("TZ=UTC @midnight", "2026-12-25T00:00:00Z"),
             ("@every 1m30s", "2026-12-24T03:43:09Z"),
-            // Either of the days, as cron has it.
+            // With both a day of month and a day of week, either one matches, as in cron.
             ("TZ=UTC 0 0 31 * 6", "2026-12-26T00:00:00Z"),
         ] {
             assert_eq!(next(text, from), expected, "{text}");

@@ -6,7 +6,7 @@ use crate::{
 };
 use proptest::prelude::{Strategy, any, prop, prop_oneof, proptest};
 
-/// Feeds bytes to every reader there is: whatever they are, it returns.
+/// Feeds bytes to every reader; none may panic.
 fn fuzz_parse(bytes: &[u8]) {
     let file = std::path::Path::new("fuzz.yaml");
     let (mut resources, issues) = parse(file, bytes);
@@ -32,7 +32,7 @@ fn fuzz_parse(bytes: &[u8]) {
     std::hint::black_box((configuration, run_file));
 }
 
-/// Text made of the pieces that mean something to the readers, so that it gets further than noise would.
+/// Text made of meaningful fragments, which gets further into the readers than random bytes.
 fn pieces() -> impl Strategy<Value = String> {
     const PIECES: [&str; 40] = [
         "apiVersion: dapr.io/v1alpha1\n",
@@ -89,7 +89,7 @@ proptest! {
         fuzz_parse(&bytes);
     }
 
-    /// The case files with a few of their bytes replaced: deep inside the readers from the start.
+    /// The case files with a few bytes changed, which reach deep into the readers.
     #[test]
     fn damaged_cases(
         case in any::<prop::sample::Index>(),
@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn nearly_resources(text in pieces()) {
+    fn random_yaml_fragments(text in pieces()) {
         fuzz_parse(text.as_bytes());
     }
 }

@@ -1,4 +1,4 @@
-//! What is read from the good files.
+//! Tests of the values that are read from valid files.
 
 use super::{cases, read};
 use crate::{
@@ -143,7 +143,7 @@ fn configuration() -> Configuration {
 }
 
 #[test]
-fn what_a_configuration_allows() {
+fn configuration_access_rules() {
     let configuration = configuration();
     let features = configuration.features.as_deref().unwrap();
     assert_eq!((features[0].name.as_str(), features[0].enabled), ("HotReload", false));
@@ -171,7 +171,7 @@ fn what_a_configuration_allows() {
 }
 
 #[test]
-fn the_rest_of_a_configuration() {
+fn configuration_telemetry_and_other_fields() {
     let configuration = configuration();
     let resolution = &configuration.name_resolution;
     assert_eq!(resolution.configuration.as_ref().unwrap()["ttl"], 10);
@@ -256,7 +256,7 @@ fn run_file() {
     assert_eq!(cart.command, ["python3", "app.py"]);
     let env: Vec<_> = cart.env.iter().map(|(k, v)| format!("{k}={v}")).collect();
     assert_eq!(env, ["A=1", "B=own", "C=true"]);
-    let said = |app: &run_file::App| -> Vec<String> {
+    let settings_of = |app: &run_file::App| -> Vec<String> {
         app.settings.iter().map(|(key, values)| format!("{key}={}", values.join(","))).collect()
     };
     let expected = [
@@ -275,7 +275,7 @@ fn run_file() {
         "resources.paths=/w/shop/cart/own",
         "unix-domain-socket=/tmp/sockets",
     ];
-    assert_eq!(said(cart), expected);
+    assert_eq!(settings_of(cart), expected);
     assert_eq!((cart.app_log, pay.app_id.as_str()), (LogDestination::Console, "pay"));
     let expected = [
         "app.health.interval=3",
@@ -285,11 +285,11 @@ fn run_file() {
         "log.level=warn",
         "resources.paths=/w/shared",
     ];
-    assert_eq!(said(pay), expected);
+    assert_eq!(settings_of(pay), expected);
 }
 
 #[test]
-fn an_apps_own_folder_goes_before_common_paths() {
+fn an_apps_own_folder_overrides_common_paths() {
     let source = "version: 1\ncommon: {resourcesPath: common, configFilePath: c.yaml}\n\
                   apps: [{appDirPath: a}]\n";
     let (run_file, _) =

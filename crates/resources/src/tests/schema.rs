@@ -11,21 +11,21 @@ fn schema() -> Value {
     serde_json::from_str(SCHEMA).unwrap()
 }
 
-/// The schema that `node` is or refers to; of alternatives the mapping.
-fn meant<'a>(whole: &'a Value, node: &'a Value) -> &'a Value {
+/// Resolves `$ref` in `node`; of `anyOf` alternatives takes the last, which is the mapping.
+fn resolve_schema<'a>(whole: &'a Value, node: &'a Value) -> &'a Value {
     if let Some(name) = node["$ref"].as_str() {
         let name = name.strip_prefix("#/$defs/").unwrap();
-        return meant(whole, &whole["$defs"][name]);
+        return resolve_schema(whole, &whole["$defs"][name]);
     }
     match node["anyOf"].as_array() {
-        Some(either) => meant(whole, either.last().unwrap()),
+        Some(either) => resolve_schema(whole, either.last().unwrap()),
         None => node,
     }
 }
 
-/// A document with every field there is, each of them null, under the name `x` where names are free.
+/// A document with every field of the schema set to null, and `x` where names are user-chosen.
 fn every_field(whole: &Value, node: &Value) -> Value {
-    let node = meant(whole, node);
+    let node = resolve_schema(whole, node);
     if let Some(fields) = node["properties"].as_object() {
         let fields = fields.iter().map(|(name, field)| (name.clone(), every_field(whole, field)));
         return Value::Object(fields.collect::<Map<_, _>>());
@@ -51,9 +51,9 @@ fn the_reader_knows_every_field_of_the_schema() {
     assert!(unknown.is_empty(), "{unknown:?}");
 }
 
-/// The paths in `value` that the schema has no field for.
-fn strangers(whole: &Value, node: &Value, value: &Value, path: &str, found: &mut Vec<String>) {
-    let node = meant(whole, node);
+/// Collects the paths in `value` that the schema has no field for.
+fn unknown_paths(whole: &Value, node: &Value, value: &Value, path: &str, found: &mut Vec<String>) {
+    let node = resolve_schema(whole, node);
     let Some(entries) = value.as_object() else { return };
     for (name, value) in entries {
         let path = format!("{path}.{name}");
@@ -61,7 +61,7 @@ fn strangers(whole: &Value, node: &Value, value: &Value, path: &str, found: &mut
             node["additionalProperties"].is_object().then_some(&node["additionalProperties"])
         });
         match field {
-            Some(field) => strangers(whole, field, value, &path, found),
+            Some(field) => unknown_paths(whole, field, value, &path, found),
             None => found.push(path),
         }
     }
@@ -75,13 +75,13 @@ fn the_schema_knows_every_field_of_the_good_files() {
         let good = text.split("\n---").next().unwrap();
         let value: Value = serde_saphyr::from_str(good).unwrap();
         let mut found = Vec::new();
-        strangers(&whole, &whole["properties"]["spec"], &value["spec"], "spec", &mut found);
+        unknown_paths(&whole, &whole["properties"]["spec"], &value["spec"], "spec", &mut found);
         assert!(found.is_empty() && value["spec"]["targets"]["apps"].is_object(), "{found:?}");
     }
 }
 
 #[test]
-fn the_file_is_the_schema_that_the_settings_make() {
+fn the_schema_file_is_up_to_date() {
     let made = crate::resiliency_schema();
     if std::env::var_os("OUTRIGGER_BLESS").is_some() {
         let file = Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -1,9 +1,9 @@
-//! Files and folders on disk, and resources seen together.
+//! Tests of loading from disk, and of validation across resources.
 
 use crate::{Issue, load, load_configuration, run_file};
 use std::path::{Path, PathBuf};
 
-/// A folder that goes away with the test.
+/// A temporary folder that is removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -32,7 +32,7 @@ fn component(name: &str, rest: &str) -> String {
     )
 }
 
-fn told(issues: &[Issue], folder: &Path) -> Vec<String> {
+fn describe_issues(issues: &[Issue], folder: &Path) -> Vec<String> {
     let line = |issue: &Issue| format!("{issue}").replace(&format!("{}/", folder.display()), "");
     issues.iter().map(line).collect()
 }
@@ -55,15 +55,18 @@ fn folders_in_name_order_one_level_deep() {
     let (resources, issues) = load(&[missing, folder.0.clone(), folder.0.join("below/d.yaml")]);
     let names: Vec<&str> = resources.iter().map(|r| r.head().name.as_str()).collect();
     assert_eq!(names, ["a", "b", "c", "d"]);
-    let told = told(&issues, &folder.0);
-    assert!(told[0].starts_with("missing: error OUTR-0101: missing cannot be read: "), "{told:?}");
-    assert_eq!(told[1..], ["z.yaml:1:7: error OUTR-0103: not UTF-8"]);
+    let reported = describe_issues(&issues, &folder.0);
+    assert!(
+        reported[0].starts_with("missing: error OUTR-0101: missing cannot be read: "),
+        "{reported:?}"
+    );
+    assert_eq!(reported[1..], ["z.yaml:1:7: error OUTR-0103: not UTF-8"]);
     let crate::Body::Component(c) = &resources[2].body else { panic!() };
     assert_eq!(c.literal("e"), Some("\u{1f600}/"));
 }
 
 #[test]
-fn two_of_a_name_and_what_else_does_not_fit_together() {
+fn duplicates_and_undefined_policies_are_reported() {
     let actor = "{name: actorStateStore, value: 'true'}";
     let resiliency = "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nspec:\n  policies:\n\
                       \x20   retries: {steady: {}}\n  targets:\n    apps:\n\
@@ -85,7 +88,7 @@ fn two_of_a_name_and_what_else_does_not_fit_together() {
     let (resources, issues) = load(std::slice::from_ref(&folder.0));
     assert_eq!(resources.len(), 5);
     assert_eq!(
-        told(&issues, &folder.0),
+        describe_issues(&issues, &folder.0),
         [
             "2.yaml:1:1: error OUTR-0119: the component store is defined at 1.yaml:1:1 already",
             "3.yaml:1:1: warning OUTR-0132: second is a second actor state store beside store, \
@@ -100,7 +103,7 @@ fn two_of_a_name_and_what_else_does_not_fit_together() {
 }
 
 #[test]
-fn subscriptions_that_get_nothing() {
+fn unused_subscriptions_are_reported() {
     let subscription = |name: &str, topic: &str, scope: &str| {
         format!(
             "apiVersion: dapr.io/v2alpha1\nkind: Subscription\nmetadata: {{name: {name}}}\n\
@@ -113,9 +116,9 @@ fn subscriptions_that_get_nothing() {
     let (resources, issues) = load(std::slice::from_ref(&folder.0));
     assert_eq!(resources.len(), 3);
     assert_eq!(
-        told(&issues, &folder.0),
+        describe_issues(&issues, &folder.0),
         [
-            "x.yaml.txt: warning OUTR-0147: the file is passed over: its name ends in .txt",
+            "x.yaml.txt: warning OUTR-0147: the file is skipped: its name ends in .txt",
             "s.yaml:22:32: warning OUTR-0116: t/# is a pattern, which no broker here has: it is left out",
             "s.yaml:13:1: warning OUTR-0136: the subscription two is not used: one, at s.yaml:1:1, has the topic t of bus",
         ]

@@ -1,13 +1,13 @@
-//! Every kind of file with a slip in each of its keys, and as people's programs save it.
+//! Tests with a typo in each key of every kind of file, and with the encodings that editors write.
 //!
-//! What keys there are is not listed here: the readers say which fields they ask for ([`ASKED`]).
+//! The keys are not listed here: the readers record the fields they ask for ([`ASKED`]).
 
 use super::read;
 use crate::{Issue, Resource, fields::ASKED, run_file, yaml};
 use serde_json::{Map, Value};
 use std::path::Path;
 
-/// Files with every mapping of their kinds between them.
+/// Files that together contain every mapping of their kinds.
 const SAMPLES: [&str; 7] = [
     "component-good.yaml",
     "configuration-good.yaml",
@@ -18,7 +18,7 @@ const SAMPLES: [&str; 7] = [
     "subscription.yaml",
 ];
 
-/// A sample without what the case test expects of it.
+/// A sample without its expected output.
 fn sample(name: &str) -> String {
     let text = read(name);
     text.split("#= ").next().unwrap_or_default().to_owned()
@@ -43,7 +43,7 @@ fn mapping<'v>(document: &'v mut Value, path: &str) -> Option<&'v mut Map<String
 }
 
 #[test]
-fn no_misspelt_key_passes_without_a_word() {
+fn every_misspelt_key_is_reported() {
     let (mut tried, mut silent) = (0, Vec::new());
     for name in SAMPLES {
         for document in yaml::documents(&sample(name), &mut |_, _| None) {
@@ -51,7 +51,7 @@ fn no_misspelt_key_passes_without_a_word() {
             ASKED.take();
             parse(name, document.to_string().as_bytes());
             let mut fields = ASKED.take();
-            // What the sample leaves out is empty, and its key is tried all the same.
+            // Add the fields that the sample omits as null, so that their keys are tested too.
             fields.retain(|(path, field)| {
                 let Some(mapping) = mapping(&mut document, path) else { return false };
                 let known = mapping.keys().any(|key| key.eq_ignore_ascii_case(field));
@@ -79,7 +79,7 @@ fn no_misspelt_key_passes_without_a_word() {
 }
 
 #[test]
-fn one_file_as_programs_save_it() {
+fn encodings_and_line_endings_do_not_change_the_result() {
     for name in SAMPLES {
         let clean = sample(name);
         let wide = || format!("\u{feff}{clean}").encode_utf16().collect::<Vec<_>>();
@@ -101,15 +101,15 @@ fn one_file_as_programs_save_it() {
         let latin = [clean.as_bytes(), b"# Z\xfcrich\n"].concat();
         for (saved, cause) in [(tabs, "tab"), (latin, "not UTF-8")] {
             let (.., issues) = parse(name, &saved);
-            let told = issues.iter().find(|issue| issue.message.contains(cause));
-            let told = told.unwrap_or_else(|| panic!("{name}: {cause} in {issues:?}"));
-            assert!(told.origin.line > 0 && !told.remedy.is_empty(), "{told:?}");
+            let reported = issues.iter().find(|issue| issue.message.contains(cause));
+            let reported = reported.unwrap_or_else(|| panic!("{name}: {cause} in {issues:?}"));
+            assert!(reported.origin.line > 0 && !reported.remedy.is_empty(), "{reported:?}");
         }
     }
 }
 
 #[test]
-fn a_misspelt_key_is_the_cause_of_what_is_missing() {
+fn a_missing_field_points_at_its_misspelt_key() {
     let subscription = "apiVersion: dapr.io/v1alpha1\nkind: Subscription\nmetadata: {name: a}\nspec:\n  \
          pubsubname: p\n  topic: t\n  route: /r\n";
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: a}\nspec: {type: \
@@ -126,18 +126,18 @@ fn a_misspelt_key_is_the_cause_of_what_is_missing() {
     ] {
         let name = if source == run { "run-a.yaml" } else { "a.yaml" };
         let (_, _, issues) = parse(name, source.replacen(key, typo, 1).as_bytes());
-        let told: Vec<String> = issues.iter().map(super::told).collect();
-        let cause = |told: &String| {
-            told.starts_with(&format!("{position} "))
-                && told.contains("but there is ")
-                && told.ends_with(&format!("{typo} -> Did you mean {key}?"))
+        let reported: Vec<String> = issues.iter().map(super::describe_issue).collect();
+        let cause = |reported: &String| {
+            reported.starts_with(&format!("{position} "))
+                && reported.contains("but there is ")
+                && reported.ends_with(&format!("{typo} -> Did you mean {key}?"))
         };
-        assert!(told.iter().any(cause), "{typo}: {told:?}");
+        assert!(reported.iter().any(cause), "{typo}: {reported:?}");
     }
 }
 
 #[test]
-fn slips_of_the_eye_are_named_with_their_position() {
+fn hidden_characters_and_templates_are_reported_with_their_position() {
     let head = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: a}\n";
     for (source, line, part) in [
         ("apiVersion:\u{a0}dapr.io/v1alpha1\nkind: Component\n".to_owned(), 1, "a no-break space"),
@@ -151,15 +151,15 @@ fn slips_of_the_eye_are_named_with_their_position() {
         (format!("{head}spec:\n  type: {{{{ .Values.type }}}}\n"), 5, "a template"),
     ] {
         let (_, issues) = crate::parse(Path::new("a.yaml"), source.as_bytes());
-        let told = issues.iter().find(|issue| issue.message.contains(part));
-        let told = told.unwrap_or_else(|| panic!("{part} in {issues:?}"));
-        assert_eq!(told.origin.line, line, "{issues:?}");
-        assert_ne!(told.code, "OUTR-0107", "the remedy of another fault: {told:?}");
+        let reported = issues.iter().find(|issue| issue.message.contains(part));
+        let reported = reported.unwrap_or_else(|| panic!("{part} in {issues:?}"));
+        assert_eq!(reported.origin.line, line, "{issues:?}");
+        assert_ne!(reported.code, "OUTR-0107", "the remedy of another fault: {reported:?}");
     }
 }
 
 #[test]
-fn quoted_texts_go_on_wherever_they_like() {
+fn multi_line_quoted_strings_may_have_any_indentation() {
     let head = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: a}\nspec:\n  type: state.redis\n  metadata:\n";
     for value in
         ["\"one\n    two\n    \"", "\"one\n\ttwo \"", "\"one\ntwo\n\"", "'one\n\n  it''s\ntwo'"]
@@ -174,7 +174,7 @@ fn quoted_texts_go_on_wherever_they_like() {
 }
 
 #[test]
-fn what_protects_is_not_lost_by_a_slip() {
+fn a_misspelt_access_restriction_rejects_the_document() {
     let head = "apiVersion: dapr.io/v1alpha1\nkind: Configuration\nmetadata: {name: a}\n";
     for (spec, refused) in [
         ("spec: {accesControl: {defaultAction: deny}}", true),
@@ -190,8 +190,8 @@ fn what_protects_is_not_lost_by_a_slip() {
         ("spec: {accessControl: {defaultAction: deny}}", false),
     ] {
         let (resources, issues) = crate::parse(Path::new("c"), format!("{head}{spec}").as_bytes());
-        let told = issues.iter().any(|issue| issue.code == "OUTR-0146");
-        assert_eq!((resources.is_empty(), told), (refused, refused), "{spec}: {issues:?}");
+        let reported = issues.iter().any(|issue| issue.code == "OUTR-0146");
+        assert_eq!((resources.is_empty(), reported), (refused, refused), "{spec}: {issues:?}");
     }
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: a}\n\
                      spec: {type: state.redis}\nscope: [a]\n";

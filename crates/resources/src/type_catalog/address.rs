@@ -4,7 +4,7 @@ use super::find;
 use crate::{component::Component, value::ValueSource};
 use std::{fmt, net::IpAddr};
 
-/// Where a server is to be found.
+/// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
     /// A name or an address; IPv6 without brackets.
@@ -14,7 +14,7 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// Whether this names the machine we run on. Names other than `localhost` are not looked up.
+    /// Whether this names the local machine. Names other than `localhost` are not looked up.
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         let host = self.host.trim_end_matches('.').to_ascii_lowercase();
@@ -60,7 +60,9 @@ fn read(text: &str, port: u16) -> Vec<HostPort> {
     let text = text.trim();
     // MySQL's form: user:password@tcp(host:port)/database.
     if let Some((_, inside)) = text.split_once("@tcp(") {
-        return one(inside.split(')').next().unwrap_or_default(), port).into_iter().collect();
+        return parse_host_port(inside.split(')').next().unwrap_or_default(), port)
+            .into_iter()
+            .collect();
     }
     let pairs = !text.contains("://") && text.contains('=');
     if pairs {
@@ -71,7 +73,7 @@ fn read(text: &str, port: u16) -> Vec<HostPort> {
         Some(("http", _)) => 80,
         _ => port,
     };
-    text.split(',').filter_map(|item| one(authority(item), port_of(item))).collect()
+    text.split(',').filter_map(|item| parse_host_port(authority(item), port_of(item))).collect()
 }
 
 /// `host=a port=1` (PostgreSQL) and `Server=a,1;Database=b` (SQL Server).
@@ -93,9 +95,9 @@ fn key_values(text: &str, mut port: u16) -> Vec<HostPort> {
     if let Some((host, number)) = hosts.split_once(',')
         && let Ok(port) = number.trim().parse()
     {
-        return one(host.trim(), port).into_iter().collect();
+        return parse_host_port(host.trim(), port).into_iter().collect();
     }
-    hosts.split(',').filter_map(|host| one(host.trim(), port)).collect()
+    hosts.split(',').filter_map(|host| parse_host_port(host.trim(), port)).collect()
 }
 
 /// The part of a URL between the scheme with its credentials, and the path.
@@ -107,8 +109,8 @@ fn authority(url: &str) -> &str {
     authority.rsplit_once('@').map_or(authority, |(_, host)| host)
 }
 
-/// `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
-fn one(text: &str, default_port: u16) -> Option<HostPort> {
+/// Parses `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
+fn parse_host_port(text: &str, default_port: u16) -> Option<HostPort> {
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {
             let (host, after) = rest.split_once(']')?;

@@ -1,8 +1,8 @@
-//! Component types: which block they belong to, who serves them, and where an outside system is to be found.
+//! Component types: their block, how they are served, and where their external system is.
 //!
-//! The table knows the types people use so that three questions have an answer before anything is connected: is this a
-//! type at all, or a typo; does it need a system outside; and is that system supposed to run on this very
-//! machine, so that a missing one may be replaced by what Outrigger brings along.
+//! The table lists the common types, to answer three questions before anything is connected: is this a type at all, or
+//! a typo; does it need an external system; and is that system supposed to run on this machine, so that Outrigger's
+//! built-in implementation may replace a missing one.
 
 mod address;
 mod table;
@@ -53,7 +53,7 @@ impl Block {
         Self::Workflow,
     ];
 
-    /// What a type name of this block begins with.
+    /// The first part of this block's type names.
     #[must_use]
     pub fn prefix(self) -> &'static str {
         match self {
@@ -80,14 +80,14 @@ impl Block {
     }
 }
 
-/// Who serves a component type.
+/// How a component type is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provision {
     /// Outrigger, durably, from its own engine (`state.outrigger`).
     Engine,
     /// Outrigger, from memory: gone when the process ends (`state.in-memory`).
     Memory,
-    /// Outrigger, from what is on this machine: a file, the environment, a clock (`secretstores.local.file`).
+    /// Outrigger, from local resources: a file, the environment, a clock (`secretstores.local.file`).
     Local,
     /// A database in one file of this machine (`state.sqlite`): no server to reach, so Outrigger's engine can stand in.
     SingleFile,
@@ -104,7 +104,7 @@ pub struct ComponentType {
     pub name: &'static str,
     /// Its block.
     pub block: Block,
-    /// Who serves it.
+    /// How it is served.
     pub provision: Provision,
     /// The settings that hold addresses of servers; any of them may be given.
     pub address_settings: &'static [&'static str],
@@ -113,7 +113,7 @@ pub struct ComponentType {
 }
 
 impl ComponentType {
-    /// Whether using it means talking to a system that Outrigger does not bring along.
+    /// Whether the type needs an external server or cloud service.
     #[must_use]
     pub fn is_external(&self) -> bool {
         matches!(self.provision, Provision::Server | Provision::Cloud)

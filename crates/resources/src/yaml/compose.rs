@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 
-/// Something wrong with the text itself.
+/// A syntax error in the YAML text.
 #[derive(Debug)]
 pub(crate) struct SyntaxError {
     pub(crate) code: &'static Code,
@@ -24,14 +24,14 @@ pub(crate) struct SyntaxError {
     pub(crate) message: String,
 }
 
-/// One document: its tree, or none when it is empty or could not be read, and what was wrong with it.
+/// One document: its tree (none if it is empty or could not be parsed) and its syntax errors.
 #[derive(Debug, Default)]
 pub(crate) struct Document {
     pub(crate) root: Option<Arc<Node>>,
     pub(crate) syntax_errors: Vec<SyntaxError>,
 }
 
-/// Replaces references in a scalar's text; gets the text and its place.
+/// Replaces references in a scalar's text; receives the text and its position.
 pub(crate) type Expand<'a> = dyn FnMut(&str, Position) -> Option<String> + 'a;
 
 /// All documents of a file. `expand` sees every scalar that is not a key, some of them more than once.
@@ -48,9 +48,9 @@ pub(crate) fn documents(source: &str, expand: &mut Expand<'_>) -> Vec<Document> 
     read(&text, expand, false).unwrap_or_default()
 }
 
-/// The documents, or the line of a quoted text that is not indented as the parser wants it, when that can be `repairable`.
+/// Parses all documents. If `repairable`, fails with the line of a quoted string whose indentation the parser rejects.
 fn read(source: &str, expand: &mut Expand<'_>, repairable: bool) -> Result<Vec<Document>, usize> {
-    // Our own depth limit speaks in our own words, so the parser's must lie above it.
+    // The parser's depth limit lies above this crate's, so that this crate's message is the one reported.
     let options = parser::options! {
         emit_comments: false,
         flow_nesting_limit: DEPTH_MAX + 8,
@@ -58,8 +58,8 @@ fn read(source: &str, expand: &mut Expand<'_>, repairable: bool) -> Result<Vec<D
     };
     let mut events = parser::Parser::new_from_str_with_options(source, options);
     let mut documents = Vec::new();
-    let mut growing: Option<TreeBuilder> = None;
-    // Looking for causes takes as long as reading, so the first failure of a file is explained, and no other.
+    let mut builder: Option<TreeBuilder> = None;
+    // Looking for a cause takes as long as parsing, so only the first failure of a file is explained.
     let mut explained = false;
     loop {
         let failure = match events.next_event() {
@@ -69,14 +69,14 @@ fn read(source: &str, expand: &mut Expand<'_>, repairable: bool) -> Result<Vec<D
                     documents.push(too_many(position(span.start.line(), span.start.col())));
                     break;
                 }
-                growing = Some(TreeBuilder::default());
+                builder = Some(TreeBuilder::default());
                 continue;
             }
             Some(Ok((Event::DocumentEnd, _))) => {
-                documents.extend(growing.take().map(|done| done.document));
+                documents.extend(builder.take().map(|done| done.document));
                 continue;
             }
-            Some(Ok((event, span))) => match growing.as_mut() {
+            Some(Ok((event, span))) => match builder.as_mut() {
                 Some(tree) => tree.feed(event, span, expand),
                 None => Ok(()),
             },
@@ -94,7 +94,7 @@ fn read(source: &str, expand: &mut Expand<'_>, repairable: bool) -> Result<Vec<D
             if !std::mem::replace(&mut explained, true) {
                 syntax_error = repair::explained(source, syntax_error);
             }
-            let mut document = growing.take().unwrap_or_default().document;
+            let mut document = builder.take().unwrap_or_default().document;
             document.root = None;
             document.syntax_errors.push(syntax_error);
             documents.push(document);
@@ -196,13 +196,13 @@ impl TreeBuilder {
         }
     }
 
-    /// The core name of a tag; others are complained about and ignored.
+    /// The name of a core tag; other tags are reported and ignored.
     fn tagged(&mut self, tag: Option<&parser::Tag>, at: Position) -> Option<String> {
         let tag = tag?;
         if let Some(core) = tag.core_suffix() {
             return Some(core.to_owned());
         }
-        // A lone `!` says "not typed": a text.
+        // A lone `!` marks an untyped value, which is a string.
         if tag.suffix().is_empty() {
             return Some("str".into());
         }
@@ -273,7 +273,7 @@ impl TreeBuilder {
         self.add(node, position)
     }
 
-    /// Puts a finished value where it belongs: into the open list or map, or at the root.
+    /// Adds a finished value to the open list or map, or makes it the root.
     fn add(&mut self, node: Arc<Node>, at: Position) -> Result<(), SyntaxError> {
         let Some(open) = self.open.last_mut() else {
             self.document.root = (!node.is_null()).then_some(node);

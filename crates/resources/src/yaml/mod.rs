@@ -16,11 +16,11 @@ pub(crate) use scalar::Scalar;
 
 use std::sync::Arc;
 
-/// Levels of nesting in one document.
+/// The maximum nesting depth of a document.
 pub(crate) const DEPTH_MAX: usize = 48;
-/// Values in one document, those that aliases and merge keys repeat included.
+/// The maximum number of values in a document, including those that aliases and merge keys repeat.
 pub(crate) const VALUES_MAX: usize = 100_000;
-/// Documents in one file; what follows is not read.
+/// The maximum number of documents in a file; further ones are not read.
 pub(crate) const DOCUMENTS_MAX: usize = 10_000;
 
 /// A position in a file, from 1.
@@ -32,18 +32,18 @@ pub(crate) struct Position {
     pub(crate) column: u32,
 }
 
-/// A value and where it stands.
+/// A value with its position.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) value: Value,
     pub(crate) position: Position,
-    /// This value and all below it, aliases written out.
+    /// The number of values in this subtree, with aliases expanded.
     size: usize,
-    /// Levels below and including this one.
+    /// The height of this subtree, including this node.
     height: usize,
 }
 
-/// What a value is. Lists and maps share their elements, because an alias repeats them.
+/// The content of a node. Lists and maps share their elements, because an alias repeats them.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Scalar(Scalar),
@@ -72,12 +72,12 @@ impl Node {
         Self { value, position, size, height: height + 1 }
     }
 
-    /// Whether there is nothing here: a null, or an empty plain scalar.
+    /// Whether the value is a null or an empty plain scalar.
     pub(crate) fn is_null(&self) -> bool {
         matches!(&self.value, Value::Scalar(scalar) if scalar.is_null())
     }
 
-    /// What the value is, for a sentence.
+    /// The value's type, for messages.
     pub(crate) fn describe(&self) -> &'static str {
         match &self.value {
             Value::Scalar(scalar) => scalar.describe(),

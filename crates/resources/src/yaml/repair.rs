@@ -4,13 +4,13 @@
 use super::{Position, compose::SyntaxError};
 use crate::{codes, spellings::hidden_character};
 
-/// How often a file is read again with other indentation.
+/// The maximum number of times a file is re-indented and parsed again.
 pub(super) const ROUNDS_MAX: usize = 16;
 /// Deeper than people indent.
 const INDENT: usize = 64;
 
-/// The same text with the lines of a quoted scalar indented, from `line` on to the next line that has a quote. Blanks at
-/// the beginning of such lines mean nothing. `None` when that has been done already.
+/// Indents the lines of a quoted scalar, from `line` to the next line that has a quote; leading blanks in such lines
+/// are insignificant. Returns `None` if the lines are indented already.
 pub(super) fn indented(source: &str, line: usize) -> Option<String> {
     let indent = " ".repeat(INDENT);
     let mut text = String::with_capacity(source.len().saturating_add(1024));
@@ -30,7 +30,7 @@ pub(super) fn indented(source: &str, line: usize) -> Option<String> {
     Some(text)
 }
 
-/// The complaint with its cause, where that is one of those that a parser's words do not tell.
+/// Replaces a syntax error with its real cause, if that is a hidden character or an unfilled template.
 pub(super) fn explained(source: &str, syntax_error: SyntaxError) -> SyntaxError {
     let line = usize::try_from(syntax_error.position.line).unwrap_or(usize::MAX);
     let near = (1..).zip(source.lines()).skip(line.saturating_sub(3)).take(3);

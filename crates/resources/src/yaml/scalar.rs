@@ -1,7 +1,7 @@
 //! YAML scalars, which keep their text and are typed on demand.
 //!
 //! That is how `value: 1.10` can stay `1.10` for a password and still be a number for a sampling rate. Types follow
-//! YAML 1.1 where the reference does (`yes`, `on`), except that numbers with a leading zero are no numbers: some read
+//! YAML 1.1 where Dapr does (`yes`, `on`), except that digits with a leading zero are not a number: some parsers read
 //! them as octal and some do not, and no author means the difference.
 
 use crate::spellings::hidden_character;
@@ -20,7 +20,7 @@ impl Scalar {
         self.plain && matches!(self.text.as_str(), "" | "~" | "null" | "Null" | "NULL")
     }
 
-    /// The switch this is, if it is one; quoted ones count, as people quote them now and then.
+    /// The value as a boolean, if it is one; quoted booleans count too.
     pub(crate) fn as_switch(&self) -> Option<bool> {
         match self.text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" => Some(true),
@@ -29,7 +29,7 @@ impl Scalar {
         }
     }
 
-    /// The whole number this is, if it is one.
+    /// The value as an integer, if it is one.
     pub(crate) fn as_integer(&self) -> Option<i64> {
         let text = self.text.trim();
         let (sign, digits) = match text.strip_prefix('-') {
@@ -49,7 +49,7 @@ impl Scalar {
         i64::from_str_radix(&format!("{sign}{}", digits.replace('_', "")), radix).ok()
     }
 
-    /// The number this is, if it is a finite one.
+    /// The value as a number, if it is a finite one.
     pub(crate) fn as_number(&self) -> Option<f64> {
         if let Some(integer) = self.as_integer() {
             // Numbers beyond 2^53 lose digits here; none of the fields read so is anywhere near.
@@ -72,7 +72,7 @@ impl Scalar {
             serde_json::Value::Null => "nothing",
             serde_json::Value::Bool(_) => "a switch",
             serde_json::Value::Number(_) => "a number",
-            // `name:` and a no-break space: no key to YAML.
+            // To YAML, `name:` followed by a no-break space is not a key.
             _ if self.plain && self.text.chars().any(|c| hidden_character(c).is_some()) => {
                 "a text with a no-break space or the like in it"
             }
@@ -87,7 +87,7 @@ impl Scalar {
         if self.is_null() {
             return serde_json::Value::Null;
         }
-        // One letter is a text here, although YAML 1.1 made a switch of it: people have names that begin with n.
+        // A single letter is a string here, although YAML 1.1 makes `y` and `n` booleans: it may be a name.
         match (self.as_switch(), self.as_integer(), self.as_number()) {
             (Some(switch), _, _) if self.text.len() > 1 => switch.into(),
             (_, Some(integer), _) => integer.into(),
