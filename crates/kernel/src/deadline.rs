@@ -6,12 +6,12 @@
 use crate::{Mono, World};
 use std::{future::Future, pin::pin, task::Poll, time::Duration};
 
-/// The instant after which an answer is of no use to the caller.
+/// The instant after which a result is of no use to the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Deadline(pub Mono);
 
 impl Deadline {
-    /// `budget` from now.
+    /// The deadline `budget` from now.
     #[must_use]
     pub fn after(world: &dyn World, budget: Duration) -> Self {
         Self(world.mono().plus(budget))
@@ -59,7 +59,7 @@ pub async fn within<F: Future>(
         if let Poll::Ready(output) = work.as_mut().poll(cx) {
             return Poll::Ready(Ok(output));
         }
-        // The timer is made only for work that was not ready at once: most reads never pay for it.
+        // The timer is created only if the work is not ready at once, so most reads never pay for a timer.
         let timer = timer.get_or_insert_with(|| world.sleep(deadline.remaining(world.mono())));
         timer.as_mut().poll(cx).map(|()| Err(Elapsed))
     })

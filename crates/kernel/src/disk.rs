@@ -4,97 +4,99 @@
 //! The contract is the weak one that real file systems keep, and no stronger, so that a simulated disk may break
 //! everything else:
 //!
-//! - bytes written are visible to reads at once, and survive the end of the process; they survive a power cut only after
-//!   [`DiskFile::sync`] has answered. Until then any part of them may last, in any order, torn at any sector;
-//! - a file's new length, a created, renamed or removed name lasts after [`Disk::sync_folder`] (for names) or
-//!   [`DiskFile::sync`] (for the length);
-//! - a sync that fails says nothing about what is on the disk, now or later: it must not be tried again and believed.
+//! - written bytes are visible to reads at once, and survive the end of the process; they survive a power cut only
+//!   after [`DiskFile::sync`] has returned. Until then any subset of them may persist, in any order, torn at any
+//!   sector;
+//! - a created, renamed or removed name is durable after [`Disk::sync_folder`], and a file's new length after
+//!   [`DiskFile::sync`];
+//! - after a failed sync the contents of the disk are unknown, now and later: a retry that succeeds must not be
+//!   trusted.
 
 use std::{fmt, io, sync::Arc};
 
-/// A folder that a store owns alone. Names are plain file names without separators.
+/// A folder that one store owns exclusively. Names are plain file names without separators.
 pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens the file `name`, which must exist.
     ///
     /// # Errors
-    /// What the system says; [`io::ErrorKind::NotFound`] when there is no such file.
+    /// Any I/O error; [`io::ErrorKind::NotFound`] if the file does not exist.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Creates the empty file `name`, which must not exist.
     ///
     /// # Errors
-    /// What the system says; [`io::ErrorKind::AlreadyExists`] when there is such a file.
+    /// Any I/O error; [`io::ErrorKind::AlreadyExists`] if the file exists.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Renames `from` to `to`, which must not exist or is replaced. Handles stay valid.
+    /// Renames `from` to `to`, replacing `to` if it exists. Handles stay valid.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes the file `name`. Handles stay valid until they are dropped.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any I/O error.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// The names of all files, sorted.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any I/O error.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Makes created, renamed and removed names last.
+    /// Makes the creation, renaming and removal of files durable.
     ///
     /// # Errors
-    /// What the system says; see the module's head about trying again.
+    /// Any I/O error. Do not retry: see the module documentation.
     fn sync_folder(&self) -> io::Result<()>;
 
-    /// How much room there is.
+    /// The free and total space of the disk.
     ///
     /// # Errors
-    /// When the system does not say.
+    /// If the operating system does not report the space.
     fn room(&self) -> io::Result<Room>;
 }
 
 /// An open file. Clones of the handle are the same file; calls may come from several threads.
 pub trait DiskFile: Send + Sync + fmt::Debug {
-    /// Fills `buffer` from byte `at` on.
+    /// Fills `buffer` from byte offset `at`.
     ///
     /// # Errors
-    /// What the system says; [`io::ErrorKind::UnexpectedEof`] when the file ends before the buffer is full.
+    /// Any I/O error; [`io::ErrorKind::UnexpectedEof`] if the file ends before the buffer is full.
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<()>;
 
-    /// Writes all of `bytes` from byte `at` on; the file grows when need be.
+    /// Writes all of `bytes` at byte offset `at`; the file grows if necessary.
     ///
     /// # Errors
-    /// What the system says; part of the bytes may have been written then.
+    /// Any I/O error; some of the bytes may have been written.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
 
-    /// Makes everything written so far, and the length, last (`fdatasync`).
+    /// Makes all writes so far, and the file's length, durable (`fdatasync`).
     ///
     /// # Errors
-    /// What the system says; see the module's head about trying again.
+    /// Any I/O error. Do not retry: see the module documentation.
     fn sync(&self) -> io::Result<()>;
 
-    /// How long the file is, in bytes.
+    /// The length of the file, in bytes.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any I/O error.
     fn length(&self) -> io::Result<u64>;
 
-    /// Cuts the file, or lets it grow with zeros, to `bytes`.
+    /// Truncates the file, or extends it with zeros, to a length of `bytes`.
     ///
     /// # Errors
-    /// What the system says.
+    /// Any I/O error.
     fn set_length(&self, bytes: u64) -> io::Result<()>;
 }
 
 /// The space of a disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// What may still be written.
+    /// The space available for writing.
     pub free_bytes: u64,
-    /// Its whole size.
+    /// The capacity of the disk.
     pub total_bytes: u64,
 }

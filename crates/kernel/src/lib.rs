@@ -3,13 +3,13 @@
 //! Time, randomness and task spawning come only from [`World`]; errors reach clients only as a [`Problem`]; a request's
 //! time budget is a [`Deadline`]; its position in a distributed trace is a [`TraceContext`].
 //!
-//! What a store asks of a disk is [`disk`], ports only. What happened before what, where no clock is shared, is
-//! [`logical`].
+//! [`disk`] has the traits through which stores access a disk. [`logical`] has the logical clocks, which order events
+//! where no clock is shared.
 //!
-//! The invariant: nothing here does I/O, and only `TokioWorld`, behind the feature `tokio`, knows an async runtime. A crate that depends only on `kernel`
-//! can be run under a simulated clock, because there is no other clock it could have asked.
+//! The invariant: nothing here does I/O, and only `TokioWorld`, behind the feature `tokio`, knows an async runtime. A
+//! crate that depends only on `kernel` can run under a simulated clock, because it has no other clock to read.
 //!
-//! What it is not: a collection of helpers. A type belongs here only when crates of three layers need it.
+//! This crate is not a collection of helpers. A type belongs here only when crates of three layers need it.
 #![forbid(unsafe_code)]
 
 mod deadline;

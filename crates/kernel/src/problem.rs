@@ -10,36 +10,36 @@ use std::fmt;
 pub enum Kind {
     /// The request is wrong; sending it again unchanged fails again.
     Invalid,
-    /// The thing named does not exist.
+    /// The named item does not exist.
     NotFound,
-    /// Another client changed it first, or it exists already: read again, then decide.
+    /// Another client changed the item first, or the item exists already: read again, then decide.
     Conflict,
     /// The caller may not do this.
     Forbidden,
     /// Something must be configured before this can work.
     NotConfigured,
-    /// This build or this component cannot do it.
+    /// This build or this component does not support the request.
     Unsupported,
     /// Too much at once or too large: send less, or later.
     Exhausted,
-    /// Out of time; whether it took effect is unknown unless the message says otherwise.
+    /// The deadline passed; whether the request took effect is unknown unless the message says otherwise.
     Timeout,
     /// Try again later; nothing took effect.
     Unavailable,
-    /// Our fault.
+    /// A fault in the runtime itself.
     Internal,
 }
 
-/// An error as the outside sees it.
+/// An error as reported to clients and operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// Stable, upper-case, never reused for another meaning (`ERR_STATE_STORE_NOT_FOUND`).
     pub code: &'static str,
-    /// The caller's next move.
+    /// The category, which tells the caller what to do next.
     pub kind: Kind,
-    /// What happened, naming the thing it happened to.
+    /// A description of the error that names the affected item.
     pub message: String,
-    /// What to do about it; empty when the message already says it.
+    /// The remedy; empty if the message already gives it.
     pub advice: String,
 }
 

@@ -1,7 +1,7 @@
 //! Wall-clock and monotonic timestamps, as two types that cannot be mixed up.
 //!
-//! [`Wall`] is what people and other machines call the time; it may jump. [`Mono`] only moves forward and is the one to
-//! measure with. Both are plain numbers: reading them is [`crate::World`]'s business.
+//! [`Wall`] is the time of day; it may jump. [`Mono`] only moves forward and is used to measure durations. Both are
+//! plain numbers, which [`crate::World`] reads from the clocks.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use std::time::Duration;
 pub struct Wall(pub u64);
 
 impl Wall {
-    /// The instant `d` later, saturating at the end of time.
+    /// The instant `d` later, saturating.
     #[must_use]
     #[inline]
     pub fn plus(self, d: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
     }
 
-    /// How long after `earlier` this is; zero when it is not after it.
+    /// The time since `earlier`; zero if `earlier` is later.
     #[must_use]
     #[inline]
     pub fn since(self, earlier: Self) -> Duration {
@@ -37,7 +37,7 @@ impl Mono {
         Self(self.0.saturating_add(u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// How long after `earlier` this is; zero when it is not after it.
+    /// The time since `earlier`; zero if `earlier` is later.
     #[must_use]
     #[inline]
     pub fn since(self, earlier: Self) -> Duration {

@@ -1,8 +1,8 @@
 //! The real [`World`]: tokio's timers and tasks, the machine's clocks, the operating system's entropy. Feature `tokio`.
 //!
-//! The only module that reads a clock, asks for entropy or starts a bare task. All others get an `Arc<dyn World>` and work
-//! the same in a simulated one. Every task has a name: the world counts what runs, so that a shutdown can wait for it and
-//! say what it waits for.
+//! The only module that reads a clock, asks for entropy or starts a bare task. All others get an `Arc<dyn World>` and
+//! work the same in a simulated one. Every task has a name: the world counts running tasks, so that a shutdown can wait
+//! for them and report which remain.
 
 use crate::{BoxFuture, Mono, TaskHandle, Wall, World, logical::SharedClock};
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
@@ -40,7 +40,7 @@ pub struct TokioWorld {
     started_ns: u64,
     runtime: Handle,
     tasks: TaskTracker,
-    end: Arc<End>,
+    end: Arc<Shutdown>,
     timers: Arc<SpareTimers>,
     hybrid: SharedClock,
     running: Arc<Mutex<BTreeMap<&'static str, usize>>>,
@@ -64,7 +64,8 @@ impl TokioWorld {
         })
     }
 
-    /// Ends every task at its next suspension point and waits for them, at most `max_wait`. Says which were left.
+    /// Cancels every task at its next suspension point and waits at most `max_wait`. Returns the names of the tasks
+    /// that still run.
     pub async fn end(&self, max_wait: Duration) -> Vec<&'static str> {
         self.end.begin();
         self.tasks.close();
@@ -82,14 +83,14 @@ impl TokioWorld {
     }
 }
 
-/// A sleep of at least this length is most probably a deadline, and given up long before it is over.
+/// A sleep of at least this length is most probably a deadline, and will be dropped long before it elapses.
 const DEADLINE_MIN: Duration = Duration::from_secs(1);
-/// Most timers that are kept: each keeps the memory of the task that waited for it last.
+/// The maximum number of spare timers. Each keeps alive the memory of the task that last polled it.
 const TIMERS_MAX: usize = 256;
 
-/// Timers of deadlines that were given up, still running. The next deadline, a later one, takes over such a timer as it
-/// is, and resets it only should it ever fire: so a request that has a deadline arms no timer and disarms none, both of
-/// which take the one lock that all timers share.
+/// Still armed timers of dropped deadlines. The next deadline, which is later, reuses such a timer unchanged and resets
+/// it only if it fires. So a request with a deadline neither arms nor disarms a timer; both take the lock that all
+/// timers share.
 #[derive(Debug, Default)]
 struct SpareTimers(Mutex<Vec<Pin<Box<Sleep>>>>);
 
@@ -103,7 +104,7 @@ impl SpareTimers {
         Some(timer)
     }
 
-    fn give(&self, timer: Pin<Box<Sleep>>) {
+    fn put_back(&self, timer: Pin<Box<Sleep>>) {
         let mut timers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if timers.len() < TIMERS_MAX {
             timers.push(timer);
@@ -111,9 +112,9 @@ impl SpareTimers {
     }
 }
 
-/// A sleep on a timer that may fire too early.
+/// A sleep on a reused timer, which may fire early and is then reset.
 struct ReusedSleep {
-    /// Until it is over.
+    /// `None` once the sleep has elapsed.
     timer: Option<Pin<Box<Sleep>>>,
     until: tokio::time::Instant,
     spare: Arc<SpareTimers>,
@@ -141,32 +142,32 @@ impl Future for ReusedSleep {
 impl Drop for ReusedSleep {
     fn drop(&mut self) {
         if let Some(timer) = self.timer.take() {
-            self.spare.give(timer);
+            self.spare.put_back(timer);
         }
     }
 }
 
-/// The end of all tasks.
+/// The shutdown signal for all tasks.
 #[derive(Debug, Default)]
-struct End {
-    /// Whether it has begun. Read at every poll of every task, for which the lock of the token would be too slow.
+struct Shutdown {
+    /// Whether shutdown has begun. Read at every poll of every task, for which the token's lock would be too slow.
     begun: AtomicBool,
     token: CancellationToken,
 }
 
-impl End {
+impl Shutdown {
     fn begin(&self) {
         self.begun.store(true, Ordering::Release);
         self.token.cancel();
     }
 
-    /// Runs `task` until it is done, or until the end.
-    async fn or(&self, mut task: BoxFuture<'static, ()>) {
-        let (mut end, mut listens) = (pin!(self.token.cancelled()), false);
+    /// Runs `task` until it completes or shutdown begins.
+    async fn run_until_shutdown(&self, mut task: BoxFuture<'static, ()>) {
+        let (mut end, mut is_registered) = (pin!(self.token.cancelled()), false);
         poll_fn(|cx| {
-            // Once the token knows this task it need not be asked again: a task's waker stays the same.
-            if !listens || self.begun.load(Ordering::Acquire) {
-                listens = true;
+            // The token needs to be polled only once to register the waker: a task's waker stays the same.
+            if !is_registered || self.begun.load(Ordering::Acquire) {
+                is_registered = true;
                 if end.as_mut().poll(cx).is_ready() {
                     return Poll::Ready(());
                 }
@@ -178,19 +179,19 @@ impl End {
 }
 
 /// Counts a task for as long as it lives, however it ends.
-struct Counted {
+struct RunningGuard {
     name: &'static str,
     running: Arc<Mutex<BTreeMap<&'static str, usize>>>,
 }
 
-impl Counted {
+impl RunningGuard {
     fn new(name: &'static str, running: &Arc<Mutex<BTreeMap<&'static str, usize>>>) -> Self {
         *running.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default() += 1;
         Self { name, running: Arc::clone(running) }
     }
 }
 
-impl Drop for Counted {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = running.get_mut(self.name) {
@@ -240,25 +241,25 @@ impl World for TokioWorld {
     }
 
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> TaskHandle {
-        let counted = Counted::new(name, &self.running);
+        let guard = RunningGuard::new(name, &self.running);
         let end = Arc::clone(&self.end);
         let work = async move {
-            let _counted = counted;
-            end.or(task).await;
+            let _guard = guard;
+            end.run_until_shutdown(task).await;
         };
         let handle = self.tasks.spawn_on(work, &self.runtime).abort_handle();
         TaskHandle::new(move || handle.abort())
     }
 
     fn relieve(&self) {
-        // Whichever thread waited for I/O last may be the one that is kept, and idle ones sleep until there is a task. One that
-        // is woken waits for I/O in its place.
-        let _runs = self.runtime.spawn(async {});
+        // The blocked thread may be the last one that polled for I/O, and idle threads sleep until there is a task. An
+        // empty task wakes one of them, which then takes over polling for I/O.
+        let _task = self.runtime.spawn(async {});
     }
 }
 
-/// The machine's monotonic clock. Asked directly: an `Instant` and its distance to another one cost a tenth more, and there is a
-/// reading in nearly every call.
+/// Reads the machine's monotonic clock directly: an `Instant` and a subtraction cost a tenth more, and nearly every
+/// call reads the clock.
 fn monotonic_ns() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs()
@@ -292,7 +293,7 @@ mod tests {
         let second = Duration::from_secs(1);
         let begun = tokio::time::Instant::now();
         for seconds in [5, 60, 3] {
-            // Given up at once: its timer goes on.
+            // Dropped at once: the timer stays armed.
             let mut deadline = world.sleep(second * seconds);
             assert!(is_pending(&mut deadline).await);
         }

@@ -11,7 +11,7 @@ use std::fmt;
 pub struct TraceContext {
     /// Identifies the whole trace; never zero.
     pub trace_id: u128,
-    /// Identifies the span that work is done under; never zero.
+    /// Identifies the current span; never zero.
     pub span_id: u64,
     /// Whether the caller records this trace.
     pub sampled: bool,

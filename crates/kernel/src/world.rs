@@ -14,7 +14,7 @@ pub trait World: Send + Sync + 'static {
     /// The wall clock now.
     fn wall(&self) -> Wall;
 
-    /// The same in microseconds since 1970, as far as the clock is that fine.
+    /// The wall clock in microseconds since 1970, as far as the clock's resolution allows.
     fn wall_us(&self) -> u64 {
         self.wall().0.saturating_mul(1_000)
     }
@@ -22,8 +22,8 @@ pub trait World: Send + Sync + 'static {
     /// The monotonic clock now.
     fn mono(&self) -> Mono;
 
-    /// The hybrid clock of this process, whose stamps say what happened before what; see [`crate::logical`]. `None` in worlds
-    /// that nothing comes into from outside.
+    /// The hybrid clock of this process, whose stamps order events causally; see [`crate::logical`]. `None` in worlds
+    /// that receive nothing from other processes.
     fn hybrid(&self) -> Option<&SharedClock> {
         None
     }
@@ -37,12 +37,12 @@ pub trait World: Send + Sync + 'static {
     /// Runs `task` in the background until it ends or the world is shut down. `name` names it in diagnostics.
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> TaskHandle;
 
-    /// One of the threads that run tasks is kept by a slow disk, says another thread: the world sees to it that those which are
-    /// left serve all others. Nothing is to be done where tasks have no threads of their own.
+    /// Called from another thread when a worker thread is blocked by a slow disk: ensures that the remaining worker
+    /// threads serve all other tasks. Does nothing in worlds without worker threads.
     fn relieve(&self) {}
 }
 
-/// A running background task. Dropping the handle lets the task go on; [`TaskHandle::abort`] ends it.
+/// A running background task. Dropping the handle detaches the task; [`TaskHandle::abort`] cancels it.
 pub struct TaskHandle(Option<Box<dyn FnOnce() + Send + Sync>>);
 
 impl TaskHandle {

@@ -1,16 +1,16 @@
 //! Hybrid logical clocks (S. Kulkarni et al., "Logical Physical Clocks and Consistent Snapshots in Globally Distributed
 //! Databases", 2014): Lamport's guarantee in a stamp that stays close to the time of day.
 //!
-//! A stamp is 64 bits: milliseconds since 1970 above, a counter of 16 bits below. As long as the wall clock moves on, the
-//! counter begins at 0; where it stands still, is set back, or a peer is ahead, the counter grows instead. Past 65,535
-//! events in a millisecond the clock runs ahead of the wall by one.
+//! A stamp has 64 bits: milliseconds since 1970 in the high bits, and a counter in the low 16. While the wall clock
+//! advances, the counter starts at 0; if the wall clock stands still or is set back, or a peer is ahead, the counter
+//! grows instead. After 65,535 events in one millisecond the clock runs a millisecond ahead of the wall clock.
 //!
-//! **Skew.** A stamp from another node that is further ahead than the skew allowed is refused, so one broken clock cannot
-//! take all others into the future. The refusal is the receiver's evidence that one of the two clocks is wrong.
+//! **Skew.** A stamp from another node that is further ahead than the allowed skew is rejected, so one broken clock
+//! cannot move all others into the future. The rejection shows the receiver that one of the two clocks is wrong.
 //!
-//! **Restart.** A clock that is set back while its process is down would give stamps that were given before. So a program that
-//! needs stamps that never repeat writes down a bound that they stay below ([`HybridClock::bound`]) before it uses them, and
-//! begins after it the next time ([`HybridClock::after`]).
+//! **Restart.** If the wall clock is set back while the process is down, stamps could repeat. A program that needs
+//! unique stamps therefore persists an upper bound ([`HybridClock::bound`]) before it uses them, and starts after that
+//! bound the next time ([`HybridClock::after`]).
 
 use crate::Wall;
 use std::{fmt, time::Duration};
@@ -25,31 +25,31 @@ const MILLIS_MAX: u64 = u64::MAX >> COUNTER_BITS;
 pub struct HybridStamp(u64);
 
 impl HybridStamp {
-    /// The first stamp of a millisecond. Times beyond the year 10889 are that year's end.
+    /// The first stamp of a millisecond. Times beyond the year 10889 saturate.
     #[must_use]
     pub fn first_of(wall: Wall) -> Self {
         Self(wall.0.min(MILLIS_MAX) << COUNTER_BITS)
     }
 
-    /// The stamp that was [written](Self::to_bits).
+    /// The inverse of [`Self::to_bits`].
     #[must_use]
     pub fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
 
-    /// As it is written: as a number, and big-endian as a key, it keeps its order.
+    /// The stamp as a number. The order is preserved, also as a big-endian key.
     #[must_use]
     pub fn to_bits(self) -> u64 {
         self.0
     }
 
-    /// The time of day it stands for; ahead of the true one by no more than the skew allowed.
+    /// The wall-clock part; ahead of the true time by at most the allowed skew.
     #[must_use]
     pub fn wall(self) -> Wall {
         Wall(self.0 >> COUNTER_BITS)
     }
 
-    /// Which of the events of its millisecond it is, from 0.
+    /// The index of the event within its millisecond, from 0.
     #[must_use]
     pub fn counter(self) -> u16 {
         (self.0 & u64::from(u16::MAX)) as u16
@@ -68,26 +68,26 @@ impl fmt::Display for HybridStamp {
     }
 }
 
-/// A stamp from elsewhere lies further in the future than clocks may differ.
+/// A received stamp is further in the future than the allowed skew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a stamp is {ahead:?} ahead of the clock here and {allowed:?} is allowed; one of the two machines has the wrong time"
 )]
 pub struct TooFarAhead {
-    /// How far.
+    /// How far the stamp is ahead of the local wall clock.
     pub ahead: Duration,
-    /// How far clocks may differ.
+    /// The allowed skew.
     pub allowed: Duration,
 }
 
-/// The clock of one node. `wall` comes in; nothing is asked of the machine.
+/// The hybrid clock of one node. The caller passes in the wall-clock time; no system clock is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HybridClock {
     last: HybridStamp,
 }
 
 impl HybridClock {
-    /// A clock that has given no stamp.
+    /// A clock that has issued no stamp.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -99,23 +99,23 @@ impl HybridClock {
         Self { last: stamp }
     }
 
-    /// The last stamp given or heard of.
+    /// The latest stamp issued or observed.
     #[must_use]
     pub fn last(&self) -> HybridStamp {
         self.last
     }
 
-    /// The stamp of an event here: something done, or a message sent. Later than every one before.
+    /// Issues the stamp of a local event, such as sending a message. It is later than all earlier stamps.
     pub fn tick(&mut self, wall: Wall) -> HybridStamp {
         let next = HybridStamp(self.last.0.saturating_add(1));
         self.last = next.max(HybridStamp::first_of(wall));
         self.last
     }
 
-    /// The stamp of having heard of `other`; later than both.
+    /// Observes the received stamp `other`, and returns a stamp later than both `other` and the last stamp.
     ///
     /// # Errors
-    /// [`TooFarAhead`] when `other` is ahead of `wall` by more than `allowed`. Nothing was learned then.
+    /// [`TooFarAhead`] if `other` is ahead of `wall` by more than `allowed`. The clock is unchanged then.
     pub fn observe(
         &mut self,
         other: HybridStamp,
@@ -130,14 +130,14 @@ impl HybridClock {
         Ok(self.tick(wall))
     }
 
-    /// How far this clock is ahead of the wall: by what it has heard, by a wall that was set back, or by having been asked
-    /// more often than a millisecond has counters.
+    /// How far this clock is ahead of `wall`, because of an observed stamp, a wall clock that was set back, or an
+    /// overflow of the counter.
     #[must_use]
     pub fn ahead_of(&self, wall: Wall) -> Duration {
         self.last.wall().since(wall)
     }
 
-    /// A bound above all stamps that will be given within `ahead` of `wall`, to be written down before they are used.
+    /// An upper bound of all stamps that will be issued within `ahead` of `wall`. Persist it before using those stamps.
     #[must_use]
     pub fn bound(&self, wall: Wall, ahead: Duration) -> HybridStamp {
         let reserved = HybridStamp::first_of(wall.plus(ahead));

@@ -1,12 +1,12 @@
 //! Lamport's clock (L. Lamport, "Time, Clocks, and the Ordering of Events in a Distributed System", 1978): a counter that
-//! is taken further by every event and by every message heard.
+//! advances with every local event and every received message.
 
 /// When an event happened, by Lamport's clock. Ordered by counter, then by node, so that no two events are equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LamportStamp {
-    /// How many events lie before it on its longest chain of causes, itself included.
+    /// The length of the longest causal chain that ends in this event, the event included.
     pub counter: u64,
-    /// The node it happened on.
+    /// The node on which the event happened.
     pub node: u64,
 }
 
@@ -24,16 +24,16 @@ impl Lamport {
         Self { node, counter: 0 }
     }
 
-    /// The stamp of an event here: something done, or a message sent.
+    /// Issues the stamp of a local event, such as sending a message.
     pub fn tick(&mut self) -> LamportStamp {
-        // 2^64 events take centuries; a stamp from outside cannot bring it near, see `observe`.
+        // 2^64 events take centuries. For received stamps, see `observe`.
         self.counter = self.counter.saturating_add(1);
         LamportStamp { counter: self.counter, node: self.node }
     }
 
-    /// The stamp of having heard of `other`; later than both.
+    /// Observes the received stamp `other`, and returns a stamp later than both `other` and the last stamp.
     ///
-    /// A node that lies about its counter takes all others with it: one that hears untrusted nodes bounds what they may say.
+    /// A false counter spreads to all nodes, so the caller must limit the counters of untrusted nodes.
     pub fn observe(&mut self, other: LamportStamp) -> LamportStamp {
         self.counter = self.counter.max(other.counter);
         self.tick()

@@ -1,12 +1,12 @@
 //! Logical clocks: the order of events across machines whose wall clocks differ.
 //!
-//! | clock | what it tells | what it costs |
+//! | clock | provides | size |
 //! |---|---|---|
 //! | [`Lamport`] | an order that never contradicts cause and effect | one number |
-//! | [`VersionVector`] | whether one event knew of another, or neither did | one number per replica |
-//! | [`Siblings`] | which of several written values are still news, write by write | one number per replica, and the values |
+//! | [`VersionVector`] | whether one event happened before another, or they are concurrent | one number per replica |
+//! | [`Siblings`] | which of several written values are not yet overwritten | one number per replica, and the values |
 //! | [`HybridClock`] | an order as above that also reads as the time of day | one number |
-//! | [`SharedClock`] | the same for all threads of a process: what stamps records, events and calls | one number |
+//! | [`SharedClock`] | a hybrid clock for all threads of a process; stamps records, events and calls | one number |
 //!
 //! ```
 //! use outrigger_kernel::{Wall, logical::{Causality, HybridClock, VersionVector}};
@@ -14,9 +14,9 @@
 //!
 //! let (mut paris, mut tokyo) = (HybridClock::new(), HybridClock::new());
 //! let sent = paris.tick(Wall(5_000));
-//! // Tokyo's clock is 40 ms slow, and still what it does next comes after what it has heard of.
-//! let heard = tokyo.observe(sent, Wall(4_960), Duration::from_millis(500)).unwrap();
-//! assert!(heard > sent);
+//! // Tokyo's clock is 40 ms slow, but its next stamp is still later than the received stamp.
+//! let received = tokyo.observe(sent, Wall(4_960), Duration::from_millis(500)).unwrap();
+//! assert!(received > sent);
 //!
 //! let (mut left, mut right) = (VersionVector::new(), VersionVector::new());
 //! left.advance("a");
@@ -29,8 +29,8 @@
 //! The invariant of all of them: if one event can have influenced another, its stamp is the smaller one. The converse
 //! holds for vectors alone; two hybrid or Lamport stamps are ordered even where nothing connects their events.
 //!
-//! Entries are replicas, of which there are few and whose names are never used for another one: a replica that has lost
-//! what it knew must come back under a new name, or its new events would be taken for old ones.
+//! Vectors have one entry per replica. Replicas are few and their names are never reused: a replica that has lost its
+//! state must return under a new name, or its new events would be mistaken for old ones.
 
 mod hybrid;
 mod lamport;

@@ -1,7 +1,7 @@
 //! The hybrid clock of a process: one for all of its threads, without a lock.
 //!
-//! Whatever leaves a process that others may learn from (a record, an event, a call, an answer) carries a stamp of this
-//! clock, and whatever comes in is heard of. So what happened before has the smaller stamp, wherever it happened.
+//! Every record, event, call and response that leaves a process carries a stamp of this clock, and the clock observes
+//! every incoming stamp. So an event that happened before another has the smaller stamp, on whichever machine.
 
 use super::{HybridClock, HybridStamp, TooFarAhead};
 use crate::{Wall, World};
@@ -10,11 +10,11 @@ use std::{
     time::Duration,
 };
 
-/// How far a stamp of another machine may be ahead of the clock here. Machines that keep their time by a time service are
-/// apart by a few milliseconds.
+/// How far a stamp of another machine may be ahead of the local clock. Machines that use a time service differ by a few
+/// milliseconds.
 pub const SKEW_ALLOWED: Duration = Duration::from_millis(500);
 
-/// A [`HybridClock`] that many threads ask.
+/// A [`HybridClock`] that many threads share.
 #[derive(Debug, Default)]
 pub struct SharedClock {
     last: AtomicU64,
@@ -22,13 +22,13 @@ pub struct SharedClock {
 }
 
 impl SharedClock {
-    /// A clock that has given no stamp.
+    /// A clock that has issued no stamp.
     #[must_use]
     pub const fn new() -> Self {
         Self { last: AtomicU64::new(0), refused: AtomicU64::new(0) }
     }
 
-    /// The stamp of something done here; later than every one given or heard of before.
+    /// Issues the stamp of a local event; later than all stamps issued or observed before.
     pub fn tick(&self, wall: Wall) -> HybridStamp {
         let next = |last| HybridClock::after(HybridStamp::from_bits(last)).tick(wall).to_bits();
         let mut last = self.last.load(Relaxed);
@@ -41,12 +41,12 @@ impl SharedClock {
         }
     }
 
-    /// Something with this stamp was heard of: all stamps given from now on are later.
+    /// Observes a received stamp: all stamps issued from now on are later.
     ///
     /// # Errors
-    /// [`TooFarAhead`] when it is ahead of `wall` by more than [`SKEW_ALLOWED`]. It is counted, and not believed.
+    /// [`TooFarAhead`] if `other` is ahead of `wall` by more than [`SKEW_ALLOWED`]. The stamp is counted and ignored.
     pub fn hear(&self, other: HybridStamp, wall: Wall) -> Result<(), TooFarAhead> {
-        // The common case writes nothing, so that readers do not fight for one piece of memory.
+        // The common case writes nothing, so that readers do not contend for one cache line.
         if other.to_bits() <= self.last.load(Relaxed) {
             return Ok(());
         }
@@ -59,26 +59,26 @@ impl SharedClock {
         Ok(())
     }
 
-    /// The last stamp given or heard of.
+    /// The latest stamp issued or observed.
     #[must_use]
     pub fn last(&self) -> HybridStamp {
         HybridStamp::from_bits(self.last.load(Relaxed))
     }
 
-    /// How many stamps were too far ahead to be believed.
+    /// How many received stamps were ignored because they were too far ahead.
     #[must_use]
     pub fn refused(&self) -> u64 {
         self.refused.load(Relaxed)
     }
 }
 
-/// The stamp of something that `world`'s process does at `wall`: its clock's, or the plain time where it has none.
+/// Issues a stamp for an event at `wall` from `world`'s hybrid clock, or from `wall` alone if there is no such clock.
 #[must_use]
 pub fn stamp(world: &dyn World, wall: Wall) -> HybridStamp {
     world.hybrid().map_or_else(|| HybridStamp::first_of(wall), |clock| clock.tick(wall))
 }
 
-/// `world`'s process has heard of something with this stamp. One too far ahead is counted there and not believed.
+/// Passes a received stamp to `world`'s hybrid clock. A stamp that is too far ahead is counted and ignored.
 pub fn hear(world: &dyn World, stamp: HybridStamp) {
     if let Some(clock) = world.hybrid()
         && stamp > clock.last()
@@ -107,15 +107,15 @@ mod tests {
     }
 
     #[test]
-    fn what_was_heard_of_is_earlier_than_what_follows() {
+    fn an_observed_stamp_is_earlier_than_the_next_stamp() {
         let (ours, theirs) = (SharedClock::new(), SharedClock::new());
         let received = theirs.tick(Wall(1_400));
         ours.hear(received, Wall(1_000)).unwrap();
         assert!(ours.tick(Wall(1_001)) > received);
-        // One broken clock takes no other along.
-        let lie = HybridStamp::first_of(Wall(1_001).plus(SKEW_ALLOWED + SKEW_ALLOWED));
-        assert!(ours.hear(lie, Wall(1_001)).is_err());
+        // A broken clock does not advance other clocks.
+        let too_far_ahead = HybridStamp::first_of(Wall(1_001).plus(SKEW_ALLOWED + SKEW_ALLOWED));
+        assert!(ours.hear(too_far_ahead, Wall(1_001)).is_err());
         assert_eq!(ours.refused(), 1);
-        assert!(ours.tick(Wall(1_002)) < lie);
+        assert!(ours.tick(Wall(1_002)) < too_far_ahead);
     }
 }

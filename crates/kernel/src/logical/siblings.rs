@@ -2,9 +2,9 @@
 //! Causality Tracking in Distributed Storage Systems With Dotted Version Vectors", 2012): several values of one key, each
 //! with the event that wrote it.
 //!
-//! A plain version vector per value takes a writer that read nothing for one that read everything the server knew, or
-//! needs an entry per writer. Here the entries are the servers, few and lasting; a writer says what it has read, and
-//! exactly those values are replaced.
+//! With a plain version vector per value, either a writer that read nothing is treated as if it had read everything on
+//! the server, or every writer needs an entry. Here the entries are the servers, which are few and long-lived; a writer
+//! passes the context that it has read, and exactly those values are replaced.
 //!
 //! ```
 //! use outrigger_kernel::logical::{Siblings, VersionVector};
@@ -27,8 +27,8 @@ pub struct Siblings<R, V> {
     replicas: BTreeMap<R, Written<V>>,
 }
 
-/// What one replica has written: the newest values, of which the first has the dot `counter`, the next `counter - 1`,
-/// and so on. All dots up to `counter` are known; those without a value were overwritten.
+/// The values written at one replica, newest first: the first has the dot `counter`, the next `counter - 1`, and so on.
+/// All dots up to `counter` are known; dots without a value were overwritten.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Written<V> {
     counter: u64,
@@ -36,18 +36,18 @@ struct Written<V> {
 }
 
 impl<V> Written<V> {
-    /// The oldest dot that still has a value, less one.
+    /// The oldest dot that still has a value, minus one.
     fn floor(&self) -> u64 {
         self.counter.saturating_sub(self.values.len() as u64)
     }
 
-    /// Lets go of what was written up to `counter`.
+    /// Drops the values with dots up to `counter`.
     fn forget_up_to(&mut self, counter: u64) {
         let kept = usize::try_from(self.counter.saturating_sub(counter)).unwrap_or(usize::MAX);
         self.values.truncate(kept);
     }
 
-    /// What both know. Of a dot that only one has a value for, the other has seen it overwritten.
+    /// Merges two states. A value that only one side has for a dot that both know was overwritten, and is dropped.
     fn join(self, other: Self) -> Self {
         let (mut newer, older) =
             if self.counter >= other.counter { (self, other) } else { (other, self) };
@@ -63,22 +63,22 @@ impl<R: Ord, V> Default for Siblings<R, V> {
 }
 
 impl<R: Ord + Clone, V> Siblings<R, V> {
-    /// No value, nothing known.
+    /// An empty set with an empty context.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What a reader of the values has read by now: to be given back with the next [`write`](Self::write).
+    /// The causal context of the current values, for a reader to pass to its next [`write`](Self::write).
     #[must_use]
     pub fn context(&self) -> VersionVector<R> {
         self.replicas.iter().map(|(replica, written)| (replica.clone(), written.counter)).collect()
     }
 
-    /// Writes `value` at `replica`, in place of what the writer had `read`. Values it had not read stay beside it. The
-    /// answer is the event that this write is.
+    /// Writes `value` at `replica`, replacing the values covered by the context `read`. Other values stay as siblings.
+    /// Returns the dot of this write.
     ///
-    /// A context may know more than this set does, when it was read at another replica.
+    /// The context may be ahead of this set, if it was read at another replica.
     pub fn write(&mut self, read: &VersionVector<R>, replica: R, value: V) -> Dot<R> {
         self.overwrite(read);
         let written = self
@@ -90,7 +90,7 @@ impl<R: Ord + Clone, V> Siblings<R, V> {
         Dot { counter: written.counter, replica }
     }
 
-    /// Removes what a client has `read`, and puts nothing in its place.
+    /// Removes the values covered by the context `read`, without writing a new value.
     pub fn overwrite(&mut self, read: &VersionVector<R>) {
         for (replica, counter) in read.iter() {
             let written = self
@@ -102,7 +102,7 @@ impl<R: Ord + Clone, V> Siblings<R, V> {
         }
     }
 
-    /// Learns all that `other` knows: values new to this one come in, values that `other` saw overwritten go.
+    /// Merges `other` into this set: adds its new values, and removes the values that were overwritten in `other`.
     pub fn merge(&mut self, other: Self) {
         for (replica, theirs) in other.replicas {
             let joined = match self.replicas.remove(&replica) {
@@ -113,7 +113,7 @@ impl<R: Ord + Clone, V> Siblings<R, V> {
         }
     }
 
-    /// The values, by replica and the newest of each first.
+    /// The values, ordered by replica, and newest first within a replica.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.replicas.values().flat_map(|written| &written.values)
     }

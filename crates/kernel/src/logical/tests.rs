@@ -11,24 +11,23 @@ use std::{collections::BTreeSet, time::Duration};
 const NODES: usize = 4;
 const SKEW: Duration = Duration::from_millis(500);
 
-/// Something that happens at a node: a step of its own, a message sent, or one of the messages sent before heard of.
+/// An event at a node: a local step, which may be a send, or the receipt of an earlier event's message.
 #[derive(Clone, Debug)]
 enum Act {
     Step { node: usize },
-    Hear { node: usize, event: prop::sample::Index },
+    Receive { node: usize, event: prop::sample::Index },
 }
 
 fn acts() -> impl Strategy<Value = Vec<Act>> {
     let act = prop_oneof![
         (0..NODES).prop_map(|node| Act::Step { node }),
         (0..NODES, any::<prop::sample::Index>())
-            .prop_map(|(node, event)| Act::Hear { node, event }),
+            .prop_map(|(node, event)| Act::Receive { node, event }),
     ];
     prop::collection::vec(act, 1..80)
 }
 
-/// Plays `acts`. Every event is known by the set of events that could have influenced it, itself included: what all
-/// clocks are held against.
+/// Plays `acts`. Returns each event's stamp with its causal history, the event included: the reference for all clocks.
 fn play<S: Copy>(
     acts: &[Act],
     mut stamp: impl FnMut(usize, Option<S>) -> S,
@@ -36,17 +35,17 @@ fn play<S: Copy>(
     let mut known = vec![BTreeSet::new(); NODES];
     let mut events: Vec<(BTreeSet<usize>, S)> = Vec::new();
     for act in acts {
-        let (node, heard) = match act {
+        let (node, received) = match act {
             Act::Step { node } => (*node, None),
-            Act::Hear { event, .. } if events.is_empty() => (event.index(NODES), None),
-            Act::Hear { node, event } => (*node, Some(event.index(events.len()))),
+            Act::Receive { event, .. } if events.is_empty() => (event.index(NODES), None),
+            Act::Receive { node, event } => (*node, Some(event.index(events.len()))),
         };
-        if let Some(heard) = heard {
-            let causes = events[heard].0.clone();
+        if let Some(received) = received {
+            let causes = events[received].0.clone();
             known[node].extend(causes);
         }
         known[node].insert(events.len());
-        let given = stamp(node, heard.map(|heard| events[heard].1));
+        let given = stamp(node, received.map(|received| events[received].1));
         events.push((known[node].clone(), given));
     }
     events
@@ -63,11 +62,11 @@ fn pairs(count: usize) -> impl Iterator<Item = (usize, usize)> {
 
 proptest! {
     #[test]
-    fn lamport_never_contradicts_cause_and_orders_all(acts in acts()) {
+    fn lamport_stamps_respect_causality_and_are_totally_ordered(acts in acts()) {
         let mut clocks: Vec<_> = (0..NODES as u64).map(Lamport::new).collect();
-        let events = play(&acts, |node, heard: Option<LamportStamp>| match heard {
+        let events = play(&acts, |node, received: Option<LamportStamp>| match received {
             None => clocks[node].tick(),
-            Some(heard) => clocks[node].observe(heard),
+            Some(received) => clocks[node].observe(received),
         });
         for (first, second) in pairs(events.len()) {
             prop_assert_eq!(first == second, events[first].1 == events[second].1);
@@ -79,19 +78,19 @@ proptest! {
 
     /// Nodes whose clocks differ by up to 400 ms, stand still, and are set back now and then.
     #[test]
-    fn hybrid_never_contradicts_cause_however_the_walls_jump(
+    fn hybrid_stamps_respect_causality_when_wall_clocks_jump(
         acts in acts(),
         walls in prop::collection::vec(0_u64..400, 80),
     ) {
         let mut clocks = vec![HybridClock::new(); NODES];
         let mut walls = walls.into_iter();
-        let events = play(&acts, |node, heard: Option<HybridStamp>| {
+        let events = play(&acts, |node, received: Option<HybridStamp>| {
             let wall = Wall(1_700_000_000_000 + walls.next().unwrap());
-            let stamp = match heard {
+            let stamp = match received {
                 None => clocks[node].tick(wall),
-                Some(heard) => clocks[node].observe(heard, wall, SKEW).unwrap(),
+                Some(received) => clocks[node].observe(received, wall, SKEW).unwrap(),
             };
-            // Never behind the wall, and no further ahead than the clocks differ.
+            // Never behind the wall clock, and no further ahead than the clocks differ.
             assert!(stamp.wall() >= wall && clocks[node].ahead_of(wall) < SKEW);
             stamp
         });
@@ -103,13 +102,13 @@ proptest! {
     }
 
     #[test]
-    fn vectors_know_exactly_what_caused_what(acts in acts()) {
+    fn vector_order_equals_causal_order(acts in acts()) {
         let mut vectors = vec![VersionVector::new(); NODES];
         let mut stamps = Vec::new();
-        let events = play(&acts, |node, heard: Option<usize>| {
-            if let Some(heard) = heard {
-                let heard: &VersionVector<usize> = &stamps[heard];
-                vectors[node].merge(heard);
+        let events = play(&acts, |node, received: Option<usize>| {
+            if let Some(received) = received {
+                let received: &VersionVector<usize> = &stamps[received];
+                vectors[node].merge(received);
             }
             vectors[node].advance(node);
             stamps.push(vectors[node].clone());
@@ -157,7 +156,7 @@ fn a_full_millisecond_spills_into_the_next() {
 }
 
 #[test]
-fn a_wall_that_is_set_back_changes_nothing() {
+fn stamps_keep_increasing_when_the_wall_clock_is_set_back() {
     let mut clock = HybridClock::new();
     let before = clock.tick(Wall(60_000));
     let after = clock.tick(Wall(50_000));
@@ -166,7 +165,7 @@ fn a_wall_that_is_set_back_changes_nothing() {
 }
 
 #[test]
-fn a_broken_clock_elsewhere_is_not_followed() {
+fn a_stamp_beyond_the_allowed_skew_is_rejected() {
     let mut clock = HybridClock::new();
     let known = clock.tick(Wall(1_000));
     let odd = HybridStamp::first_of(Wall(1_501));
@@ -174,12 +173,12 @@ fn a_broken_clock_elsewhere_is_not_followed() {
     assert_eq!(refused, TooFarAhead { ahead: Duration::from_millis(501), allowed: SKEW });
     assert_eq!(clock.last(), known);
     assert!(clock.observe(HybridStamp::first_of(Wall(1_500)), Wall(1_000), SKEW).is_ok());
-    // The end of time is no way around it.
+    // The largest stamp is rejected too.
     assert!(clock.observe(HybridStamp::from_bits(u64::MAX), Wall(1_000), SKEW).is_err());
 }
 
 #[test]
-fn after_a_restart_no_stamp_comes_again() {
+fn no_stamp_repeats_after_a_restart() {
     let mut clock = HybridClock::new();
     clock.tick(Wall(10_000));
     let written = clock.bound(Wall(10_000), Duration::from_secs(1));
@@ -190,8 +189,8 @@ fn after_a_restart_no_stamp_comes_again() {
     assert!(again.tick(Wall(0)) > last);
 }
 
-/// Sets of values played on replicas: a write replaces what its writer has read and nothing else. Held against a model in
-/// which every value carries the set of all values that its writer had read, and those that they had replaced.
+/// Siblings on several replicas: a write replaces exactly the values that its writer has read. Checked against a model
+/// in which every value carries all values that its writer had read, and the values that those had replaced.
 mod values {
     use super::{NODES, Siblings, VersionVector};
     use proptest::prelude::*;
@@ -201,11 +200,11 @@ mod values {
     enum Act {
         /// A client reads at a replica.
         Read { client: usize, replica: usize },
-        /// A client writes at a replica with what it read last.
+        /// A client writes at a replica with the context of its last read.
         Write { client: usize, replica: usize },
-        /// A client takes away what it read last.
+        /// A client removes the values of its last read.
         Overwrite { client: usize, replica: usize },
-        /// One replica tells another all it knows.
+        /// One replica's state is merged into another.
         Sync { from: usize, to: usize },
     }
 
@@ -220,7 +219,7 @@ mod values {
         prop::collection::vec(act, 1..80)
     }
 
-    /// What a replica has seen written, and what it has seen replaced.
+    /// The values that a replica has seen written, and those it has seen replaced.
     #[derive(Clone, Debug, Default)]
     struct Model {
         written: BTreeSet<usize>,
@@ -233,7 +232,7 @@ mod values {
         }
 
         fn replace(&mut self, read: &Self) {
-            // A writer that has read a value knows of it, and of what it replaced.
+            // A writer that has read a value knows that value and the values it replaced.
             self.written.extend(&read.written);
             self.replaced.extend(&read.replaced);
             self.replaced.extend(read.present());
@@ -242,7 +241,7 @@ mod values {
 
     proptest! {
         #[test]
-        fn exactly_what_was_read_is_replaced(acts in acts()) {
+        fn a_write_replaces_exactly_the_values_it_read(acts in acts()) {
             let mut replicas = vec![(Siblings::new(), Model::default()); NODES];
             let mut clients = vec![(VersionVector::new(), Model::default()); NODES];
             for (number, act) in acts.into_iter().enumerate() {
@@ -283,7 +282,7 @@ mod values {
         }
 
         #[test]
-        fn all_that_hear_of_all_agree(acts in acts()) {
+        fn replicas_converge_in_any_merge_order(acts in acts()) {
             let mut replicas = vec![Siblings::new(); NODES];
             let mut clients = vec![VersionVector::new(); NODES];
             for (number, act) in acts.into_iter().enumerate() {
@@ -296,8 +295,8 @@ mod values {
                         replicas[replica].overwrite(&clients[client]);
                     }
                     Act::Sync { from, to } => {
-                        let told = replicas[from].clone();
-                        replicas[to].merge(told);
+                        let state = replicas[from].clone();
+                        replicas[to].merge(state);
                     }
                 }
             }
@@ -305,7 +304,7 @@ mod values {
             replicas.iter().cloned().for_each(|replica| forward.merge(replica));
             replicas.iter().rev().cloned().for_each(|replica| backward.merge(replica));
             prop_assert_eq!(&forward, &backward);
-            // Telling it again changes nothing.
+            // Merging again changes nothing.
             replicas.into_iter().for_each(|replica| forward.merge(replica));
             prop_assert_eq!(&forward, &backward);
         }

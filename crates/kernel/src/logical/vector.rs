@@ -6,29 +6,29 @@ use std::{borrow::Borrow, collections::BTreeMap};
 /// How two histories relate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Causality {
-    /// They know the same.
+    /// Both have the same events.
     Equal,
-    /// The other knows all of this and more.
+    /// The other history has all events of this history, and more.
     Before,
-    /// This knows all of the other and more.
+    /// This history has all events of the other history, and more.
     After,
-    /// Each knows something that the other does not.
+    /// Each history has an event that the other lacks.
     Concurrent,
 }
 
 /// One event: the `counter`-th of `replica`, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot<R> {
-    /// The replica it happened at.
+    /// The replica at which the event happened.
     pub replica: R,
-    /// Which of its events it is.
+    /// The event's sequence number at that replica.
     pub counter: u64,
 }
 
-/// Of each replica, how many events are known; all up to that number, none beyond.
+/// For each replica, the number of known events: all events up to that number are known, and none after it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct VersionVector<R> {
-    /// Never with a zero, so that equal histories are equal values.
+    /// Holds no zero, so that equal histories are equal values.
     known: BTreeMap<R, u64>,
 }
 
@@ -39,7 +39,7 @@ impl<R: Ord> Default for VersionVector<R> {
 }
 
 impl<R: Ord> VersionVector<R> {
-    /// Nothing is known.
+    /// An empty vector.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -60,7 +60,7 @@ impl<R: Ord> VersionVector<R> {
         self.get(&dot.replica) >= dot.counter
     }
 
-    /// Adds the next event of `replica`, and says which that is.
+    /// Adds the next event of `replica`, and returns its dot.
     pub fn advance(&mut self, replica: R) -> Dot<R>
     where
         R: Clone,
@@ -70,7 +70,7 @@ impl<R: Ord> VersionVector<R> {
         Dot { counter: *counter, replica }
     }
 
-    /// Learns of all events of `replica` up to the `counter`-th.
+    /// Adds all events of `replica` up to the `counter`-th.
     pub fn learn(&mut self, replica: R, counter: u64) {
         if counter > 0 {
             let known = self.known.entry(replica).or_insert(0);
@@ -78,7 +78,7 @@ impl<R: Ord> VersionVector<R> {
         }
     }
 
-    /// Learns all that `other` knows.
+    /// Adds all events of `other`.
     pub fn merge(&mut self, other: &Self)
     where
         R: Clone,
@@ -99,18 +99,18 @@ impl<R: Ord> VersionVector<R> {
         }
     }
 
-    /// Whether `other` knows all of this.
+    /// Whether `other` contains all events of this vector.
     #[must_use]
     pub fn is_within(&self, other: &Self) -> bool {
         self.known.iter().all(|(replica, counter)| other.get(replica) >= *counter)
     }
 
-    /// The replicas of which anything is known, and how much, in order.
+    /// The replicas with known events and their counters, ordered by replica.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&R, u64)> {
         self.known.iter().map(|(replica, counter)| (replica, *counter))
     }
 
-    /// Forgets a replica that will never be heard of again. Safe only once every other replica has heard of all of it.
+    /// Removes a replica that has left for good. Safe only once every other replica has received all its events.
     pub fn forget<Q: Ord + ?Sized>(&mut self, replica: &Q)
     where
         R: Borrow<Q>,
